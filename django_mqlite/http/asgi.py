@@ -27,7 +27,7 @@ from .broker import (
 )
 from .errors import invalid_argument
 from .keys import Key
-from .polls import Polls, Waiter
+from .polls import Polls
 from .verbs import RECEIVE, Context, Rpc, wait_seconds
 from .writer import Job, Writer
 
@@ -42,7 +42,7 @@ LARGE = 256 * 1024
 
 
 class ClientGone(Exception):
-    """The client closed the connection before the request was complete."""
+    """The client closed the connection before it was answered."""
 
 
 class Runtime:
@@ -196,14 +196,15 @@ class MqliteBroker:
             return reply, False
         try:
             headers = dict(reversed(list(scope["headers"])))  # the first of equal names counts
-            key = await self._authenticate(headers.get(b"authorization", b""))
+            authorization = headers.get(b"authorization", b"")
+            key = await self._authenticate(authorization)
             if path == "/metrics":
                 return await self._started().read(partial(broker.metrics, key)), False
             rpc = broker.rpc(method, path)
             request = await self._decoded(rpc, await self._read_body(headers, receive), key)
             context = broker.context(key, partial(_header, headers))
             if rpc is RECEIVE:
-                response = await self._receive(request, context, receive)
+                response = await self._receive(request, context, receive, authorization)
                 return await _encoded(response), not response.messages
             return await _encoded(await self._run(rpc, request, context)), False
         except (ClientGone, asyncio.CancelledError):
@@ -260,61 +261,33 @@ class MqliteBroker:
         return await lane(partial(rpc.call, request, context))
 
     async def _receive(
-        self, request: wire.ReceiveRequest, context: Context, receive: Receive
+        self, request: wire.ReceiveRequest, context: Context, receive: Receive, authorization: bytes
     ) -> wire.MessagesResponse:
         """Claim messages; if there are none, wait until there are some, or for the given time."""
-        seconds = wait_seconds(request)
-        if not seconds:
-            response: wire.MessagesResponse = await self._run(RECEIVE, request, context)
-            return response
-        ends_at = time.monotonic() + seconds
-        polls = self._started().polls
+        runtime = self._started()
+        polls = runtime.polls
+        ends_at = time.monotonic() + wait_seconds(request)
         disconnect = asyncio.ensure_future(_disconnected(receive))
+        claim = partial(_claim_if_connected, request, context, disconnect)
         try:
-            response = await self._wait_and_claim(request, context, disconnect, ends_at)
-            while not response.messages and not polls.closed and time.monotonic() < ends_at:
-                response = await self._wait_and_claim(request, context, disconnect, ends_at)
+            while True:
+                woken = runtime.loop.create_future()
+                with polls.waiting(request.queue, partial(_finish_from_thread, woken)) as waiter:
+                    response: wire.MessagesResponse = await runtime.write(claim)
+                    if response.messages or (left := ends_at - time.monotonic()) <= 0:
+                        break
+                    polls.watch()
+                    await asyncio.wait(
+                        (woken, disconnect), timeout=left, return_when=asyncio.FIRST_COMPLETED
+                    )
+                    await self._authenticate(authorization)  # the key may have been revoked
+                    if disconnect.done() or not waiter.take_wake():
+                        break
         finally:
             disconnect.cancel()
+        if response.messages:
+            polls.wake_after_success(request.queue)
         return response
-
-    async def _wait_and_claim(
-        self,
-        request: wire.ReceiveRequest,
-        context: Context,
-        disconnect: "asyncio.Future[None]",
-        ends_at: float,
-    ) -> wire.MessagesResponse:
-        """Register, claim, and if there is nothing wait for a commit or the end, and claim again.
-
-        A message that is stored after the first claim wakes the request, so that none is missed.
-        """
-        runtime = self._started()
-        woken = asyncio.Event()
-        waiter = Waiter(request.queue, partial(_set_from_any_thread, runtime.loop, woken))
-        runtime.polls.add(waiter)
-        try:
-            response: wire.MessagesResponse = await self._run(RECEIVE, request, context)
-            if response.messages:
-                runtime.polls.wake_after_success(request.queue)
-                return response
-            runtime.polls.watch()
-            wake = asyncio.ensure_future(woken.wait())
-            await asyncio.wait(
-                (wake, disconnect),
-                timeout=max(0.0, ends_at - time.monotonic()),
-                return_when=asyncio.FIRST_COMPLETED,
-            )
-            wake.cancel()
-            if disconnect.done():
-                raise ClientGone
-            if waiter.take_wake():
-                response = await self._run(RECEIVE, request, context)
-                if response.messages:
-                    runtime.polls.wake_after_success(request.queue)
-            return response
-        finally:
-            runtime.polls.remove(waiter)
 
     async def _lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle the start and the end of the server, with the application if it does so, too."""
@@ -368,9 +341,18 @@ def _signaled(
     previous(number, frame)
 
 
-def _set_from_any_thread(loop: asyncio.AbstractEventLoop, event: asyncio.Event) -> None:
+def _claim_if_connected(
+    request: wire.ReceiveRequest, context: Context, disconnect: "asyncio.Future[None]"
+) -> Any:
+    """Claim, unless the client has disconnected while the request waited for the writer."""
+    if disconnect.done():
+        raise ClientGone
+    return RECEIVE.call(request, context)
+
+
+def _finish_from_thread(future: "asyncio.Future[None]") -> None:
     with suppress(RuntimeError):  # the loop is closed
-        loop.call_soon_threadsafe(event.set)
+        future.get_loop().call_soon_threadsafe(future.set_result, None)
 
 
 def _header(headers: Mapping[bytes, bytes], name: str) -> str | None:

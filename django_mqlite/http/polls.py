@@ -7,7 +7,8 @@ of claims depends on the number of messages, and not on the number of requests t
 
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from threading import Lock, Thread
 
 from django.db import Error, connections
@@ -52,6 +53,16 @@ class Polls:
         self._wakeup: Wakeup | None = None
         self._thread: Thread | None = None
         self.closed = False
+
+    @contextmanager
+    def waiting(self, queue: str, wake: Callable[[], None]) -> Iterator[Waiter]:
+        """Register a waiter for the block. Claim inside it, so that no commit is missed."""
+        waiter = Waiter(queue, wake)
+        self.add(waiter)
+        try:
+            yield waiter
+        finally:
+            self.remove(waiter)
 
     def add(self, waiter: Waiter) -> None:
         """Register the waiter. Claim after this call, and watch() if there is nothing."""

@@ -6,7 +6,8 @@ request, its protection against cross-site requests, or its login.
 """
 
 import time
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial
 from threading import Event
 from typing import Any
 
@@ -27,7 +28,8 @@ from .broker import (
     too_large,
 )
 from .errors import invalid_argument
-from .polls import Polls, Waiter
+from .keys import Key
+from .polls import Polls
 from .verbs import RECEIVE, Context, wait_seconds
 
 MAX_WAIT = 5.0
@@ -74,42 +76,45 @@ def _reply(broker: Broker, request: HttpRequest, method: str, path: str) -> tupl
     if reply is not None:
         return reply, False
     try:
-        authorization = request.headers.get("Authorization", "").encode("latin-1", "replace")
-        keyring = broker.keyring
-        key = required(keyring.known_key(authorization) or keyring.stored_key(authorization))
+        key = _authenticate(broker, request)
         if path == "/metrics":
             return broker.metrics(key), False
         rpc = broker.rpc(method, path)
         rpc_request = decoded(rpc, _read_body(request), key)
         context = broker.context(key, request.headers.get)
         if rpc is RECEIVE:
-            response = _receive(rpc_request, context)
+            response = _receive(rpc_request, context, partial(_authenticate, broker, request))
             return Reply(200, wire.encode(response)), not response.messages
         return Reply(200, wire.encode(rpc.call(rpc_request, context))), False
     except Exception as error:  # noqa: BLE001 - every error is an answer
         return error_reply(error), False
 
 
-def _receive(request: wire.ReceiveRequest, context: Context) -> wire.MessagesResponse:
+def _authenticate(broker: Broker, request: HttpRequest) -> Key:
+    authorization = request.headers.get("Authorization", "").encode("latin-1", "replace")
+    keyring = broker.keyring
+    return required(keyring.known_key(authorization) or keyring.stored_key(authorization))
+
+
+def _receive(
+    request: wire.ReceiveRequest, context: Context, authenticate: Callable[[], Key]
+) -> wire.MessagesResponse:
     """Claim messages; if there are none, wait until there are some, or for the given time."""
-    response: wire.MessagesResponse = RECEIVE.call(request, context)
+    polls = _polls()
     ends_at = time.monotonic() + min(wait_seconds(request), MAX_WAIT)
-    while not response.messages and time.monotonic() < ends_at:
+    while True:
         woken = Event()
-        waiter = Waiter(request.queue, woken.set)
-        _polls().add(waiter)
-        try:
-            response = RECEIVE.call(request, context)
-            if response.messages:
-                _polls().wake_after_success(request.queue)
+        with polls.waiting(request.queue, woken.set) as waiter:
+            response: wire.MessagesResponse = RECEIVE.call(request, context)
+            if response.messages or (left := ends_at - time.monotonic()) <= 0:
                 break
-            woken.wait(max(0.0, ends_at - time.monotonic()))
-            if waiter.take_wake():
-                response = RECEIVE.call(request, context)
-                if response.messages:
-                    _polls().wake_after_success(request.queue)
-        finally:
-            _polls().remove(waiter)
+            polls.watch()
+            woken.wait(left)
+            authenticate()  # the key may have been revoked
+            if not waiter.take_wake():
+                break
+    if response.messages:
+        polls.wake_after_success(request.queue)
     return response
 
 

@@ -90,6 +90,11 @@ def connection_count(server) -> int:
     return sum(connection.status != psutil.CONN_LISTEN for connection in connections)
 
 
+def client_ports(server) -> set[int]:
+    connections = psutil.Process(server.popen.pid).net_connections("tcp")
+    return {connection.raddr.port for connection in connections if connection.raddr}
+
+
 def test_slow_bodies_hold_up_no_other_client(client, server, queue):
     before = connection_count(server)
     request = raw_request(client, "Send", queue=queue, messages=[{"body": b64(b"slow")}])
@@ -127,11 +132,11 @@ def test_large_requests_are_stored_beside_small_ones(client, queue):
 
 def test_a_thousand_idle_polls_claim_nothing_more_than_there_is(client, server, queue):
     request = raw_request(client, "Receive", queue=queue, wait_time_ms=20_000, receive_mode=1)
-    before = connection_count(server)
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
         for _ in range(POLLS):
             connection = stack.enter_context(connected(server, request))
             selector.register(connection, selectors.EVENT_READ)
+        ports = {key.fileobj.getsockname()[1] for key in selector.get_map().values()}
         numbers = client.send(queue, *(b"%d" % number for number in range(20)))
 
         answers: list[dict] = []
@@ -144,9 +149,9 @@ def test_a_thousand_idle_polls_claim_nothing_more_than_there_is(client, server, 
         assert sorted(received) == numbers
         assert client.stats(queue)["total"] == 0
 
-    wait_until(lambda: connection_count(server) <= before, "the connections to be closed")
-    for _ in range(10):
-        client.stats(queue)  # meanwhile the broker ends the polls of the closed connections
+    with connected(server, raw_request(client, "Stats", queue=queue)) as last:
+        answer_of(last)  # connections are accepted in order, so all polls have been accepted
+    wait_until(lambda: not ports & client_ports(server), "the connections to be closed")
     (number,) = client.send(queue, b"after them")
     assert client.numbers(queue, state="active") == [number]
 

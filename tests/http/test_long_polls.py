@@ -5,17 +5,21 @@ import json
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 from django.db import connections
+from django.test import RequestFactory
 
-from django_mqlite.http import wire
+from django_mqlite import enqueue
+from django_mqlite.http import views, wire
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.keys import Keyring
 from django_mqlite.http.polls import Polls, Waiter
 from django_mqlite.http.verbs import wait_seconds
 from django_mqlite.http.writer import Writer
+from django_mqlite.models import AccessKey, Message
 from tests.http.serving import lease_of
 from tests.support.waiting import PATIENCE, wait_until
 
@@ -197,8 +201,6 @@ def test_closing_wakes_every_request_and_later_ones(polls):
 
 @pytest.mark.django_db(transaction=True)
 def test_one_thread_watches_for_every_request(queue):
-    from django_mqlite import enqueue  # noqa: PLC0415 - needs the apps
-
     woken = threading.Event()
     polls = Polls("default")
     try:
@@ -214,8 +216,6 @@ def test_one_thread_watches_for_every_request(queue):
 @pytest.mark.django_db(transaction=True)
 def test_number_of_claims_depends_on_the_messages_and_not_on_the_requests(queue, monkeypatch):
     """Forty requests wait twice for one message; each claims once before it waits."""
-    from django_mqlite import enqueue  # noqa: PLC0415 - needs the apps
-
     claims = []
     submit = Writer.submit
 
@@ -224,15 +224,14 @@ def test_number_of_claims_depends_on_the_messages_and_not_on_the_requests(queue,
         submit(writer, job)
 
     monkeypatch.setattr(Writer, "submit", counting)
-    broker = Broker(using="default", keyring=Keyring(using="default", is_open=True), cors="")
-    app = MqliteBroker(broker=broker)
+    app = application(is_open=True)
 
     async def run():
         requests = [asyncio.ensure_future(receive_from(app)) for _ in range(40)]
         await until(lambda: len(claims) == 40)
-        await asyncio.to_thread(enqueue_and_close, enqueue)
+        await asyncio.to_thread(enqueue_and_close)
         _, pending = await asyncio.wait(requests, return_when=asyncio.FIRST_COMPLETED)
-        await asyncio.to_thread(enqueue_and_close, enqueue)
+        await asyncio.to_thread(enqueue_and_close)
         _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
         app.end_polls()
         await asyncio.wait(pending)
@@ -243,7 +242,7 @@ def test_number_of_claims_depends_on_the_messages_and_not_on_the_requests(queue,
     assert len(claims) < 70  # 40, and about 5 for each message
 
 
-def enqueue_and_close(enqueue):
+def enqueue_and_close():
     enqueue("jobs", None)
     connections.close_all()
 
@@ -254,21 +253,108 @@ async def until(condition):
             await asyncio.sleep(0.01)
 
 
-async def receive_from(app):
-    """Send a Receive that waits to the application; return its answer."""
-    body = json.dumps({"queue": "jobs", "wait_time_ms": LONG}).encode()
+@pytest.mark.rule("19.4")
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("wait_time_ms", [0, LONG])
+@pytest.mark.parametrize("receive_mode", [0, 1], ids=["lease", "delete"])
+def test_client_that_vanishes_behind_other_writes_claims_nothing(queue, wait_time_ms, receive_mode):
+    message = enqueue("jobs", None)
+    app = application(is_open=True)
+
+    async def run():
+        release, gone = threading.Event(), asyncio.Event()
+        writing = asyncio.ensure_future(app._started().write(release.wait))
+        request = asyncio.ensure_future(
+            receive_from(app, gone=gone, wait_time_ms=wait_time_ms, receive_mode=receive_mode)
+        )
+        await gone.wait()
+        release.set()
+        await asyncio.gather(writing, request)
+        app.close()
+
+    asyncio.run(run())
+
+    assert Message.objects.get(pk=message.pk).delivery_count == 0
+
+
+def poll_asgi(secret):
+    async def run():
+        app = application()
+        with closing(app):
+            return await receive_from(app, secret=secret)
+
+    return asyncio.run(run())
+
+
+def poll_wsgi(secret):
+    request = RequestFactory(headers={"Authorization": secret}).post(
+        "/", {"queue": "jobs", "wait_time_ms": LONG}, content_type="application/json"
+    )
+    try:
+        return json.loads(views.serve(request, "mqlite.v1.QueueService/Receive").content)
+    finally:
+        views._polls().close()
+        views._polls.cache_clear()
+        connections.close_all()
+
+
+@pytest.fixture(params=[poll_asgi, poll_wsgi])
+def waiting(request, transactional_db, queue, threads, monkeypatch):
+    """The future answer to a request with the key "app" that has found the queue empty."""
+    is_waiting, watch = threading.Event(), Polls.watch
+    monkeypatch.setattr(Polls, "watch", lambda polls: (watch(polls), is_waiting.set()))
+    monkeypatch.setattr(views, "_broker", lambda: application().broker)
+    monkeypatch.setattr(views, "MAX_WAIT", PATIENCE)
+    answer = threads.submit(request.param, AccessKey.objects.create_key("app", listen=["*"]).secret)
+    assert is_waiting.wait(PATIENCE)
+    return answer
+
+
+@pytest.mark.rule("19.4")
+def test_commit_answers_the_request_that_is_waiting(waiting):
+    message = enqueue("jobs", None)
+
+    assert waiting.result(PATIENCE)["messages"][0]["seq_number"] == message.pk
+
+
+@pytest.mark.rule("19.4")
+def test_key_that_is_revoked_while_its_request_waits_claims_nothing(waiting, clock):
+    AccessKey.objects.revoke("app")
+    clock.advance(5)
+
+    message = enqueue("jobs", None)
+
+    assert waiting.result(PATIENCE)["code"] == "unauthenticated"
+    assert Message.objects.get(pk=message.pk).delivery_count == 0
+
+
+def application(*, is_open=False):
+    keyring = Keyring(using="default", is_open=is_open)
+    return MqliteBroker(broker=Broker(using="default", keyring=keyring, cors=""))
+
+
+async def receive_from(app, *, secret="", gone=None, **fields):
+    """Send a Receive to the application and return its answer.
+
+    With `gone`, the client disconnects after its request and sets that event.
+    """
+    body = json.dumps({"queue": "jobs", "wait_time_ms": LONG, **fields}).encode()
+    headers = [(b"authorization", secret.encode())]
     path = "/mqlite.v1.QueueService/Receive"
-    scope = {"type": "http", "method": "POST", "path": path, "headers": []}
+    scope = {"type": "http", "method": "POST", "path": path, "headers": headers}
     events = [{"type": "http.request", "body": body}]
     sent = []
 
     async def receive():
         if events:
             return events.pop()
-        return await asyncio.Event().wait()
+        if gone is None:
+            await asyncio.Event().wait()
+        gone.set()
+        return {"type": "http.disconnect"}
 
     async def send(event):
         sent.append(event)
 
     await app(scope, receive, send)
-    return json.loads(sent[1]["body"])
+    return json.loads(sent[1]["body"]) if sent else None
