@@ -22,7 +22,8 @@ def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int 
         )
     if "\0" in value:
         raise ValueError(f"{name} must not contain NUL characters: {safe_repr(value)}")
-    encode_text(value, name)
+    if not value.isascii():
+        encode_text(value, name)
     return str.__str__(value)
 
 

@@ -100,19 +100,28 @@ def hint_for(value: Any) -> str:
     return f"; {hint}" if hint else ""
 
 
+def _strict(encoder: Encoder) -> json.JSONEncoder:
+    return encoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+_PLAIN = _strict(json.JSONEncoder)
+
+CONVERTED_KEY = re.compile(r'"(?:-?[0-9][0-9.e+-]*|true|false|null)":')
+"""A key that may have been a number, a bool or None before it was encoded."""
+
+
 def encode_json(value: Any, name: str, encoder: Encoder | None = None) -> str:
     """Return `value` as compact, strict JSON; errors contain the path of the value in `name`."""
     try:
-        text = json.dumps(
-            value, cls=encoder, ensure_ascii=False, allow_nan=False, separators=(",", ":")
-        )
+        text = (_PLAIN if encoder is None else _strict(encoder)).encode(value)
         text.encode()
     except RecursionError as error:
         raise ValueError(f"{name} is nested too deeply for JSON") from error
     except (TypeError, ValueError) as error:
         check_values(value, name, encoder)
         raise ValueError(f"{name}: {error}") from error  # a circular reference
-    check_keys(value, name)
+    if CONVERTED_KEY.search(text):
+        check_keys(value, name)
     return text
 
 

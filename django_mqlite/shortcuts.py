@@ -77,4 +77,4 @@ async def apublish(
 def _messages(using: str | None) -> "MessageManager[Message]":
     """Return the manager; look up the model now, because apps may not be ready at import."""
     message: type[Message] = apps.get_model("django_mqlite", "Message")
-    return message.objects.db_manager(using)
+    return message.objects if using is None else message.objects.db_manager(using)

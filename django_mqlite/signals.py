@@ -10,9 +10,10 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from django.db import connections
 from django.dispatch import Signal
 
-from .doorbell import ring_doorbell
+from .doorbell import ring_after_commit
 from .formatting import printable
 from .guard import get_logger
 from .store.rows import Released
@@ -110,7 +111,7 @@ def send_released_after_commit(
                 error=text,
                 requested=False,
             )
-    after_commit(using, partial(ring_doorbell, using))
+    ring_after_commit(connections[using])
 
 
 def send_dead_letter_after_commit(

@@ -8,7 +8,6 @@ and several times. Names and attributes follow the semantic conventions for mess
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import cache, wraps
 from typing import Any, ParamSpec, TypeVar
 
@@ -36,6 +35,15 @@ def _api() -> Any:
     return trace, context, tracecontext.TraceContextTextMapPropagator()
 
 
+def _has_provider() -> bool:
+    """Return whether spans are recorded: many projects have the API only as a dependency."""
+    if _api() is None:
+        return False
+    trace = _api()[0]
+    provider = call_guarded(trace.get_tracer_provider, lambda error: None)
+    return type(provider) is not trace.ProxyTracerProvider
+
+
 def _tracer() -> Any:
     trace, *_ = _api()
     return trace.get_tracer("django_mqlite")
@@ -55,7 +63,7 @@ def with_trace(message: NewMessage) -> NewMessage:
     encoded = json.dumps({**properties, **carrier}, ensure_ascii=False)
     if len(encoded.encode()) > MAX_PROPERTIES:
         return message
-    return replace(message, properties=encoded)
+    return message._replace(properties=encoded)
 
 
 def current_trace() -> dict[str, str]:
@@ -87,7 +95,7 @@ def traced(verb: Callable[P, R]) -> Callable[P, R]:
 
     @wraps(verb)
     def call(*args: P.args, **kwargs: P.kwargs) -> R:
-        if _api() is None:
+        if not _has_provider():
             return verb(*args, **kwargs)
         destination = args[1] if len(args) > 1 else kwargs.get("queue", kwargs.get("topic"))
         span = call_guarded(lambda: _start_send(verb.__name__, destination), lambda error: None)
@@ -128,19 +136,17 @@ def _record_message(span: Any, result: Any) -> None:
 
 
 def _inject() -> dict[str, str]:
-    _, _, propagator = _api()
+    _, context, propagator = _api()
     carrier: dict[str, str] = {}
-    propagator.inject(carrier)
+    if context.get_current():
+        propagator.inject(carrier)
     return carrier
 
 
 @contextmanager
 def delivery_span(message: Any) -> Iterator[Finish]:
     """Run the block in a span for a delivery; yield the function that records its error."""
-    if _api() is None:
-        yield lambda error: None
-        return
-    span = call_guarded(lambda: _start(message), lambda error: None)
+    span = call_guarded(lambda: _start(message), lambda error: None) if _has_provider() else None
     if span is None:
         yield lambda error: None
         return

@@ -52,8 +52,7 @@ class Lease:
     """True once the worker knows that the lease is lost. Read `message.lease` again for updates."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NewMessage:
+class NewMessage(NamedTuple):
     """A validated message that is not stored yet. Times and durations are in milliseconds.
 
     If `ttl_ms` or `max_delivery_count` is 0, only the queue's limit applies.

@@ -5,6 +5,7 @@ fails costs latency only, because processes that wait for it also poll slowly.
 """
 
 from pathlib import Path
+from types import MethodType
 from typing import Any, Protocol
 
 from django.db import connections
@@ -17,7 +18,7 @@ __all__ = [
     "database_path",
     "open_doorbell",
     "poll_interval",
-    "ring_doorbell",
+    "ring_after_commit",
     "sidecar",
 ]
 
@@ -35,10 +36,23 @@ class Doorbell(Protocol):
     def close(self) -> None: ...
 
 
-def ring_doorbell(using: str) -> None:
-    """Wake the processes that wait. Call it after the commit."""
-    connection = connections[using]
-    _BY_VENDOR[connection.vendor].ring(connection)
+RECENT_HOOKS = 16
+"""The number of commit hooks that are searched for a ring, so that the search stays short."""
+
+
+def ring_after_commit(connection: Any) -> None:
+    """Wake the processes that wait: after the open transaction commits, or now if there is none.
+
+    The messages of a transaction share one ring. Django does not notice the commit of a caller that
+    has turned autocommit off, so workers find its messages when they poll.
+    """
+    ring = _BY_VENDOR[connection.vendor].ring
+    if connection.in_atomic_block:
+        hook = MethodType(ring, connection)  # unlike a partial, it is equal to an earlier one
+        if hook not in [function for _, function, _ in connection.run_on_commit[-RECENT_HOOKS:]]:
+            connection.on_commit(hook, robust=True)
+    elif connection.autocommit:
+        ring(connection)
 
 
 def open_doorbell(using: str) -> Doorbell | None:

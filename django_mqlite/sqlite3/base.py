@@ -1,11 +1,15 @@
 """The database wrapper: Django's, with fair write locking and defaults for concurrent writers."""
 
+import re
+from asyncio import _get_running_loop
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from itertools import chain
+from types import FunctionType
 from typing import Any
 
 from django.db.backends.sqlite3 import base
+from django.db.backends.utils import CursorWrapper
 
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
@@ -77,11 +81,51 @@ class DatabaseWrapper(base.DatabaseWrapper):
     def create_cursor(self, name: str | None = None) -> Any:
         return self.connection.cursor(factory=DjangoCursor)
 
+    @property
+    def is_unobserved(self) -> bool:
+        """True if Django's cursor would only pass a statement on: not log, wrap or refuse it.
+
+        Monitoring tools and test frameworks replace methods of the connection or of the cursor.
+        """
+        return (
+            self.connection is not None
+            and not (self.execute_wrappers or self.needs_rollback or self.queries_logged)
+            and "cursor" not in self.__dict__
+            and _are_original(
+                type(self).cursor, type(self).ensure_connection, CursorWrapper.execute
+            )
+            and _get_running_loop() is None
+        )
+
+    def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
+        """Execute a statement without Django's cursor; return its rows and its row count."""
+        with self.wrap_database_errors:
+            cursor = Cursor(self.connection)
+            try:
+                cursor.execute(_with_named_placeholders(sql), params)
+                return cursor.fetchall(), cursor.rowcount
+            finally:
+                cursor.close()
+
     def _set_autocommit(self, autocommit: bool) -> None:
         """Without autocommit, let the driver begin transactions in `transaction_mode`."""
         level = None if autocommit else (self.transaction_mode or "")
         with self.wrap_database_errors:
             self.connection.isolation_level = level
+
+
+@lru_cache(maxsize=8, typed=True)  # typed, because a proxy of a function is equal to it
+def _are_original(*methods: Any) -> bool:
+    return all(
+        type(method) is FunctionType
+        and method.__globals__["__name__"].startswith(("django.db.", "django.utils."))
+        for method in methods
+    )
+
+
+@lru_cache(maxsize=512)
+def _with_named_placeholders(sql: str) -> str:
+    return _convert(sql, tuple(re.findall(r"%\((\w+)\)s", sql)))
 
 
 def _journal_mode(connection: Any, pragma: str) -> str:

@@ -53,7 +53,8 @@ class Statement:
     """A whole SQL statement; values are bound as `%(name)s`.
 
     Its methods own every cursor. An undrained `RETURNING` is a held write lock, so rows are fetched
-    completely before the first is returned.
+    completely before the first is returned. On the package's own engine, they bypass Django's
+    cursor while nothing observes it.
 
     Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated statistics, the
     planner would otherwise walk a partial index for each id.
@@ -75,10 +76,14 @@ class Statement:
         with reading_any_text(connection):
             return self._all(connection, params)
 
-    def _all(self, connection: Connection, params: dict[str, Any]) -> list[tuple[Any, ...]]:
+    def _all(self, connection: Any, params: dict[str, Any]) -> list[tuple[Any, ...]]:
+        rows: list[tuple[Any, ...]]
+        if getattr(connection, "is_unobserved", False):
+            rows, _ = connection.execute_directly(self.sql, params)
+            return rows
         with connection.cursor() as cursor:
             cursor.execute(self.sql, params)
-            rows: list[tuple[Any, ...]] = cursor.fetchall()
+            rows = cursor.fetchall()
         return rows
 
     def one(self, connection: Connection, **params: Any) -> tuple[Any, ...] | None:
@@ -91,9 +96,13 @@ class Statement:
         row = self.one(connection, **params)
         return row[0] if row else None
 
-    def run(self, connection: Connection, **params: Any) -> int:
+    def run(self, connection: Any, **params: Any) -> int:
         """Execute the statement and return the number of rows it changed."""
+        count: int
+        if getattr(connection, "is_unobserved", False):
+            _, count = connection.execute_directly(self.sql, params)
+            return count
         with connection.cursor() as cursor:
             cursor.execute(self.sql, params)
-            count: int = cursor.rowcount
+            count = cursor.rowcount
         return count

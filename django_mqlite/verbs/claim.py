@@ -10,14 +10,14 @@ from typing import Any
 from .. import timing
 from ..arguments import checked_ids, checked_integer, checked_text, optional_text
 from ..conf import get_settings
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..exceptions import QueueNotFound, TransactionRefused
 from ..limits import NO_LIMIT, QueueLimits
 from ..store import for_connection
 from ..store.rows import MessageRow
 from ..store.statement import NotUtf8, is_reading_any_text
 from ..timing import Duration
-from ..transactions import after_commit, in_callers_transaction, retry_conflicts, write_transaction
+from ..transactions import in_callers_transaction, retry_conflicts, write_transaction
 from ..types import Rejection
 from .any_text import retry_with_any_text
 from .async_twins import async_twin, has_async_twin
@@ -351,7 +351,7 @@ class ClaimVerbs(SettleVerbs[M]):
         for message in unreadable:
             self.settle(message, UNREADABLE)
         # The messages behind them can be claimed at once.
-        after_commit(self.database, partial(ring_doorbell, self.database))
+        ring_after_commit(self.connection)
         return [message for message in messages if message not in unreadable]
 
     def _instances(self, claimed: Claimed) -> list[M]:

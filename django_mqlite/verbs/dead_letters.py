@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from itertools import count
 from typing import Any
 
@@ -11,7 +10,7 @@ from django.db import models
 from .. import signals, timing
 from ..arguments import checked_id, checked_ids, checked_integer, checked_text, optional_text
 from ..conf import get_settings
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..exceptions import GroupRequired, MessageTooLarge, UniqueKeyTaken
 from ..guard import safe_repr
 from ..message import encode_again
@@ -19,7 +18,7 @@ from ..signals import send_count_after_commit
 from ..store import for_connection
 from ..store.rows import Redelivery
 from ..timing import Duration, milliseconds, moment
-from ..transactions import after_commit, retry_conflicts, write_transaction, yield_to_other_writers
+from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
 from ..types import BulkCount, ErrorCount
 from .base import BATCH, M, Verbs, from_rows, get_model, require_queue
 from .references import referenced, require_unreferenced
@@ -188,7 +187,7 @@ class DeadLetterVerbs(Verbs[M]):
             send_count_after_commit(
                 self.database, signals.messages_redriven, self.model, BulkCount(1)
             )
-            after_commit(self.database, partial(ring_doorbell, self.database))
+            ring_after_commit(self.connection)
             return get_model("Message").objects.db_manager(self.database).get(pk=new_id)
 
     def purge(self, ids: Iterable[int]) -> BulkCount:
@@ -318,7 +317,7 @@ class DeadLetterVerbs(Verbs[M]):
             else:
                 redriven = self._redrive_into(connection, redeliveries, into, now=now)
             send_count_after_commit(self.database, signals.messages_redriven, self.model, redriven)
-            after_commit(self.database, partial(ring_doorbell, self.database))
+            ring_after_commit(self.connection)
         return redriven
 
     def _redrive_into(

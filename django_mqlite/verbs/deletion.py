@@ -1,16 +1,15 @@
 """Delete messages that an operator no longer wants: empty a queue, prune completed messages."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from typing import Any
 
 from .. import signals, timing
 from ..arguments import checked_ids, checked_integer, checked_text, optional_text
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..signals import send_count_after_commit
 from ..store import for_connection
 from ..timing import Duration, milliseconds
-from ..transactions import after_commit, write_transaction, yield_to_other_writers
+from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount
 from .base import BATCH, M, Verbs, require_queue
 from .dead_letters import Progress
@@ -78,7 +77,7 @@ class DeletionVerbs(Verbs[M]):
         count = store.deletion.delete_waiting(connection, deletable) if deletable else 0
         send_count_after_commit(self.database, signals.messages_purged, self.model, count)
         if count:  # a message that arrived in the meantime may be the head of its line now
-            after_commit(self.database, partial(ring_doorbell, self.database))
+            ring_after_commit(self.connection)
         return BulkCount(count, kept)
 
     def prune_completed(

@@ -1,14 +1,12 @@
 """Enqueue and publish messages."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import partial
 from secrets import token_hex
 from typing import Any, Unpack
 
 from ..arguments import checked_text
 from ..conf import get_settings
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..filters import filter_variables, matches
 from ..guard import safe_repr
@@ -17,11 +15,13 @@ from ..names import suggestion
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
 from ..tracing import traced, with_trace
-from ..transactions import after_commit, retry_conflicts, write_lock, write_transaction
+from ..transactions import retry_conflicts, write_lock, write_transaction
 from ..types import NewMessage, State
 from .async_twins import async_twin, has_async_twin
 from .base import M, Verbs, duplicate_of, from_rows, from_stored
 from .sweeps import end_expired
+
+OPTIONS = frozenset(MessageOptions.__annotations__)
 
 CHUNK_ROWS = 1_000
 CHUNK_BYTES = 16 * 1024 * 1024
@@ -84,6 +84,8 @@ def _store_chunk(
     connection: Any, chunk: Sequence[NewMessage], *, now: int
 ) -> Sequence[Stored | Duplicate]:
     """Store messages of one queue in one statement: the first message of each unused unique key."""
+    if all(message.unique_key is None for message in chunk):
+        return _store_new(connection, chunk, now=now)
     holders = _holders(connection, chunk, now=now)
     first_index = {m.unique_key: index for index, m in reversed(list(enumerate(chunk)))}
     new_indexes = [
@@ -172,7 +174,7 @@ class EnqueueVerbs(Verbs[M]):
         if stored is None:
             with write_transaction(self.database) as (connection, now):
                 stored = store_unless_duplicate(connection, new, now=now)
-        self._ring_after_commit()
+        ring_after_commit(connection)
         return self._instance(new, stored, now)
 
     aenqueue = async_twin(enqueue)
@@ -191,7 +193,7 @@ class EnqueueVerbs(Verbs[M]):
         queue = checked_text(queue, "queue")
         new_messages = self._new_messages(queue, items, common)
         stored, now = self._store_many(queue, new_messages)
-        self._ring_after_commit()
+        ring_after_commit(self.connection)
         return [
             self._instance_or_conflict(new, result, now)
             for new, result in zip(new_messages, stored, strict=True)
@@ -215,9 +217,9 @@ class EnqueueVerbs(Verbs[M]):
         message = self._new_message(topic, data, options)
         with write_transaction(self.database) as (connection, now):
             queues = _matching_queues(_routes(connection, topic), message, now)
-            new_messages = [replace(message, queue=queue) for queue in queues]
+            new_messages = [message._replace(queue=queue) for queue in queues]
             stored = [_store(connection, new, now) for new in new_messages]
-        self._ring_after_commit()
+        ring_after_commit(connection)
         return [
             self._instance(new, result, now)
             for new, result in zip(new_messages, stored, strict=True)
@@ -256,11 +258,11 @@ class EnqueueVerbs(Verbs[M]):
         with write_transaction(self.database) as (connection, now):
             routes = _routes(connection, topic)
             copies = [
-                [replace(message, queue=queue) for queue in _matching_queues(routes, message, now)]
+                [message._replace(queue=queue) for queue in _matching_queues(routes, message, now)]
                 for message in messages
             ]
             stored = [[_store_copy(connection, copy, now) for copy in batch] for batch in copies]
-        self._ring_after_commit()
+        ring_after_commit(connection)
         return [
             [
                 self._instance_or_conflict(new, result, now)
@@ -282,9 +284,9 @@ class EnqueueVerbs(Verbs[M]):
         ]
 
     def _new_message(self, queue: str, data: Any, options: MessageOptions) -> NewMessage:
-        known = MessageOptions.__annotations__
-        for name in options.keys() - known.keys():
-            raise TypeError(f"a message has no option {name!r}{suggestion(name, known)}")
+        for name in options:
+            if name not in OPTIONS:
+                raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
         settings = get_settings()
         return with_trace(
             new_message(
@@ -309,10 +311,6 @@ class EnqueueVerbs(Verbs[M]):
             message.duplicate = True  # type: ignore[attr-defined]
             return message
         return from_stored(self.model, self.database, new, stored, now=now)
-
-    def _ring_after_commit(self) -> None:
-        alias = self.database
-        after_commit(alias, partial(ring_doorbell, alias))
 
 
 def _routes(connection: Any, topic: str) -> list[Route]:

@@ -5,11 +5,11 @@ from functools import partial
 from typing import Any
 
 from ..arguments import checked_id, checked_ids, checked_integer, checked_text, optional_text
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..guard import safe_repr
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
 from ..store import for_connection
-from ..transactions import after_commit, retry_conflicts, write_transaction, yield_to_other_writers
+from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
 from ..types import UNFINISHED, State, fingerprint
 from .any_text import retry_with_any_text
 from .async_twins import async_twin, has_async_twin
@@ -48,7 +48,7 @@ class OperationVerbs(Verbs[M]):
             store = for_connection(connection)
             activated = store.operations.RUN_NOW.run(connection, id=checked_id(id), now=now) > 0
             if activated:
-                after_commit(self.database, partial(ring_doorbell, self.database))
+                ring_after_commit(self.connection)
         return activated
 
     arun_now = async_twin(run_now)
@@ -197,7 +197,7 @@ class OperationVerbs(Verbs[M]):
                     using, message, self.model, reason="Discarded", description=description
                 )
             if discarded:
-                after_commit(using, partial(ring_doorbell, using))
+                ring_after_commit(connection)
         return len(discarded)
 
     @retry_conflicts
@@ -206,7 +206,7 @@ class OperationVerbs(Verbs[M]):
             store = for_connection(connection)
             count = store.operations.activate(connection, ids, now=now, queue=queue)
             if count:
-                after_commit(self.database, partial(ring_doorbell, self.database))
+                ring_after_commit(self.connection)
         return count
 
     def _in_batches_of_ids(

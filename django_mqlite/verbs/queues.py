@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -10,14 +9,14 @@ from django.core.exceptions import ImproperlyConfigured
 from .. import timing
 from ..arguments import checked_text
 from ..conf import get_settings, queue_columns, queue_config
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..guard import safe_repr
 from ..handlers import queues_of_kinds
 from ..limits import QueueLimits
 from ..names import checked_name
 from ..store import for_connection
-from ..transactions import after_commit, write_transaction, yield_to_other_writers
+from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, QueueStats, WorkerRecord
 from .base import BATCH, M, Verbs, require_queue
 from .references import naming_references
@@ -154,7 +153,7 @@ class QueueVerbs(Verbs[M]):
             changed = store.queues.PAUSE_QUEUE.run(connection, name=name, paused=paused, now=now)
             if not changed:
                 require_queue(connection, name)
-            after_commit(self.database, partial(ring_doorbell, self.database))
+            ring_after_commit(self.connection)
         queue.paused = paused
         return changed > 0
 
@@ -290,7 +289,7 @@ def _declare(connection: Any, name: str, config: QueueConfig, *, now: int) -> bo
         _keep_tokens(connection, name, config, now=now)
     is_written = store.queues.declare_queue(connection, name, config, now=now)
     if is_written:
-        after_commit(connection.alias, partial(ring_doorbell, connection.alias))
+        ring_after_commit(connection)
     return is_written
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from .. import signals
 from ..arguments import checked_integer
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..exceptions import ErrorDetails, Retry, describe_error, details_json, is_error
 from ..guard import safe_repr
 from ..signals import send_after_commit
@@ -111,7 +111,7 @@ def settle(connection: Any, settlements: Sequence[Settlement], *, now: int) -> l
         for settlement, lease in zip(settlements, leases, strict=True)
     ]
     if any(_makes_room(settlement.message) for settlement in settlements):
-        after_commit(connection.alias, partial(ring_doorbell, connection.alias))
+        ring_after_commit(connection)
     return held
 
 
@@ -177,7 +177,7 @@ def _settle_one(connection: Any, settlement: Settlement, lease: Lease, *, now: i
             error=_description(settlement),
             requested=_is_requested(settlement.error),
         )
-        after_commit(connection.alias, partial(ring_doorbell, connection.alias))
+        ring_after_commit(connection)
     return True
 
 

@@ -1,19 +1,18 @@
 """The sweeps of the reaper; each call handles one bounded batch in one transaction."""
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any
 
 from django.db import connections
 
 from .. import timing
 from ..conf import get_settings
-from ..doorbell import ring_doorbell
+from ..doorbell import ring_after_commit
 from ..guard import get_logger
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
 from ..store import for_connection
 from ..store.rows import Bounds, LinePosition, Released
-from ..transactions import after_commit, write_transaction
+from ..transactions import write_transaction
 from ..types import Lease
 from .any_text import retry_with_any_text
 from .base import get_model
@@ -72,7 +71,7 @@ def activate_due(using: str, *, limit: int) -> int:
         store = for_connection(connection)
         count = store.sweeps.ACTIVATE_DUE.run(connection, now=now, limit=limit)
         if count:
-            after_commit(using, partial(ring_doorbell, using))
+            ring_after_commit(connection)
     return count
 
 
@@ -112,13 +111,13 @@ def _dead_letter_ttl_expired(connection: Any, ids: Sequence[int]) -> int:
         send_dead_letter_after_commit(
             using, message, model, reason="TTLExpired", description="its time to live was over"
         )
-    after_commit(using, partial(ring_doorbell, using))
+    ring_after_commit(connection)
     return len(expired)
 
 
 def _delete_ttl_expired(connection: Any, ids: Sequence[int]) -> int:
     using = connection.alias
-    after_commit(using, partial(ring_doorbell, using))
+    ring_after_commit(connection)
     with write_transaction(using) as (_, now):
         return for_connection(connection).sweeps.delete_ttl_expired(connection, ids, now=now)
 
@@ -221,7 +220,7 @@ def repair_lines(using: str, after: LinePosition) -> LinePosition:
         with write_transaction(using) as (connection, _):
             if store.sweeps.promote_first(connection, line):
                 logger.warning("group %r of queue %r had no head", line.line, line.queue)
-                after_commit(using, partial(ring_doorbell, using))
+                ring_after_commit(connection)
     return last
 
 

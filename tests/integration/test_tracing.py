@@ -40,7 +40,7 @@ def exporter(monkeypatch):
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(tracing, "_tracer", lambda: provider.get_tracer("test"))
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: provider)
     return exporter
 
 
@@ -263,7 +263,7 @@ def _run(executor, message):
 
 
 @pytest.mark.rule("22.2")
-def test_tracer_that_fails_does_not_fail_the_delivery(queue, handle, monkeypatch, caplog):
+def test_tracer_that_fails_does_not_fail_the_delivery(exporter, handle, monkeypatch, caplog):
     monkeypatch.setattr(tracing, "_tracer", lambda: None)
     handled = []
     handle(handled.append)

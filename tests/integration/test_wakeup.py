@@ -10,7 +10,6 @@ import pytest
 from django.db import connections, transaction
 
 from django_mqlite import enqueue
-from django_mqlite.doorbell import ring_doorbell
 from django_mqlite.doorbell import sqlite as doorbell_module
 from django_mqlite.doorbell.sqlite import FAST_POLL, SLOW_POLL, doorbell_path
 from django_mqlite.models import Message, Queue
@@ -150,6 +149,19 @@ def test_doorbell_rings_after_the_commit(queue, wakeup):
         assert not is_rung(wakeup)
 
 
+@has_doorbell
+def test_messages_of_a_transaction_share_one_ring(queue, wakeup):
+    with transaction.atomic():
+        with transaction.atomic():
+            enqueue("jobs", None)
+            transaction.set_rollback(True)
+        enqueue("jobs", None)
+        enqueue("jobs", None)
+        hooks = len(connections["default"].run_on_commit)
+
+    assert (hooks, is_rung(wakeup)) == (1, True)
+
+
 def refuse_watch(path):
     raise OSError(errno.EMFILE, "too many watches")
 
@@ -173,7 +185,7 @@ def test_database_without_a_file_has_no_doorbell(name, monkeypatch):
     monkeypatch.setitem(connections["default"].settings_dict, "NAME", name)
 
     assert doorbell_path(connections["default"]) is None
-    ring_doorbell("default")
+    doorbell_module.ring(connections["default"])
     with closing(Wakeup("default")) as wakeup:
         assert wakeup.poll_interval == FAST_POLL
 
@@ -182,7 +194,7 @@ def test_database_without_a_file_has_no_doorbell(name, monkeypatch):
 def test_ring_without_a_doorbell_creates_no_file(monkeypatch, tmp_path):
     monkeypatch.setitem(connections["default"].settings_dict, "NAME", tmp_path / "db.sqlite3")
 
-    ring_doorbell("default")
+    doorbell_module.ring(connections["default"])
 
     assert doorbell_path(connections["default"]) == Path(f"{tmp_path}/db.sqlite3-doorbell")
     assert list(tmp_path.iterdir()) == []

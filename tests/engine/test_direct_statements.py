@@ -1,0 +1,78 @@
+"""The queue bypasses Django's cursor only while nothing observes it."""
+
+from contextlib import contextmanager
+from functools import wraps
+from unittest.mock import patch
+
+import pytest
+from django.db import OperationalError, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
+from django.test.utils import CaptureQueriesContext
+
+from django_mqlite.store.statement import Statement
+from tests.support.engines import database
+
+ECHO = Statement("SELECT %(value)s || '%%'")
+
+
+@pytest.fixture
+def connection(django_db_blocker):
+    with django_db_blocker.unblock(), database("direct", ":memory:") as connection:
+        connection.ensure_connection()
+        assert connection.is_unobserved
+        yield connection
+
+
+@contextmanager
+def replaced(owner, name):
+    """Wrap a method as monitoring tools do; yield its calls."""
+    calls, original = [], getattr(owner, name)
+
+    @wraps(original)
+    def record(*arguments):
+        calls.append(arguments)
+        return original(*arguments)
+
+    with patch.object(owner, name, record):
+        yield calls
+
+
+@contextmanager
+def wrapped(connection):
+    calls = []
+    with connection.execute_wrapper(lambda execute, *call: calls.append(call) or execute(*call)):
+        yield calls
+
+
+OBSERVERS = {
+    "query log": CaptureQueriesContext,
+    "execute_wrapper": wrapped,
+    "cursor of the connection": lambda connection: replaced(connection, "cursor"),
+    "cursor of the class": lambda _: replaced(BaseDatabaseWrapper, "cursor"),
+    "ensure_connection": lambda _: replaced(BaseDatabaseWrapper, "ensure_connection"),
+    "execute": lambda _: replaced(CursorWrapper, "execute"),
+}
+
+
+@pytest.mark.parametrize("observer", OBSERVERS)
+def test_observer_sees_every_statement(connection, observer):
+    with OBSERVERS[observer](connection) as calls:
+        observed = ECHO.value(connection, value="a")
+        ECHO.run(connection, value="a")
+
+    assert len(calls) == 2
+    assert observed == ECHO.value(connection, value="a") == "a%"
+
+
+def test_direct_statement_raises_the_errors_of_django(connection):
+    with pytest.raises(OperationalError, match="no such table"):
+        Statement("SELECT 1 FROM nowhere").all(connection)
+
+
+def test_broken_transaction_refuses_statements(connection):
+    with transaction.atomic("direct"):
+        transaction.set_rollback(True, "direct")
+
+        with pytest.raises(transaction.TransactionManagementError):
+            ECHO.all(connection, value="a")
