@@ -240,13 +240,11 @@ def _check_transaction_mode(connection: Any) -> list[CheckMessage]:
 @with_link
 def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check journal mode, schema and the handlers' queues, if the database may be queried."""
+    if not settings_are_valid():
+        return []
     alias = checked_alias()
     connection = connections[alias]
-    if (
-        not settings_are_valid()
-        or connection.vendor not in VENDORS
-        or alias not in (databases or ())
-    ):
+    if connection.vendor not in VENDORS or alias not in (databases or ()):
         return []
     is_file = connection.vendor == "sqlite"
     try:

@@ -62,9 +62,11 @@ def check_deployment(**_: Any) -> list[CheckMessage]:
 @with_link
 def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Warn if an acknowledged commit may not be on the disk."""
+    if not settings_are_valid():
+        return []
     alias = checked_alias()
     connection = connections[alias]
-    if not settings_are_valid() or connection.vendor != "sqlite" or alias not in (databases or ()):
+    if connection.vendor != "sqlite" or alias not in (databases or ()):
         return []
     try:
         facts = for_connection(connection).storage.facts(connection)

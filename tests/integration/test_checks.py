@@ -96,6 +96,13 @@ def test_database_that_the_routers_do_not_choose_is_reported(settings, monkeypat
     assert "'queue'" in messages()["mqlite.W005"].msg
 
 
+def test_invalid_setting_is_reported_in_a_project_with_the_router(settings):
+    settings.DATABASE_ROUTERS = [MqliteRouter()]
+    settings.MQLITE = {"DATABASE": "nowhere"}
+
+    assert list(messages(databases=["default"])) == ["mqlite.E001"]
+
+
 def test_router_migrates_nothing_while_the_setting_is_invalid(settings):
     """The checks of models ask the router, and then the mistakes are reported."""
     settings.MQLITE = {"DATABASE": "nowhere"}
