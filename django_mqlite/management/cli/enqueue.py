@@ -1,7 +1,6 @@
 """Commands that store messages: enqueue and publish."""
 
 import json
-import re
 import sys
 from argparse import ArgumentParser
 from collections.abc import Iterator
@@ -10,6 +9,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from django_mqlite.exceptions import GroupRequired
 from django_mqlite.models import Message
 
 from .arguments import Options, Subcommand, duration, message_property
@@ -67,7 +67,7 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
 
 
 def _enqueue(options: Options, output: Output) -> None:
-    with _naming_options():
+    with _refusals():
         message = Message.objects.db_manager(options["database"]).enqueue(
             options["queue"], _data(options), **_message_options(options)
         )
@@ -90,7 +90,7 @@ def _stored(message: Message) -> str:
 
 def _publish(options: Options, output: Output) -> None:
     topic = options["topic"]
-    with _naming_options():
+    with _refusals():
         copies = Message.objects.db_manager(options["database"]).publish(
             topic, _data(options), **_message_options(options)
         )
@@ -106,27 +106,14 @@ def _publish(options: Options, output: Output) -> None:
     )
 
 
-OPTION_NAMES = {
-    **{name: f"--{name.replace('_', '-')}" for name in ENQUEUE_OPTIONS},
-    "group_id": "--group",
-    "properties": "--property",
-    "data": "DATA",
-    "queue": "QUEUE",
-    "topic": "TOPIC",
-}
-"""The argument of the command line for each argument of enqueue()."""
-ARGUMENT = re.compile(rf"^({'|'.join(OPTION_NAMES)})\b")
-
-
 @contextmanager
-def _naming_options() -> Iterator[None]:
-    """Convert errors of enqueue() to a CommandError that names the argument as it was typed."""
-    with as_command_error(RecursionError):
+def _refusals() -> Iterator[None]:
+    """Convert errors of enqueue() and publish() to a CommandError."""
+    with as_command_error(TypeError, RecursionError):
         try:
             yield
-        except (TypeError, ValueError) as error:
-            text = ARGUMENT.sub(lambda match: OPTION_NAMES[match[1]], str(error))
-            raise CommandError(text) from error
+        except GroupRequired as error:
+            raise CommandError(f"Queue {error.queue!r} is group_fifo: pass --group.") from error
 
 
 def _message_options(options: Options) -> dict[str, Any]:

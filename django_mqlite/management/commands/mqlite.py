@@ -1,11 +1,12 @@
 """manage.py mqlite: inspect and operate the queues, and maintain their file."""
 
+import re
 import shutil
 import textwrap
 from argparse import SUPPRESS, ArgumentParser, RawDescriptionHelpFormatter
 from typing import Any
 
-from django.core.management.base import DjangoHelpFormatter, no_translations
+from django.core.management.base import CommandError, DjangoHelpFormatter, no_translations
 
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
 from django_mqlite.management.cli.arguments import add_database, check_text
@@ -36,6 +37,7 @@ class Command(ShellCommand):
                 epilog=f"example:\n  manage.py {subcommand.example}",
             )
             subcommand.add_arguments(subparser)
+            subparser.set_defaults(argument_names=_argument_names(subparser))
             if subcommand.prints_json:
                 text = "print JSON, for scripts"
                 subparser.add_argument("--json", action="store_true", help=text)
@@ -46,8 +48,25 @@ class Command(ShellCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         output = self.output(options)
         check_text(options)
-        with as_command_error(ValueError):  # verbs check names and numbers again
-            SUBCOMMANDS[options["subcommand"]].run(options, output)
+        try:
+            with as_command_error(ValueError):  # verbs check names and numbers again
+                SUBCOMMANDS[options["subcommand"]].run(options, output)
+        except CommandError as error:
+            if isinstance(error.__cause__, TypeError | ValueError):
+                # These errors begin with the Python name of the argument.
+                names = options["argument_names"]
+                error.args = (
+                    re.sub(r"^\w+", lambda word: names.get(word[0], word[0]), str(error)),
+                )
+            raise
+
+
+def _argument_names(parser: ArgumentParser) -> dict[str, str]:
+    """Return the name of each argument on the command line, by its name in Python."""
+    return {
+        action.dest: next(iter(action.option_strings), action.dest.upper())
+        for action in parser._actions  # noqa: SLF001 - argparse has no public list
+    }
 
 
 def _description() -> str:

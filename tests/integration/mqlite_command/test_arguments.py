@@ -185,3 +185,23 @@ def test_shell_gets_an_exit_code_and_no_traceback(tmp_path, database, arguments,
 def test_refused_option_is_named_as_on_the_command_line(queue, arguments, text):
     with pytest.raises(CommandError, match=f"^{text}"):
         mqlite("enqueue", "jobs", "1", *arguments)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        (["redrive", "jobs", "--error-class", ""], "--error-class must"),
+        (["redrive", "jobs", "--limit", "1", "--rate", "1e-9"], "--rate must"),
+        (["release", "1", "--reason", "", "--yes"], "--reason must"),
+        (["discard", "--queue", "jobs", "--error-class", "", "--yes"], "--error-class must"),
+        (["list", "--after", "x"], "--after must"),
+        (["peek", ""], "QUEUE must"),
+        (["enqueue", "jobs", "NaN"], "DATA is"),
+        (["enqueue", "jobs", "1"], "Queue 'jobs' is group_fifo: pass --group."),
+    ],
+)
+def test_every_command_names_its_own_arguments(make_queue, arguments, text):
+    make_queue("jobs", ordering_mode="group_fifo")
+
+    with pytest.raises(CommandError, match=f"^{text}"):
+        mqlite(*arguments)
