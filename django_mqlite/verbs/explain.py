@@ -346,11 +346,15 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
 
 
 def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
+    words: dict[str, Any] = {"at": format_time(message.finished_at, now=now)}
+    if message.dead_letter_reason == "MaxDeliveryCountExceeded" and message.error_class:
+        # The description is the text of the last error, without its class.
+        words["description"] = short_error(message.error_class, message.error_message)
     return _explanation(
         message,
         "dead_lettered",
         _("became a dead letter at %(at)s: %(reason)s, %(description)s"),
-        {"at": format_time(message.finished_at, now=now)},
+        words,
         reason=message.dead_letter_reason or "?",
         description=message.dead_letter_description or _("without a description"),
         finished_at=iso(message.finished_at),

@@ -182,3 +182,9 @@ def test_message_id_shared_by_several_messages_is_refused(make_queue, command):
 
     with pytest.raises(CommandError, match=r"#1 of a, .*, #10 of j, …\. Pass a sequence number"):
         mqlite(command, "order-17")
+
+
+def test_why_names_the_error_class_of_a_dead_letter(queue):
+    enqueue_and_claim("jobs", max_delivery_count=1).abandon(error=KeyError("template_id"))
+
+    assert "MaxDeliveryCountExceeded, KeyError: 'template_id'" in mqlite("why", 1)
