@@ -3,10 +3,12 @@
 from argparse import ArgumentParser
 from collections.abc import Iterator
 
+from django_mqlite.arguments import optional_text
 from django_mqlite.formatting import state_label
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import State
+from django_mqlite.verbs.find import PARTS
 
 from .arguments import Options, Subcommand, count, state
 from .messages import SUMMARY, columns, document, row
@@ -26,11 +28,22 @@ LIST_COLUMNS = (
 )  # fmt: skip
 
 
+def _listed_state(text: str) -> str:
+    """Return a state, or "retrying" or "blocked", which the table shows as states."""
+    return text if text in PARTS else state(text)
+
+
 def _add_list_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    add("--state", type=state, metavar="STATE", help="only in this state, such as dead-lettered")
+    add(
+        "--state",
+        type=_listed_state,
+        metavar="STATE",
+        help="only in this state, such as dead-lettered",
+    )
     add("--group", metavar="ID", help="only of this group")
+    add("--error-class", metavar="CLASS", help="only if the last error is of this class")
     add(
         "--search",
         metavar="TEXT",
@@ -46,24 +59,28 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
 
 def _list(options: Options, output: Output) -> None:
     messages = Message.objects.db_manager(options["database"])
+    stored = messages.using(messages.database)
+    error_class = optional_text(options["error_class"], "error_class")
     page = messages.find(
         queue=options["queue"],
         state=options["state"],
         group=options["group"],
         text=options["search"],
+        among=stored.filter(error_class=error_class) if error_class else None,
         limit=options["limit"],
         after=options["after"],
     )
-    by_id = messages.using(messages.database).only(*SUMMARY).in_bulk(page.ids)
+    by_id = stored.only(*SUMMARY).in_bulk(page.ids)
     rows = [by_id[id] for id in page.ids if id in by_id]
     summaries = [{name: getattr(message, name) for name in SUMMARY} for message in rows]
     # A column that is the same in each row because of an option is left out.
     names = [name for name in LIST_COLUMNS if not options.get(name)]
+    searched = f" among the {page.searched:,} that were searched" if page.searched else ""
     output.answer_table(
         {"messages": summaries, "next": page.next},
         columns(names),
         [row(message, names) for message in rows],
-        empty="There are no such messages.",
+        empty=f"There are no such messages{searched}.",
     )
     if page.next is not None and not output.as_json:
         output.note(f"For the next page, add --after {page.next}")

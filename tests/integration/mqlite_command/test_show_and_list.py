@@ -26,6 +26,25 @@ def test_list_is_a_table_with_the_newest_first(queue):
     ]
 
 
+@pytest.mark.parametrize(
+    ("option", "ids"),
+    [("--error-class=KeyError", {1}), ("--state=retrying", {1, 2}), ("--state=blocked", {3})],
+)
+def test_list_filters_by_the_error_and_state_in_its_table(queue, option, ids):
+    enqueue_and_claim("jobs", group_id="a").abandon(delay=60, error=KeyError())
+    enqueue_and_claim("jobs").abandon(delay=60, error=OSError())
+    Message.objects.enqueue("jobs", 3, group_id="a")
+
+    assert {message["id"] for message in answer("list", option)["messages"]} == ids
+
+
+def test_list_reports_where_the_search_stopped(queue, monkeypatch):
+    monkeypatch.setattr("django_mqlite.verbs.find.MAX_SEARCHED", 100)
+    Message.objects.enqueue_many("jobs", range(101))
+
+    assert "among the 100 that were searched" in mqlite("list", "--error-class=KeyError")
+
+
 def test_list_has_stable_keys_in_json_and_reads_no_body(queue):
     columns = {"subject": "s", "group_id": "a", "message_id": "m", "correlation_id": "c"}
     message = Message.objects.enqueue("jobs", 1, delay=5, **columns)
