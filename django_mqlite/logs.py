@@ -6,6 +6,8 @@ import sys
 from contextvars import ContextVar
 from typing import Any, NamedTuple, Self
 
+from .formatting import printable
+
 
 class CurrentMessage(NamedTuple):
     """The message that is being handled in this thread or task."""
@@ -16,8 +18,8 @@ class CurrentMessage(NamedTuple):
 
     @classmethod
     def of(cls, message: Any) -> Self:
-        """Return the identifiers of the message."""
-        return cls(message.queue, message.pk, message.message_id)
+        """Return the identifiers of the message, with control characters escaped."""
+        return cls(message.queue, message.pk, message.message_id and printable(message.message_id))
 
 
 current_message: ContextVar[CurrentMessage | None] = ContextVar("current_message", default=None)

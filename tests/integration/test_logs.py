@@ -138,10 +138,12 @@ def test_control_characters_of_a_message_are_escaped(make_queue, records):
     enqueue("jobs", 1, subject=HOSTILE, message_id=HOSTILE)
 
     def fail(message):
+        shop.info("handles")
         raise RuntimeError(HOSTILE)
 
     assert run_handler(fail) == ProcessResult()
 
+    assert {record.message_id for record in records() if record.name == "shop"} == {ESCAPED}
     settled = [record for record in records() if "message #" in record.getMessage()]
     assert len(settled) == 2
     for record in settled:
