@@ -172,9 +172,9 @@ class MessageColumns(MessagePage):
 
     @admin.display(description=_("error"), empty_value=EMPTY)
     def error(self, letter: Any) -> str | None:
-        """Return the last error with its class, and the description unless it is the same text."""
+        """Return the last error with its class, and the description if it adds anything."""
         text, description = letter.last_error_text, letter.dead_letter_description
-        if description in (text, short_error(letter.error_class, text)):
+        if description and description in (short_error(letter.error_class, text) or ""):
             description = None
         description = description and content_of(letter).shown(description, letter, "error")
         texts = (self.last_error(letter), shortened(description))

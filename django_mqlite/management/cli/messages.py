@@ -90,9 +90,9 @@ def _marked_state(message: Message) -> Marked:
 def _cause(message: Message, description: str | None, error: str | None) -> str:
     """Return why a message died or failed: its reason, unless the error says more."""
     reason = message.dead_letter_reason
-    if error and reason in GENERAL_REASONS:
-        return error
     death = ": ".join(filter(None, (reason, description)))
+    if error and (reason in GENERAL_REASONS or error.endswith(f": {death}")):
+        return error
     return ", ".join(filter(None, (death, error)))
 
 

@@ -6,6 +6,7 @@ import re
 import pytest
 from django.utils import timezone
 
+from django_mqlite import Reject
 from django_mqlite.models import Message
 from django_mqlite.verbs import find
 from tests.support.verbs import (
@@ -400,3 +401,10 @@ def test_query_string_cannot_change_the_order(viewer, queue, django_assert_max_n
 
     (ids,) = [query["sql"] for query in queries if "mqlite_messages" in query["sql"]]
     assert "ORDER BY id DESC" in ids
+
+
+def test_description_of_a_rejection_is_shown_once(viewer, queue):
+    error = Reject("Unknown", "no article 17")
+    enqueue_and_claim("jobs").reject(error.reason, error.description, error=error)
+
+    assert viewer.get(DEAD_LETTERS).content.decode().count("no article 17") == 1

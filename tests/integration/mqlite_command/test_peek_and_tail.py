@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
 from tests.support.verbs import dead_letter, enqueue_and_claim, row_of
 
@@ -134,3 +135,10 @@ def test_tail_notes_that_dead_letters_may_be_missing(queue, between_polls, count
     mqlite("tail", "--dead", stderr=stderr)
 
     assert ("Only the last 100 dead letters" in stderr.getvalue()) == noted
+
+
+def test_description_of_a_rejection_is_shown_once(queue):
+    error = Reject("Unknown", "no article 17")
+    enqueue_and_claim("jobs").reject(error.reason, error.description, error=error)
+
+    assert mqlite("peek", "jobs", "--dead").count("no article 17") == 1
