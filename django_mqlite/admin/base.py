@@ -143,13 +143,13 @@ class BaseAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         class RefusedForm(form_class):  # type: ignore[misc, valid-type]
             def clean(self) -> Any:
                 cleaned = super().clean()
-                field = field_of(error)
+                field = field_of(error, self)
                 self.add_error(field if field in self.fields else None, nothing_changed(error))
                 return cleaned
 
         return RefusedForm
 
-    def field_of(self, error: Exception) -> str | None:
+    def field_of(self, error: Exception, form: Any) -> str | None:
         """Return the name of the form field that caused one of `reported_errors`, or None."""
         return None
 

@@ -360,7 +360,7 @@ class QueueAdmin(BaseAdmin):
 
     reported_errors = (ImproperlyConfigured, MqliteError, OperationalError)
 
-    def field_of(self, error: Exception) -> str | None:
+    def field_of(self, error: Exception, form: Any) -> str | None:
         # The form has validated the options, except that messages may need the ordering mode.
         return "ordering_mode" if isinstance(error, ImproperlyConfigured) else None
 

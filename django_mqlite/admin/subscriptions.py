@@ -149,8 +149,10 @@ class SubscriptionAdmin(BaseAdmin):
     def save_model(self, request: HttpRequest, obj: Any, form: Any, change: bool) -> None:
         Subscription.objects.subscribe(obj.topic, obj.subscription, filter=obj.filter)
 
-    def field_of(self, error: Exception) -> str | None:
-        return "subscription" if isinstance(error, NameConflict) else None
+    def field_of(self, error: Exception, form: Any) -> str | None:
+        if not isinstance(error, NameConflict):
+            return None
+        return "subscription" if error.name == form.cleaned_data.get("subscription") else "topic"
 
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False

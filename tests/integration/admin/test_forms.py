@@ -212,6 +212,12 @@ def test_invalid_subscription_is_refused_in_the_form(editor, db, field, value, e
     assert not Subscription.objects.exists()
 
 
+def test_taken_name_of_a_topic_is_reported_at_its_field(editor, queue):
+    page = text_of(editor.post(ADD, {"topic": "jobs", "subscription": "stock", "filter": ""}))
+
+    assert "is taken by" in error_of(page, "topic")
+
+
 def test_subscription_with_a_taken_name_leaves_nothing_behind(editor, queue):
     page = text_of(editor.post(ADD, {"topic": "orders", "subscription": "jobs", "filter": PLACED}))
 
