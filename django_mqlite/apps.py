@@ -16,6 +16,7 @@ from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
 from . import migrations
+from .logs import escape_tracebacks
 
 
 class MqliteConfig(AppConfig):
@@ -33,6 +34,7 @@ class MqliteConfig(AppConfig):
         from .signals import connect_logging  # noqa: PLC0415 - only when the apps are ready
 
         connect_logging()
+        escape_tracebacks()
         imported_backends()  # this package's backend registers its queues and message kind
         pre_migrate.connect(create_schema_without_migrations, sender=self)
         # flush sends post_migrate as well, so tests that truncate keep their queues.

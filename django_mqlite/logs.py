@@ -3,7 +3,9 @@
 import logging
 import os
 import sys
+from contextlib import suppress
 from contextvars import ContextVar
+from traceback import format_exception
 from typing import Any, NamedTuple, Self
 
 from .formatting import printable
@@ -39,6 +41,28 @@ class MessageFilter(logging.Filter):
             if not hasattr(record, name):
                 setattr(record, name, value)
         return True
+
+
+def escape_tracebacks() -> None:
+    """Escape control characters in the tracebacks that the package logs."""
+    for name in ("", ".admin", ".http", ".worker"):
+        logging.getLogger(f"django_mqlite{name}").addFilter(_escape_traceback)
+
+
+def _escape_traceback(record: logging.LogRecord) -> bool:
+    """Format the traceback in advance if the text of an error needs escaping."""
+    if record.exc_info:
+        with suppress(Exception):  # errors are foreign code; the log handler reports it
+            parts = format_exception(*record.exc_info)
+            escaped = [
+                "\n".join(map(printable, part.split("\n")))
+                if part[0].isspace()  # a frame, or the sentence between two errors
+                else printable(part[:-1]) + "\n"
+                for part in parts
+            ]
+            if escaped != parts:
+                record.exc_text = "".join(escaped).rstrip()
+    return True
 
 
 def configure_default_logging() -> None:

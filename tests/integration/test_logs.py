@@ -168,3 +168,13 @@ def test_requested_retry_is_not_logged_as_a_failure(queue, records, error, level
     (record,) = [record for record in records() if "delivered again" in record.getMessage()]
     assert record.levelno == level
     assert ("as its handler requested" in record.getMessage()) == (level == logging.INFO)
+
+
+@pytest.mark.parametrize("name", ["django_mqlite", "django_mqlite.http", "django_mqlite.worker"])
+def test_text_of_an_error_is_escaped_in_its_traceback(caplog, name):
+    error = RuntimeError("outer")
+    error.__cause__ = ValueError("a\nERROR forged\x1b[2J\u202e")
+
+    logging.getLogger(name).error("failed", exc_info=error)
+
+    assert r"ValueError: a\nERROR forged\x1b[2J\u202e" in caplog.text.splitlines()
