@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from django.contrib.admin.views.main import PAGE_VAR
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
 from django.http import HttpRequest, HttpResponse
 from django.shortcuts import redirect
 from django.urls import reverse
@@ -34,9 +34,23 @@ class DeadLetterAdmin(BaseMessageAdmin):
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
-        """Show the list, with the number of dead letters for each class of errors."""
+        """Show the list, with the number of dead letters for each class of errors.
+
+        A search for the name of such a class, which finds nothing else, leads to its filter.
+        """
         context = {"error_counts": self._error_counts(request)}
-        return super().changelist_view(request, {**context, **(extra_context or {})})
+        response = super().changelist_view(request, {**context, **(extra_context or {})})
+        changelist = getattr(response, "context_data", {}).get("cl")
+        term = request.GET.get(SEARCH_VAR, "").strip()
+        if (
+            term.isidentifier()
+            and changelist is not None
+            and not changelist.result_list
+            and self.get_queryset(request).filter(error_class=term).exists()
+        ):
+            query = {ErrorClassFilter.parameter_name: term}
+            return redirect(request.path + changelist.get_query_string(query | {SEARCH_VAR: None}))
+        return response
 
     def _error_counts(self, request: HttpRequest) -> list[tuple[str, str, int]]:
         """Return label, URL and count of the dead letters with each class of errors.

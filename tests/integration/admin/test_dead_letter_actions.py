@@ -249,3 +249,15 @@ def test_unsuitable_target_queue_is_reported(operator, queue, group_queue):
     text = text_after(operator)
     assert "Stopped by an error: 0 dead letters redriven. 1 were left. Queue" in text
     assert not LogEntry.objects.exists()
+
+
+def test_search_for_an_error_class_leads_to_its_filter(operator, letters):
+    Message.objects.enqueue("jobs", None)
+    message = claim_one("jobs")
+    message.reject("Broken", error=KeyError("template_id"))
+
+    response = operator.get(DEAD_LETTERS, {"q": "KeyError", "queue": "jobs"}, follow=True)
+
+    assert response.redirect_chain == [(f"{DEAD_LETTERS}?error_class=KeyError&queue=jobs", 302)]
+    assert [letter.pk for letter in response.context["cl"].result_list] == [message.pk]
+    assert operator.get(DEAD_LETTERS, {"q": "OSError"}).status_code == 200
