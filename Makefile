@@ -1,4 +1,6 @@
 PYTHON ?= python3
+# demo, serve and test also take DATABASE=postgresql, and then start a temporary server.
+DATABASE = sqlite
 BIN := .venv/bin
 INSTALLED := .venv/.installed
 PYTEST := $(BIN)/python -m pytest
@@ -13,13 +15,20 @@ help: ## Show this list
 	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1	\2/p' Makefile | expand -t 20
 
 demo: $(INSTALLED) ## Run the shop, kill a worker, and audit every order
-	@$(BIN)/python -m example_project.demo
+	@$(BIN)/python -m example_project.demo --database $(DATABASE)
 
 test: $(INSTALLED) ## Run the whole test suite
+ifeq ($(DATABASE),postgresql)
+	@MQLITE_TEST_ENGINE=postgresql $(PYTEST) -n 2 --dist loadgroup
+else
 	@$(PYTEST) -n 2 --dist loadgroup
+	@if $(BIN)/python -c 'from example_project.postgresql import *; exit(not find_binaries())'; \
+	then MQLITE_TEST_ENGINE=postgresql $(PYTEST) -n 2 --dist loadgroup -m postgresql_only; \
+	else echo "POSTGRESQL NOT TESTED: initdb was not found. On Debian: apt-get install postgresql"; fi
+endif
 
 serve: $(INSTALLED) ## Start the shop and a worker, and print their URLs
-	@$(BIN)/python -m example_project.serve $${PORT:+--port $$PORT}
+	@$(BIN)/python -m example_project.serve --database $(DATABASE) $${PORT:+--port $$PORT}
 
 lint: $(INSTALLED) ## Check style, types and layers
 	$(BIN)/ruff check

@@ -11,12 +11,6 @@ nox.options.default_venv_backend = "venv"
 
 DJANGOS_ENGINE = {"MQLITE_TEST_ENGINE": "django.db.backends.sqlite3"}
 POSTGRESQL = {"MQLITE_TEST_ENGINE": "postgresql"}
-
-# PostgreSQL is a preview: these are the tests that pass there so far.
-POSTGRESQL_TESTS = [
-    *("tests/store/postgresql", "tests/concurrency/test_arrivals.py"),
-    *(f"tests/integration/{name}.py" for name in ("test_wakeup", "test_server_checks")),
-]
 CURRENT_SQLITE = {"MQLITE_TEST_CURRENT_SQLITE": "1"}
 SQLITE_TESTS = [
     *("tests/store", "tests/conformance", "tests/plans", "tests/migrations", "tests/engine"),
@@ -61,11 +55,11 @@ def django_engine(session: nox.Session, django: str) -> None:
 
 
 @nox.session
-@nox.parametrize(("python", "django"), [("3.12", "6.0"), ("3.13", "6.1")])
+@nox.parametrize(("python", "django"), [("3.13", "6.1")])
 def postgresql(session: nox.Session, django: str) -> None:
-    """Run the tests that pass on PostgreSQL; fails if it is not installed."""
-    session.install("--editable", ".[dev]", f"Django~={django}.0")
-    session.run(*PYTEST, *(session.posargs or POSTGRESQL_TESTS), env=FEWER_EXAMPLES | POSTGRESQL)
+    """Run the tests on PostgreSQL; fail if it is not installed, or if a test is skipped."""
+    session.install("--editable", ".[dev,docs]", f"Django~={django}.0")
+    session.run(*PYTEST, "--no-skips", *session.posargs, env=POSTGRESQL)
 
 
 @nox.session(name="sqlite-current")

@@ -8,6 +8,7 @@ import os
 import pkgutil
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -15,6 +16,7 @@ from rich.console import Console
 from rich.table import Table
 
 import benchmarks
+from example_project.postgresql import running_server
 
 NOT_SCENARIOS = {
     *(
@@ -31,6 +33,9 @@ NOT_SCENARIOS = {
     *("peer_packages", "peer_scripts", "urls", "writer"),
 }
 
+
+BY_NAME_ONLY = {"peers", "postgresql", "postgresql_bloat", "postgresql_peers"}
+"""Scenarios that need the network or PostgreSQL."""
 
 DOCS = Path(benchmarks.__file__).parent.parent / "docs" / "benchmarks.md"
 
@@ -89,7 +94,10 @@ def fill_docs(name: str, rows: list[dict[str, object]]) -> None:
 
 def run(name: str) -> dict[str, object]:
     """Run a scenario in this process on a new database; return its rows and the environment."""
-    with TemporaryDirectory(prefix="mqlite-benchmark-") as directory:
+    with TemporaryDirectory(prefix="mqlite-benchmark-") as directory, ExitStack() as stack:
+        if name.startswith("postgresql"):
+            server = stack.enter_context(running_server())
+            os.environ["MQLITE_BENCHMARK_POSTGRESQL"] = str(server.directory)
         prepare(directory)
         from benchmarks.measure import environment
 
@@ -119,9 +127,9 @@ def run_all(names: list[str], *, docs: bool, output: Path | None, here: bool) ->
 
 
 def expand_names(names: list[str], *, compare: bool) -> list[str]:
-    """Return each name once, in order; "all" excludes the peers, which need the network."""
+    """Return each name once, in order; "all" excludes BY_NAME_ONLY."""
     if "all" in names:
-        names = [*(name for name in scenarios() if name != "peers"), *names]
+        names = [*(name for name in scenarios() if name not in BY_NAME_ONLY), *names]
     expanded = [*names, "peers"] if compare else names
     return [name for name in dict.fromkeys(expanded) if name != "all"]
 

@@ -87,23 +87,28 @@ def percentiles(samples_ms: list[float]) -> Mapping[str, float]:
     }
 
 
+SETTINGS = {
+    "sqlite": [f"PRAGMA {name}" for name in ("journal_mode", "synchronous", "page_size")],
+    "postgresql": [f"SHOW {name}" for name in ("fsync", "synchronous_commit", "shared_buffers")],
+}
+
+
 def environment() -> dict[str, Any]:
     """Return the versions, pragmas and hardware that the figures depend on."""
     with connection.cursor() as cursor:
-        pragmas = {
-            name: cursor.execute(f"PRAGMA {name}").fetchone()[0]
-            for name in ("journal_mode", "synchronous", "page_size", "journal_size_limit")
+        settings = {
+            sql.split()[1]: cursor.execute(sql).fetchone()[0] for sql in SETTINGS[connection.vendor]
         }
     return {
         "python": platform.python_version(),
         "django": django.__version__,
-        "sqlite": connection.Database.sqlite_version,
+        connection.vendor: ".".join(map(str, connection.get_database_version())),
         "engine": connection.settings_dict["ENGINE"],
         "machine": platform.machine(),
         "system": platform.system(),
         "cores": psutil.cpu_count(),
         "load before": os.getloadavg()[0],
-        "pragmas": pragmas,
+        "settings": settings,
     }
 
 

@@ -22,6 +22,14 @@ DATABASES = {
         else sqlite_options(synchronous=SYNCHRONOUS),
     }
 }
+if "MQLITE_BENCHMARK_POSTGRESQL" in os.environ:
+    DATABASES["default"] = {
+        "ENGINE": "django.db.backends.postgresql",
+        "HOST": os.environ["MQLITE_BENCHMARK_POSTGRESQL"],
+        "NAME": "postgres",
+        "USER": "mqlite",
+        "CONN_MAX_AGE": None,
+    }
 INSTALLED_APPS = [
     "django_mqlite",
     "benchmarks",

@@ -10,7 +10,7 @@ MAX_TEXT = 1024
 
 
 def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int = MAX_TEXT) -> str:
-    """Return a plain str of `min_length` to `max_length` characters that SQLite can store.
+    """Return a plain str of `min_length` to `max_length` characters that a database can store.
 
     Raises TypeError for other types, and ValueError for a wrong length, NUL or a lone surrogate.
     """
@@ -22,8 +22,9 @@ def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int 
         )
     if "\0" in value:
         raise ValueError(f"{name} must not contain NUL characters: {safe_repr(value)}")
-    if not value.isascii():
-        encode_text(value, name)
+    if not value.isascii() and (size := len(encode_text(value, name))) > 2 * max_length:
+        # An entry of an index of PostgreSQL cannot exceed 2,704 bytes.
+        raise ValueError(f"{name} must have at most {2 * max_length} bytes as UTF-8, not {size}")
     return str.__str__(value)
 
 

@@ -1,7 +1,7 @@
 """Time: the clock, durations, backoff, and conversions of epoch milliseconds."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -21,8 +21,22 @@ class Clock(Protocol):
 class SystemClock:
     """The wall clock, because leases must have the same meaning in every process."""
 
+    offset_ms = 0
+    """The time by which the clock of the database server is ahead of this machine's."""
+
     def now_ms(self) -> int:
-        return time.time_ns() // 1_000_000
+        return time.time_ns() // 1_000_000 + self.offset_ms
+
+    def follow(self, read: Callable[[], int]) -> int:
+        """Read and return the time of a server; correct this clock if it certainly differs.
+
+        The server read its time at some moment during the call, so a slow call corrects less.
+        """
+        before = time.time_ns() // 1_000_000
+        now = read()
+        after = time.time_ns() // 1_000_000
+        self.offset_ms = min(max(self.offset_ms, now - after), now - before)
+        return now
 
 
 _clock: Clock = SystemClock()

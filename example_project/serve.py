@@ -12,6 +12,7 @@ from django.contrib.auth import get_user_model
 from django.core.management import call_command
 from django.db import connection
 
+from .postgresql import shop_database
 from .processes import DemoError, Processes, interrupt_on_signals
 
 INSTRUCTIONS = """
@@ -26,19 +27,21 @@ INSTRUCTIONS = """
      and redrive the message: select it among the dead letters, choose "Redrive", confirm.
   5. Overview of all queues: {url}admin/django_mqlite/queue/
 
-  Ctrl-C stops the shop and the worker. The database remains: {database}
+  Ctrl-C stops the shop and the worker. The database {fate}
 """
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m example_project.serve", description=__doc__)
     parser.add_argument("--port", type=int, default=8000, help="port of the shop (8000)")
-    port = parser.parse_args().port
+    parser.add_argument("--database", choices=("sqlite", "postgresql"), default="sqlite")
+    arguments = parser.parse_args()
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "example_project.settings")
-    django.setup()
     with interrupt_on_signals():
         try:
-            serve(port)
+            with shop_database(arguments.database):
+                django.setup()
+                serve(arguments.port)
         except DemoError as error:
             print(error, file=sys.stderr)
             return 1
@@ -61,7 +64,9 @@ def serve(port: int) -> None:
                 url=f"http://127.0.0.1:{port}/",
                 user=user,
                 password=password,
-                database=connection.settings_dict["NAME"],
+                fate=f"remains: {connection.settings_dict['NAME']}"
+                if connection.vendor == "sqlite"
+                else "is deleted with its temporary server.",
             ),
             flush=True,
         )

@@ -26,6 +26,15 @@ DATABASES = {
         "CONN_MAX_AGE": None,
     }
 }
+if "SHOP_POSTGRESQL" in os.environ:  # `make demo DATABASE=postgresql`; nothing else changes
+    DATABASES["default"] = {
+        "ENGINE": "django.db.backends.postgresql",
+        "HOST": os.environ["SHOP_POSTGRESQL"],
+        "NAME": "postgres",
+        "USER": "mqlite",
+        "CONN_MAX_AGE": None,
+        "CONN_HEALTH_CHECKS": True,
+    }
 
 MQLITE = {
     "QUEUES": {

@@ -2,12 +2,13 @@
 
 import os
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from itertools import filterfalse
 
 import pytest
 from hypothesis import settings
 
-from tests.support import postgresql
+from example_project.postgresql import find_binaries
 
 TESTS_POSTGRESQL = os.environ.get("MQLITE_TEST_ENGINE") == "postgresql"
 
@@ -24,17 +25,42 @@ settings.load_profile("default")
 def pytest_report_header() -> str:
     """Return the database under test, because the package depends on its version."""
     if TESTS_POSTGRESQL:
-        return f"PostgreSQL: {postgresql.find_binaries()}"
+        return f"PostgreSQL: {find_binaries()}"
     return f"SQLite: {sqlite3.sqlite_version} ({sqlite3.__name__})"
 
 
-def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
-    """Skip the tests that are about the other kind of database, with their reason."""
-    marker = "sqlite_only" if TESTS_POSTGRESQL else "postgresql_only"
-    for item in items:
-        for mark in item.iter_markers(marker):
-            (reason,) = mark.args
-            item.add_marker(pytest.mark.skip(reason=f"{marker}: {reason}"))
+ON_BOTH_DATABASES = (
+    *("conformance/", "store/", "model/", "migrations/", "http/"),
+    *("integration/tasks/", "integration/admin/", "integration/mqlite_command/"),
+    *("integration/testing/test_drain", "integration/test_wakeup", "integration/test_supervisor"),
+    *("integration/test_referenced_dead_letters", "integration/test_unique_dead_letters"),
+    *(f"concurrency/test_{name}" for name in ("discard", "limits", "unique_keys", "workers")),
+    *("crash/test_broker", "crash/test_worker", "concurrency/test_schedules"),
+)
+"""The beginnings of the paths whose tests also run on PostgreSQL."""
+
+
+def is_for_this_database(item: pytest.Item) -> bool:
+    if item.get_closest_marker("postgresql_only"):
+        return TESTS_POSTGRESQL
+    is_shared = item.nodeid.removeprefix("tests/").startswith(ON_BOTH_DATABASES)
+    return not TESTS_POSTGRESQL or (is_shared and not item.get_closest_marker("sqlite_only"))
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the tests that are for the other kind of database."""
+    config.hook.pytest_deselected(items=list(filterfalse(is_for_this_database, items)))
+    items[:] = filter(is_for_this_database, items)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--no-skips", action="store_true", help="fail if a test is skipped")
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    if session.config.getoption("--no-skips") and reporter and reporter.stats.get("skipped"):
+        session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from threading import Lock, Thread
 from django.db import Error, connections
 
 from ..models import Message
-from ..transactions import close_broken_connection
+from ..transactions import close_broken_connection, service_connection
 from ..worker.database_errors import FIRST_RETRY_DELAY
 from ..worker.wakeup import Wakeup
 
@@ -122,32 +122,36 @@ class Polls:
         if self._thread is None:
             self._wakeup = Wakeup(self._using)
             self._thread = Thread(
-                target=self._watch, args=(self._wakeup,), name="mqlite-http-polls", daemon=True
+                target=self._run, args=(self._wakeup,), name="mqlite-http-polls", daemon=True
             )
             self._thread.start()
         elif self._wakeup is not None:
             self._wakeup.notify()
 
-    def _watch(self, wakeup: Wakeup) -> None:
-        version, recheck_at = -1, 0.0
-        messages = Message.objects.db_manager(self._using)
+    def _run(self, wakeup: Wakeup) -> None:
         try:
-            while not self.closed:
-                wakeup.wait(wakeup.poll_interval if self._waiters else IDLE_INTERVAL)
-                if not self._waiters:
-                    continue
-                try:
-                    current = messages.data_version()
-                    if current == version and time.monotonic() < recheck_at:
-                        continue
-                    claimable = messages.claimable()
-                except Error:
-                    close_broken_connection(self._using)
-                    time.sleep(FIRST_RETRY_DELAY)  # the requests that write report the error
-                    continue
-                version, recheck_at = current, time.monotonic() + RECHECK_INTERVAL
-                for queue in claimable & self._waiters.keys():
-                    self.wake(queue)
+            with service_connection(self._using):
+                self._watch(wakeup)
         finally:
             wakeup.close()
             connections.close_all()
+
+    def _watch(self, wakeup: Wakeup) -> None:
+        version, recheck_at = -1, 0.0
+        messages = Message.objects.db_manager(self._using)
+        while not self.closed:
+            wakeup.wait(wakeup.poll_interval if self._waiters else IDLE_INTERVAL)
+            if not self._waiters:
+                continue
+            try:
+                current = messages.data_version()
+                if current == version and time.monotonic() < recheck_at:
+                    continue
+                claimable = messages.claimable()
+            except Error:
+                close_broken_connection(self._using)
+                time.sleep(FIRST_RETRY_DELAY)  # the requests that write report the error
+                continue
+            version, recheck_at = current, time.monotonic() + RECHECK_INTERVAL
+            for queue in claimable & self._waiters.keys():
+                self.wake(queue)

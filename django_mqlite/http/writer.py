@@ -13,7 +13,13 @@ from typing import Any
 from django.db import Error, connections
 
 from ..guard import get_logger
-from ..transactions import can_commit, close_broken_connection, group_commit
+from ..transactions import (
+    TransactionConflict,
+    can_commit,
+    close_broken_connection,
+    group_commit,
+    service_connection,
+)
 from ..verbs.base import runs_foreign_code
 
 logger = get_logger("django_mqlite.http")
@@ -65,9 +71,9 @@ class Writer:
 
     def _run(self) -> None:
         try:
-            while (job := self._jobs.get()) is not None:
-                done = self._commit(job)
-                self._deliver(done)
+            with service_connection(self._using):
+                while (job := self._jobs.get()) is not None:
+                    self._deliver(self._commit(job))
         finally:
             connections.close_all()
 
@@ -108,9 +114,11 @@ class Writer:
                 jobs.append(job)
 
     def _run_in_group(self, job: Job) -> None:
-        """Run the job; raise its error if it has ended the transaction of the group."""
+        """Run the job; raise its error if the group cannot commit, or is part of a deadlock."""
         job.run()
-        if job.error is not None and not can_commit(self._using):
+        if job.error is not None and (
+            isinstance(job.error, TransactionConflict) or not can_commit(self._using)
+        ):
             raise job.error
 
     def _waiting(self) -> list[Job]:

@@ -175,6 +175,7 @@ CREATE TABLE mqlite_access_keys (
 """
 
 # The indexes of SQLite, without the state: its value follows from the condition of the index.
+# Reasons and error classes are left out too, because an entry cannot exceed 2,704 bytes.
 INDEXES = [
     """
     CREATE INDEX mqlite_messages_active ON mqlite_messages
@@ -196,12 +197,10 @@ INDEXES = [
     """,
     """
     CREATE INDEX mqlite_messages_dead ON mqlite_messages (queue, finished_at, id)
-           INCLUDE (dead_letter_reason, error_class)
      WHERE state = 'dead_lettered'
     """,
     """
     CREATE INDEX mqlite_messages_died ON mqlite_messages (finished_at, id)
-           INCLUDE (dead_letter_reason, error_class)
      WHERE state = 'dead_lettered'
     """,
     """

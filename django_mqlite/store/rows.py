@@ -51,6 +51,7 @@ class Stored(NamedTuple):
     id: int
     state: str
     line: str | None
+    enqueued_at: int
     expires_at: int
 
 

@@ -44,7 +44,7 @@ DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
 
 class MqliteBackend(BaseTaskBackend):
-    """Tasks in the project's own SQLite database.
+    """Tasks in the project's own database.
 
     enqueue() joins the caller's transaction on that database. OPTIONS: RESULT_TTL, a timedelta or
     seconds, how long the result of a successful task is kept (7 days).

@@ -7,7 +7,7 @@ from asgiref.sync import sync_to_async
 
 from ..guard import safe_repr
 from ..message import Draft
-from ..transactions import write_transaction
+from ..transactions import retry_conflicts, write_transaction
 from .backend import (
     MqliteBackend,
     check_dedup_window,
@@ -53,15 +53,21 @@ def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
                 check_dedup_window(manager, task.queue_name)
         draft = backend.message_draft(task, options[id(task)], call.args, call.kwargs)
         drafts.setdefault(task.queue_name, {})[index] = draft
+    messages = _store(manager, drafts)
+    return [
+        _backend_of(call).stored_result(manager, call.task, messages[index])
+        for index, call in enumerate(calls)
+    ]
+
+
+@retry_conflicts
+def _store(manager: Any, drafts: dict[str, dict[int, Draft]]) -> "dict[int, Message]":
     messages: dict[int, Message] = {}
     with write_transaction(manager.database):
         for queue, by_index in drafts.items():
             stored = without_conflicts(manager.enqueue_many(queue, by_index.values()))
             messages.update(zip(by_index, stored, strict=True))
-    return [
-        _backend_of(call).stored_result(manager, call.task, messages[index])
-        for index, call in enumerate(calls)
-    ]
+    return messages
 
 
 def _backend_of(call: Call) -> MqliteBackend:

@@ -1,7 +1,7 @@
 """Connections in autocommit, as in a worker, even inside the transaction of a TestCase."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 from weakref import WeakSet
 
@@ -111,6 +111,13 @@ class _Nested(_Shared):
             self.connection.execute(f"{verb} {SAVEPOINT}")
 
 
+def _in_savepoint(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
+    """Let a statement in autocommit fail alone: PostgreSQL would abort the test's transaction."""
+    connection = context["connection"]
+    with connection.connection.transaction() if connection.autocommit else nullcontext():
+        return execute(sql, params, many, context)
+
+
 def _wrapper(outer: Any) -> Any:
     """Return a wrapper for a wrapper of the engine, or for one of these in a handler of drain()."""
     engine = getattr(outer, "engine", type(outer))
@@ -121,5 +128,7 @@ def _wrapper(outer: Any) -> Any:
     for name in (*shared, "queries_log", "force_debug_cursor"):
         if hasattr(outer, name):
             setattr(wrapper, name, getattr(outer, name))
+    if kind is _Nested and outer.vendor == "postgresql":
+        wrapper.execute_wrappers = [*outer.execute_wrappers, _in_savepoint]
     wrapper.autocommit = True
     return wrapper

@@ -26,6 +26,7 @@ __all__ = [
     "in_callers_transaction",
     "is_in_transaction",
     "retry_conflicts",
+    "service_connection",
     "write_lock",
     "write_transaction",
     "yield_to_other_writers",
@@ -78,11 +79,11 @@ def can_commit(using: str) -> bool:
 
 
 def write_lock(using: str) -> Transaction:
-    """Open a write transaction for one statement, which is atomic and needs no savepoint on SQLite.
+    """Prepare for one statement, which is atomic and needs no savepoint.
 
-    Yields the same as write_transaction(), without the cost of Django's atomic() where the database
-    allows that, for the one verb where that cost is measurable. Do not use on_commit() in the
-    block.
+    Yields the same as write_transaction(), without the cost of Django's atomic(), for the one verb
+    where that cost is measurable. The time is 0 if the statement has to read it itself. Do not use
+    on_commit() in the block.
     """
     connection: Any = connections[using]
     check_schema(connection)
@@ -122,6 +123,19 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
         connection
     )
     return batch
+
+
+def service_connection(using: str) -> AbstractContextManager[None]:
+    """Use this thread's connection for a loop that others depend on, such as a worker's.
+
+    On PostgreSQL, every wait of the connection has a timeout, and the process follows the clock of
+    the server.
+    """
+    connection: Any = connections[using]
+    service: AbstractContextManager[None] = _module(connection.vendor).service_connection(
+        connection
+    )
+    return service
 
 
 def close_broken_connection(using: str) -> bool:

@@ -4,37 +4,78 @@ Statements lock what they change. The store's locks and guards assume READ COMMI
 statement sees what was committed before it began.
 """
 
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+import time
+from collections.abc import Generator, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Any
 
-from django.db import OperationalError, transaction
+import psycopg
+from django.db import Error, InternalError, OperationalError, transaction
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
 
 from .. import timing
-from ..store.postgresql.base import READ_COMMITTED, sample_time, set_time
+from ..store.postgresql.base import LIMIT_WAITS, READ_COMMITTED, sample_time, set_time
 from .conflicts import TransactionConflict
 
 CONFLICTS = ("40001", "40P01")
 """The SQLSTATEs of a serialization failure and of a deadlock."""
+
+READ_ONLY = "25006"
+
+LOCK_TIMEOUT = 5
+"""Seconds that a service waits for a lock, as long as it waits on SQLite by default."""
+
+ANSWER_TIMEOUT = 10
+"""Seconds that a service waits for the server, and the server for a service in a transaction."""
+
+Exchange = Generator[Any, Any, Any]
 
 
 @contextmanager
 def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
     """Open a transaction or a savepoint; the time is the server's."""
     is_outermost = connection.get_autocommit()
+    with _translated_errors(), transaction.atomic(connection.alias):
+        if is_outermost and connection.isolation_level > IsolationLevel.READ_COMMITTED:
+            READ_COMMITTED.run(connection)  # whatever the project has configured
+        yield connection, _now(connection, is_outermost=is_outermost)
+
+
+@contextmanager
+def write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
+    """Run one statement without a transaction or a savepoint; it reads the server's time itself.
+
+    That saves three round trips. A service needs a transaction for its timeouts.
+    """
+    if getattr(connection, "is_service", False) and connection.get_autocommit():
+        with write_transaction(connection) as begun:
+            yield begun
+        return
+    clock = timing.clock_in_use()
     try:
-        with transaction.atomic(connection.alias):
-            if is_outermost and connection.isolation_level > IsolationLevel.READ_COMMITTED:
-                READ_COMMITTED.run(connection)  # whatever the project has configured
-            yield connection, _now(connection, is_outermost=is_outermost)
+        with _translated_errors():
+            yield connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
+    except Error:
+        if connection.in_atomic_block:
+            connection.set_rollback(True)  # as the ORM does
+        raise
+
+
+@contextmanager
+def _translated_errors() -> Iterator[None]:
+    try:
+        yield
     except OperationalError as error:
         if not isinstance(error, TransactionConflict) and _sqlstate(error) in CONFLICTS:
             raise TransactionConflict(str(error).partition("\n")[0]) from error
         raise
-
-
-write_lock = write_transaction
+    except InternalError as error:
+        if _sqlstate(error) == READ_ONLY:
+            raise OperationalError(*error.args) from error  # the class that SQLite raises
+        raise
 
 
 def yield_to_other_writers(connection: Any) -> AbstractContextManager[None]:
@@ -55,7 +96,62 @@ def _now(connection: Any, *, is_outermost: bool) -> int:
     clock = timing.clock_in_use()
     if not isinstance(clock, timing.SystemClock):
         return set_time(connection, clock.now_ms())
-    return sample_time(connection) if is_outermost else set_time(connection, None)
+    if not is_outermost:
+        return set_time(connection, None)
+    if not getattr(connection, "is_service", False):
+        return sample_time(connection)
+    return clock.follow(
+        partial(LIMIT_WAITS.value, connection, lock=f"{LOCK_TIMEOUT}s", idle=f"{ANSWER_TIMEOUT}s")
+    )
+
+
+@contextmanager
+def service_connection(connection: Any) -> Iterator[None]:
+    """Limit the waits of the connection inside the block, also after it has reconnected."""
+    connection.is_service = True
+    try:
+        if connection.connection is not None:
+            _prepare_service(connection)
+        yield
+    finally:
+        connection.is_service = False
+        if connection.connection is not None:
+            vars(connection.connection).pop("wait", None)
+
+
+@receiver(connection_created)
+def _prepare_service(connection: Any, **_: Any) -> None:
+    if not getattr(connection, "is_service", False):
+        return
+    driver, clock = connection.connection, timing.clock_in_use()
+    driver.wait = partial(_wait, driver)
+    if isinstance(clock, timing.SystemClock):
+        with suppress(Error):  # the loop reports the error of its next statement
+            clock.follow(partial(sample_time, connection))
+
+
+def _wait(driver: Any, exchange: Exchange, *args: Any, **options: Any) -> Any:
+    return type(driver).wait(driver, _with_timeout(driver, exchange), *args, **options)
+
+
+def _with_timeout(driver: Any, exchange: Exchange) -> Exchange:
+    """Run an exchange of psycopg; break the connection if the server stays silent.
+
+    libpq has no timeout for answers, and a proxy that hangs still acknowledges TCP keepalives.
+    psycopg resumes the exchange ten times a second, with 0 if the socket is not ready.
+    """
+    ready = None
+    deadline = time.monotonic() + ANSWER_TIMEOUT
+    while True:
+        try:
+            ready = yield exchange.send(ready)
+        except StopIteration as end:
+            return end.value
+        if ready:
+            deadline = time.monotonic() + ANSWER_TIMEOUT
+        elif time.monotonic() > deadline:
+            driver.pgconn.finish()
+            raise psycopg.OperationalError(f"the connection was silent for {ANSWER_TIMEOUT} s")
 
 
 def is_in_transaction(driver: Any) -> bool:

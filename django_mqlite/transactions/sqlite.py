@@ -6,7 +6,7 @@ module makes sure that the lock is held before the time is read.
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
 from django.db import transaction
@@ -76,6 +76,11 @@ def yield_to_other_writers(connection: Any) -> Iterator[None]:
     yield
     if connection.get_autocommit():
         time.sleep(min(time.monotonic() - started, MAX_PAUSE))
+
+
+def service_connection(connection: Any) -> AbstractContextManager[None]:
+    """Change nothing: the wait for the write lock has a timeout, and there is only one clock."""
+    return nullcontext()
 
 
 def is_in_transaction(driver: Any) -> bool:

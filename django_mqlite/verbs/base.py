@@ -138,7 +138,7 @@ _DEFAULTS = _python_values(MessageRow(id=0, queue="", state=""))
 del _DEFAULTS["blocked"]
 
 
-def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored, *, now: int) -> M:
+def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored) -> M:
     """Return the instance of a message that was just stored, without reading its row."""
     values = {
         **_DEFAULTS,
@@ -147,8 +147,8 @@ def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored, *, 
         "state": stored.state,
         "priority": new.priority,
         "line": stored.line,
-        "visible_at": moment(new.visible_from(now)),
-        "enqueued_at": moment(now),
+        "visible_at": moment(new.visible_from(stored.enqueued_at)),
+        "enqueued_at": moment(stored.enqueued_at),
         "expires_at": moment(stored.expires_at),
         "max_delivery_count": new.max_delivery_count,
         "message_id": new.message_id,

@@ -185,6 +185,7 @@ class ClaimVerbs(SettleVerbs[M]):
 
     @has_async_twin
     @retry_with_any_text
+    @retry_conflicts
     def claim(
         self,
         queue: str,
@@ -227,6 +228,7 @@ class ClaimVerbs(SettleVerbs[M]):
 
     @has_async_twin
     @retry_with_any_text
+    @retry_conflicts
     def claim_deferred(
         self,
         queue: str,

@@ -169,13 +169,14 @@ class EnqueueVerbs(Verbs[M]):
         """
         new = self._new_message(queue, data, options)
         stored: Stored | Duplicate | None
-        with write_lock(self.database) as (connection, now):
+        begin = write_lock if new.unique_key is None else write_transaction  # a key may need a lock
+        with begin(self.database) as (connection, now):
             stored = store_in_one_statement(connection, new, now=now)
         if stored is None:
             with write_transaction(self.database) as (connection, now):
                 stored = store_unless_duplicate(connection, new, now=now)
         ring_after_commit(connection)
-        return self._instance(new, stored, now)
+        return self._instance(new, stored)
 
     aenqueue = async_twin(enqueue)
 
@@ -192,10 +193,10 @@ class EnqueueVerbs(Verbs[M]):
         """
         queue = checked_text(queue, "queue")
         new_messages = self._new_messages(queue, items, common)
-        stored, now = self._store_many(queue, new_messages)
+        stored = self._store_many(queue, new_messages)
         ring_after_commit(self.connection)
         return [
-            self._instance_or_conflict(new, result, now)
+            self._instance_or_conflict(new, result)
             for new, result in zip(new_messages, stored, strict=True)
         ]
 
@@ -221,8 +222,7 @@ class EnqueueVerbs(Verbs[M]):
             stored = [_store(connection, new, now) for new in new_messages]
         ring_after_commit(connection)
         return [
-            self._instance(new, result, now)
-            for new, result in zip(new_messages, stored, strict=True)
+            self._instance(new, result) for new, result in zip(new_messages, stored, strict=True)
         ]
 
     apublish = async_twin(publish)
@@ -247,9 +247,9 @@ class EnqueueVerbs(Verbs[M]):
     @retry_conflicts
     def _store_many(
         self, queue: str, messages: Sequence[NewMessage]
-    ) -> tuple[list[Stored | Duplicate | DuplicateConflict], int]:
+    ) -> list[Stored | Duplicate | DuplicateConflict]:
         with write_transaction(self.database) as (connection, now):
-            return store_many(connection, queue, messages, now=now), now
+            return store_many(connection, queue, messages, now=now)
 
     @retry_conflicts
     def _publish_many(
@@ -265,7 +265,7 @@ class EnqueueVerbs(Verbs[M]):
         ring_after_commit(connection)
         return [
             [
-                self._instance_or_conflict(new, result, now)
+                self._instance_or_conflict(new, result)
                 for new, result in zip(batch, results, strict=True)
             ]
             for batch, results in zip(copies, stored, strict=True)
@@ -299,18 +299,18 @@ class EnqueueVerbs(Verbs[M]):
         )
 
     def _instance_or_conflict(
-        self, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict, now: int
+        self, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
     ) -> M | DuplicateConflict:
-        return stored if isinstance(stored, DuplicateConflict) else self._instance(new, stored, now)
+        return stored if isinstance(stored, DuplicateConflict) else self._instance(new, stored)
 
-    def _instance(self, new: NewMessage, stored: Stored | Duplicate, now: int) -> M:
+    def _instance(self, new: NewMessage, stored: Stored | Duplicate) -> M:
         if isinstance(stored, int):
             return duplicate_of(self.model, self.database, stored, new)
         if isinstance(stored, MessageRow):
             (message,) = from_rows(self.model, self.database, [stored])
             message.duplicate = True  # type: ignore[attr-defined]
             return message
-        return from_stored(self.model, self.database, new, stored, now=now)
+        return from_stored(self.model, self.database, new, stored)
 
 
 def _routes(connection: Any, topic: str) -> list[Route]:

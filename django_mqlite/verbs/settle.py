@@ -329,6 +329,7 @@ class SettleVerbs(Verbs[M]):
             message.progress = progress
         return is_held
 
+    @retry_conflicts
     def renew_leases(
         self,
         leases: Sequence[Lease],

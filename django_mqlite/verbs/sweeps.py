@@ -12,7 +12,7 @@ from ..guard import get_logger
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
 from ..store import for_connection
 from ..store.rows import Bounds, LinePosition, Released
-from ..transactions import write_transaction
+from ..transactions import retry_conflicts, write_transaction
 from ..types import Lease
 from .any_text import retry_with_any_text
 from .base import get_model
@@ -44,6 +44,7 @@ def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
 
 
 @retry_with_any_text
+@retry_conflicts
 def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
     """End leases because their worker has to stop; return the ids of the released messages.
 

@@ -18,6 +18,7 @@ ADVICE = {
     "malformed": "the file is damaged; stop everything that uses it and restore the last backup",
     "not a database": "the file is damaged or not a SQLite database; check NAME in DATABASES",
     "locked": "another writer held the lock longer than the timeout; look for long transactions",
+    "lock timeout": "another transaction holds a group or a message; look for long transactions",
     "full": "the disk is full; free some disk space",
     "readonly": "the file or its directory cannot be written by this user",
     "unable to open": "the file is missing, or this user cannot write in its directory",

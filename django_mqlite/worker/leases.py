@@ -16,7 +16,7 @@ from ..logs import CurrentMessage
 from ..message import timeout_ms_of
 from ..models import Message
 from ..timing import EPOCH, epoch_ms
-from ..transactions import close_broken_connection
+from ..transactions import close_broken_connection, service_connection
 from ..types import Lease, State
 from ..verbs.workers import HeldLease, ended_leases, held_leases
 from .database_errors import advice
@@ -152,9 +152,10 @@ class LeaseRenewer:
 
     def _run(self) -> None:
         try:
-            while not self._shutdown.wait(self.poll()):
-                connections[self._using].queries_log.clear()  # with DEBUG, Django keeps all queries
-                self._wait_while_idle()
+            with service_connection(self._using):
+                while not self._shutdown.wait(self.poll()):
+                    connections[self._using].queries_log.clear()  # DEBUG keeps all queries
+                    self._wait_while_idle()
         except BaseException:
             logger.exception("lease renewal failed; the worker is shutting down")
             self._on_failed()

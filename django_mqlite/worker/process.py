@@ -12,6 +12,7 @@ from django.db import Error
 from ..guard import get_logger
 from ..handlers import Handler
 from ..models import Message, Queue
+from ..transactions import service_connection
 from .consumer import Consumer
 from .dispatcher import Dispatcher
 from .event_loop import EventLoop
@@ -71,6 +72,7 @@ def run_worker_process(
         with (
             watched(options.using, shutdown, supervised=options.supervised),
             _burst_progress(options) as show_claimed,
+            service_connection(options.using),
         ):
             logger.info("worker %s serves %s", options.name, ", ".join(options.queues))
             consumer.on_claimed = show_claimed

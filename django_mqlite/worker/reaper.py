@@ -8,7 +8,7 @@ from django.db import Error
 
 from ..guard import get_logger
 from ..store.rows import LinePosition
-from ..transactions import yield_to_other_writers
+from ..transactions import service_connection, yield_to_other_writers
 from ..verbs.sweeps import (
     activate_due,
     expire,
@@ -126,7 +126,7 @@ class Reaper:
         """
         errors = DatabaseErrors(self._using)
         entry = WorkerEntry(WorkerOptions(using=self._using, queues=(), threads=0))
-        with watched(self._using, shutdown):
+        with watched(self._using, shutdown), service_connection(self._using):
             logger.info("the reaper has started on database %r", self._using)
             while not shutdown.wait(self._poll_registered(errors, entry)):
                 pass

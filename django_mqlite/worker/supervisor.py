@@ -16,6 +16,7 @@ from django.db import Error, connections
 
 from ..guard import get_logger
 from ..handlers import Handler
+from ..transactions import service_connection
 from ..verbs.sweeps import interrupt
 from ..verbs.workers import registered_workers, unregister
 from .database_errors import DatabaseErrors, advice
@@ -94,7 +95,7 @@ class Supervisor:
 
         If the database does not recover, end the children and raise its error.
         """
-        with watched(self._options.using, self._shutdown):
+        with watched(self._options.using, self._shutdown), service_connection(self._options.using):
             return self._run()
 
     def _run(self) -> int:

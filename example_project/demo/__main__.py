@@ -8,6 +8,7 @@ from tempfile import TemporaryDirectory
 
 import django
 
+from example_project.postgresql import shop_database
 from example_project.processes import DemoError, interrupt_on_signals
 
 from .customers import Plan
@@ -16,14 +17,16 @@ from .customers import Plan
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m example_project.demo", description=__doc__)
     parser.add_argument("--orders", type=int, default=1000, help="number of orders to place (1000)")
-    orders = parser.parse_args().orders
-    if orders < 50:
+    parser.add_argument("--database", choices=("sqlite", "postgresql"), default="sqlite")
+    arguments = parser.parse_args()
+    if arguments.orders < 50:
         parser.error(
             "--orders must be at least 50, so that a worker can be killed while it handles some"
         )
     with interrupt_on_signals(), TemporaryDirectory(prefix="mqlite-demo-") as directory:
         try:
-            return run(Plan.of(orders), Path(directory))
+            with shop_database(arguments.database):
+                return run(Plan.of(arguments.orders), Path(directory))
         except DemoError as error:
             print(error, file=sys.stderr)
             return 1

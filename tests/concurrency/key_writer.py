@@ -6,6 +6,7 @@ Prints one JSON object: the messages that it stored, those that it found instead
 import json
 import random
 import sys
+from contextlib import suppress
 from typing import Any
 
 import django
@@ -42,9 +43,15 @@ class KeyWriter:
     def enqueue_and_commit(self) -> None:
         from django.db import transaction  # noqa: PLC0415 - after setup
 
-        with transaction.atomic():
-            self.enqueue()
-            self.enqueue()
+        from django_mqlite import enqueue  # noqa: PLC0415 - after setup
+        from django_mqlite.transactions import TransactionConflict  # noqa: PLC0415
+
+        keys = self.chance.choices(KEYS, k=2)
+        with suppress(TransactionConflict):  # PostgreSQL: two keys in opposite order (rule 6.8)
+            with transaction.atomic():
+                messages = [enqueue("jobs", None, unique_key=key) for key in keys]
+            for message in messages:
+                self.note(message)
 
     def enqueue_and_roll_back(self) -> None:
         from django.db import transaction  # noqa: PLC0415 - after setup

@@ -6,9 +6,8 @@ The ticks are compared with lists that this file makes from the time on the wall
 import json
 import os
 import random
-import sqlite3
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
@@ -17,33 +16,36 @@ import pytest
 from django_mqlite.schedules import read_schedule
 from django_mqlite.timing import epoch_ms
 from tests.concurrency.dispatching import SharedClock
-from tests.support.files import create_database, rows, running
+from tests.support.files import running
 from tests.support.waiting import wait_until
+from tests.support.workers import IS_POSTGRESQL
 
 DAYS = float(os.environ.get("MQLITE_TEST_SCHEDULE_DAYS", "1"))
 """Simulated days of the schedule that ticks each minute; the proof is a week."""
 
 MINUTE = timedelta(minutes=1)
 
-# A lease outlasts the clock of the test, because nothing renews it that fast.
-PREPARE = """
-    UPDATE mqlite_queues SET lock_duration_ms = 100 * 86400000;
-    CREATE TABLE enqueued (schedule TEXT, tick TEXT);
-    CREATE TRIGGER note_tick AFTER INSERT ON mqlite_messages BEGIN
-        INSERT INTO enqueued VALUES (json_extract(NEW.properties, '$.schedule'),
-                                     json_extract(NEW.properties, '$.scheduled_for'));
-    END;
-"""
+RECORD_MESSAGES = (
+    "CREATE FUNCTION note_tick() RETURNS trigger LANGUAGE plpgsql AS"
+    " 'BEGIN INSERT INTO enqueued VALUES (NEW.properties); RETURN NULL; END';"
+    " CREATE TRIGGER note_tick AFTER INSERT ON mqlite_messages"
+    " FOR EACH ROW EXECUTE FUNCTION note_tick()"
+    if IS_POSTGRESQL
+    else "CREATE TRIGGER note_tick AFTER INSERT ON mqlite_messages"
+    " BEGIN INSERT INTO enqueued VALUES (NEW.properties); END"
+)
 
 
 class Simulation:
     """Processes that dispatch these schedules from `start`, and a clock that moves in steps."""
 
-    def __init__(self, directory, schedules, start: datetime, *, processes: int) -> None:
-        self.path = create_database(directory / "db.sqlite3", jobs="standard")
-        with closing(sqlite3.connect(self.path)) as connection:
-            connection.executescript(PREPARE)
-        self.clock_file = directory / "clock"
+    def __init__(self, database, schedules, start: datetime, *, processes: int) -> None:
+        self.database = database
+        # A lease outlasts the clock of the test, because nothing renews it that fast.
+        database.queue("jobs", lock_duration=timedelta(days=100), max_delivery_count=1_000_000)
+        database.rows("CREATE TABLE enqueued (properties TEXT)")
+        database.rows(RECORD_MESSAGES)
+        self.clock_file = database.beside / "clock"
         self.clock_file.write_bytes(bytes(8))
         self.clock = SharedClock(self.clock_file)
         self.schedules = schedules
@@ -62,7 +64,7 @@ class Simulation:
         kind = "reaper" if number % 2 else "worker"
         arguments = (kind, self.clock_file, json.dumps(self.schedules))
         return self.stack.enter_context(
-            running("tests.concurrency.dispatching", self.path, *arguments)
+            running("tests.concurrency.dispatching", self.database.name, *arguments)
         )
 
     def kill_one(self) -> None:
@@ -90,22 +92,23 @@ class Simulation:
 
     def _positions(self) -> dict[str, int]:
         sql = "SELECT substr(key, 10), value FROM mqlite_meta WHERE key LIKE 'schedule:%'"
-        return {name: json.loads(text)["position"] for name, text in rows(self.path, sql)}
+        return {name: json.loads(text)["position"] for name, text in self.database.rows(sql)}
 
     def _errors(self) -> list[str]:
         return [process.stderr.read() for process in self.processes if process.poll() is not None]
 
     def enqueued(self, name: str) -> list[int]:
-        sql = f"SELECT tick FROM enqueued WHERE schedule = '{name}' ORDER BY tick"
-        return [epoch_ms(datetime.fromisoformat(tick)) for (tick,) in rows(self.path, sql)]
+        noted = [json.loads(text) for (text,) in self.database.rows("SELECT * FROM enqueued")]
+        ticks = [tick["scheduled_for"] for tick in noted if tick["schedule"] == name]
+        return sorted(epoch_ms(datetime.fromisoformat(tick)) for tick in ticks)
 
 
 @pytest.fixture
-def simulate(tmp_path):
+def simulate(database):
     with ExitStack() as stack:
 
         def start(schedules, at, *, processes):
-            simulation = Simulation(tmp_path, schedules, at, processes=processes)
+            simulation = Simulation(database, schedules, at, processes=processes)
             stack.enter_context(simulation.stack)
             return simulation
 

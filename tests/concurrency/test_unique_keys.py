@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.files import create_database, rows, running
+from tests.support.files import running
 
 PROCESSES = 8
 UNFINISHED = """
@@ -15,12 +15,14 @@ UNFINISHED = """
 
 
 @pytest.mark.rule("13.3")
-def test_eight_writers_with_the_same_unique_keys_get_no_error(tmp_path):
-    path = create_database(tmp_path / "db.sqlite3", jobs="standard")
+def test_eight_writers_with_the_same_unique_keys_get_no_error(database):
+    database.queue("jobs", max_delivery_count=1_000_000)
 
     with ExitStack() as stack:
         writers = [
-            stack.enter_context(running("tests.concurrency.key_writer", path, f"writer-{number}"))
+            stack.enter_context(
+                running("tests.concurrency.key_writer", database.name, f"writer-{number}")
+            )
             for number in range(PROCESSES)
         ]
         for writer in writers:
@@ -38,5 +40,5 @@ def test_eight_writers_with_the_same_unique_keys_get_no_error(tmp_path):
     assert set(found) <= set(stored)
     assert len(stored) > PROCESSES
     assert len(found) > PROCESSES
-    assert all(count == 1 for _, count in rows(path, UNFINISHED))
-    assert rows(path, "PRAGMA integrity_check") == [("ok",)]
+    assert all(count == 1 for _, count in database.rows(UNFINISHED))
+    assert database.is_sound()

@@ -1,6 +1,8 @@
 """11.1 The file records its schema version, and a newer one is refused."""
 
 import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, publish, schema
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
@@ -82,9 +84,11 @@ def test_current_older_or_missing_version_is_accepted(write_version, token):
     assert len(Message.objects.claim("jobs")) == 1
 
 
-def test_version_is_read_once(write_version, django_assert_num_queries):
+def test_version_is_read_once(write_version):
     write_version(SCHEMA)
     enqueue("jobs", None)
 
-    with django_assert_num_queries(1):
+    with CaptureQueriesContext(connection) as captured:
         enqueue("jobs", None)
+
+    assert {"mqlite_meta" in query["sql"] for query in captured} == {False}

@@ -8,6 +8,7 @@ from django_mqlite.conf import sqlite_options
 
 @pytest.mark.rule("11.3")
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.sqlite_only("reads pragmas")
 def test_sqlite_options_set_synchronous_full():
     assert connection.settings_dict["OPTIONS"] in ({}, sqlite_options())
 

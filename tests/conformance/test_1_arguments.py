@@ -4,6 +4,7 @@ import enum
 import inspect
 import math
 from datetime import timedelta
+from random import Random
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
@@ -327,3 +328,29 @@ def test_subclasses_of_str_and_int_are_stored_as_plain_values(queue):
 
     assert Queue.objects.named(SafeString("mails")).max_delivery_count == 1
     assert set(Queue.objects.values_list("name", flat=True)) == {"jobs", "mails", "copies"}
+
+
+def incompressible(characters):
+    """Return a text of four bytes per character."""
+    return "".join(map(chr, Random(0).sample(range(0x10000, 0x110000), characters)))
+
+
+@pytest.mark.parametrize(
+    "option", ["message_id", "correlation_id", "group_id", "subject", "unique_key"]
+)
+def test_longest_text_fits_into_its_index(make_queue, option):
+    queue = make_queue("q" * 128, dedup_window=60).name
+
+    Message.objects.enqueue(queue, None, **{option: incompressible(512)})
+
+    with pytest.raises(ValueError, match=f"{option} must have at most 2048 bytes"):
+        Message.objects.enqueue(queue, None, **{option: incompressible(513)})
+
+
+def test_long_reason_does_not_fail_the_settle(queue):
+    Message.objects.enqueue("jobs", None)
+    (message,) = Message.objects.claim("jobs")
+
+    message.reject(incompressible(2_000))
+
+    assert Message.objects.get().state == "dead_lettered"

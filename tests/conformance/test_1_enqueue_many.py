@@ -78,7 +78,8 @@ def test_chunk_is_limited_in_bytes(clock, queue, monkeypatch, inserts):
 
     messages = enqueue_many("jobs", items)
 
-    assert [len(parameters["bodies"]) for parameters in inserts] == [10, 1, 30, 1]
+    bodies = [values.get("bodies") or b"".join(values["body"]) for values in inserts]
+    assert list(map(len, bodies)) == [10, 1, 30, 1]
     assert data_of(messages) == items
 
 
@@ -165,16 +166,14 @@ def test_item_that_the_queue_refuses_refuses_the_batch(
 @pytest.mark.django_db(transaction=True)
 def test_failed_chunk_undoes_the_earlier_chunks(clock, queue, chunks_of_three):
     with connection.cursor() as cursor:
-        cursor.execute(
-            "CREATE TEMP TRIGGER full_disk BEFORE INSERT ON main.mqlite_messages"
-            " WHEN NEW.subject = 'boom' BEGIN SELECT RAISE(ABORT, 'no space'); END"
-        )
+        cursor.execute("CREATE UNIQUE INDEX one_subject ON mqlite_messages (subject)")
+
     try:
-        with pytest.raises(Error, match="no space"):
-            enqueue_many("jobs", [*range(7), Draft(7, subject="boom")])
+        with pytest.raises(Error, match="subject"):
+            enqueue_many("jobs", [*range(6), *[Draft(7, subject="twice")] * 2])
     finally:
         with connection.cursor() as cursor:
-            cursor.execute("DROP TRIGGER full_disk")
+            cursor.execute("DROP INDEX one_subject")
 
     assert committed_messages() == []
     assert len(enqueue_many("jobs", range(7))) == 7

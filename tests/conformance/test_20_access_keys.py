@@ -12,6 +12,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.exceptions import AccessKeyExists, AccessKeyNotFound
 from django_mqlite.models import AccessKey
+from tests.integration.admin.pages import read_only
 
 pytestmark = pytest.mark.django_db
 
@@ -29,9 +30,7 @@ def authenticated(secret):
 def every_value():
     """Return every value in the database as text."""
     with connection.cursor() as cursor:
-        cursor.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
-        tables = [name for (name,) in cursor.fetchall()]
-        for table in tables:
+        for table in connection.introspection.table_names():
             cursor.execute(f'SELECT * FROM "{table}"')
             yield from (str(value) for row in cursor.fetchall() for value in row)
 
@@ -277,12 +276,8 @@ def test_use_that_another_process_recorded_is_not_recorded_again(created, clock)
 
 @pytest.mark.rule("20.4")
 def test_database_that_cannot_be_written_refuses_no_key(created, caplog):
-    with connection.cursor() as cursor:
-        cursor.execute("PRAGMA query_only = 1")
-        try:
-            assert authenticated(created.secret) == created.key
-        finally:
-            cursor.execute("PRAGMA query_only = 0")
+    with read_only():
+        assert authenticated(created.secret) == created.key
 
     assert "the use of access key shop was not recorded" in caplog.text
 

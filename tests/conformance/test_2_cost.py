@@ -18,7 +18,11 @@ from django_mqlite.verbs.sweeps import (
 )
 from tests.support.verbs import claim_one, enqueue_and_claim
 
-pytestmark = [pytest.mark.django_db, pytest.mark.rule("2.5")]
+pytestmark = [
+    pytest.mark.django_db,
+    pytest.mark.rule("2.5"),
+    pytest.mark.sqlite_only("counts steps of SQLite; see store/postgresql/test_cost.py"),
+]
 
 FEW, MANY = 250, 5_000
 YEAR_MS = 366 * 24 * 3_600_000

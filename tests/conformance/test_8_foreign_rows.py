@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 from django.core.management import call_command
-from django.db import OperationalError, connection, models
+from django.db import DataError, IntegrityError, OperationalError, connection, models, transaction
 from django.urls import reverse
 
 from django_mqlite import publish
@@ -21,6 +21,7 @@ from django_mqlite.verbs.workers import register
 from django_mqlite.worker.reaper import run_all
 from django_mqlite.worker.registry import release_dead_workers
 from tests.integration.admin.pages import confirmation
+from tests.support.engines import execute
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("8.6")]
 
@@ -64,12 +65,16 @@ WORKER = WorkerRecord(
 
 
 def insert(table, **values):
-    """Insert a row past the constraints of the table."""
+    """Insert a row past the constraints of the table; on PostgreSQL, only if they allow it."""
+    sql = f"INSERT INTO {table} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
+    if connection.vendor == "postgresql":
+        sql = sql.replace("VALUES", "OVERRIDING SYSTEM VALUE VALUES").replace("BLOB", "BYTEA")
+        with suppress(DataError, IntegrityError), transaction.atomic():
+            execute(connection, sql)
+        return
     driver = connection.connection
     driver.execute("PRAGMA ignore_check_constraints = ON")
-    driver.execute(
-        f"INSERT INTO {table} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
-    )
+    driver.execute(sql)
     driver.execute("PRAGMA ignore_check_constraints = OFF")
 
 
@@ -118,7 +123,10 @@ INSERT = {
 }
 
 
-@pytest.fixture(params=DAMAGES)
+any_text = pytest.mark.sqlite_only("PostgreSQL refuses text that is not UTF-8")
+
+
+@pytest.fixture(params=[pytest.param("texts", marks=any_text), "documents", "numbers", "ids"])
 def damaged(clock, request):
     """Insert rows with one damaged column each, messages in all states, and sound rows."""
     Queue.objects.create_queue("jobs")
@@ -242,6 +250,7 @@ CLAIMS = {
 
 @pytest.mark.parametrize("claim", CLAIMS)
 @pytest.mark.parametrize("column", ["subject", "group_id", "content_type", "reply_to"])
+@any_text
 def test_message_with_text_that_is_not_utf_8_is_dead_and_readable(queue, column, claim):
     for number, text in enumerate(["'a'", NOT_UTF_8, "'b'"]):
         insert_message(State.ACTIVE, 2 * number, **{column: text})
@@ -253,6 +262,7 @@ def test_message_with_text_that_is_not_utf_8_is_dead_and_readable(queue, column,
     assert (getattr(letter, column), letter.dead_letter_reason) == ("f\ufffd", "Unreadable")
 
 
+@any_text
 def test_text_of_other_tables_is_read_strictly(queue):
     insert_message(State.ACTIVE, 0, subject=NOT_UTF_8)
     Message.objects.peek("jobs")

@@ -71,12 +71,14 @@ def insert(table, **values):
 def foreign_update(message, **columns):
     """Update columns past the constraints of the table."""
     with connection.cursor() as cursor:
-        cursor.execute("PRAGMA ignore_check_constraints = ON")
+        if connection.vendor == "sqlite":
+            cursor.execute("PRAGMA ignore_check_constraints = ON")
         for column, value in columns.items():
             cursor.execute(
                 f"UPDATE mqlite_messages SET {column} = %s WHERE id = %s", [value, message.pk]
             )
-        cursor.execute("PRAGMA ignore_check_constraints = OFF")
+        if connection.vendor == "sqlite":
+            cursor.execute("PRAGMA ignore_check_constraints = OFF")
 
 
 @pytest.mark.parametrize("at", [TOO_LATE, 2**63 - 1, -1])
@@ -91,6 +93,7 @@ def test_table_refuses_times_that_python_cannot_read(queue, table, column, at):
 @pytest.mark.parametrize(
     ("at", "read_as"), [(TOO_LATE, LAST), (2**63 - 1, LAST), (-(2**62), FIRST)]
 )
+@pytest.mark.sqlite_only("PostgreSQL cannot ignore its constraints")
 def test_message_with_unreadable_times_is_delivered(queue, at, read_as):
     message, neighbour = enqueue("jobs", 1), enqueue("jobs", 2)
     foreign_update(message, enqueued_at=at, visible_at=at)
@@ -107,9 +110,10 @@ DAMAGES = {
     "nested too deeply": {"properties": "[" * 990 + "]" * 990},
     "properties are a list": {"properties": "[1]"},
     "properties are a text": {"properties": '"x"'},
-    "properties are no JSON": {"properties": "{"},
     "errors are an object": {"errors": '{"a": 1}'},
 }
+if connection.vendor == "sqlite":  # PostgreSQL refuses it
+    DAMAGES["properties are no JSON"] = {"properties": "{"}
 
 CLAIMS = {
     "claim": lambda: Message.objects.claim("jobs", limit=3),

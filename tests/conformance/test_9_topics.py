@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth.models import Group
-from django.db import transaction
+from django.db import connections, transaction
 
 from django_mqlite import (
     DuplicateConflict,
@@ -15,7 +15,7 @@ from django_mqlite import (
     publish,
 )
 from django_mqlite.models import Message, Queue, Subscription
-from django_mqlite.store import sqlite as store
+from django_mqlite.store import for_connection
 from tests.support.transactions import committed_messages
 from tests.support.verbs import claim_ids, claim_one
 
@@ -94,6 +94,7 @@ def test_queue_that_belongs_to_no_topic_is_subscribed_as_it_is(clock, db):
 @pytest.mark.rule("9.1")
 def test_queue_that_is_subscribed_during_unsubscribe_is_kept(orders, monkeypatch):
     publish("orders", "kept")
+    store = for_connection(connections["default"])
     unsubscribed = store.topics.UNSUBSCRIBE
 
     def unsubscribe_then_subscribe(connection, **params):

@@ -1,15 +1,24 @@
 """A worker survives the loss of its connections to the database server, and of the server."""
 
+import os
+import shutil
+import subprocess
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
+from pathlib import Path
 
+import httpx
 import pytest
 
 from django_mqlite.doorbell.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.models import Message
 from django_mqlite.worker.wakeup import Wakeup
+from example_project.postgresql import Server, running_server
+from example_project.serve import is_listening
+from tests.http.serving import Client, free_port, lease_of, start_server
 from tests.support import postgresql
-from tests.support.waiting import wait_until
+from tests.support.proxy import Proxy
+from tests.support.waiting import PATIENCE, wait_until
 from tests.support.workers import ALIAS, WorkerDatabase, at_alias
 
 pytestmark = pytest.mark.postgresql_only("SQLite has no server")
@@ -57,6 +66,7 @@ def test_lost_doorbell_is_opened_again(database):
 
 @pytest.mark.parametrize("queue", ["jobs", "atomic", "groups"])
 def test_worker_survives_ended_connections(database, queue):
+    database.queue(queue, lock_duration=3, backoff_base=0)  # the answer to a claim may be lost
     worker = database.start("--threads=2").wait_ready()
     accepted: list[int] = []
     for _ in range(8):
@@ -75,15 +85,106 @@ def test_worker_survives_ended_connections(database, queue):
     worker.stop()
 
 
+@pytest.fixture
+def proxy() -> Iterator[Proxy]:
+    with closing(Proxy()) as proxy:
+        yield proxy
+
+
+RECEIPT = b"INSERT INTO mqlite_settlement_receipts"
+LOST_PACKETS = {"the commit": b"Q\0\0\0\x0bCOMMIT", "its answer": b"C\0\0\0\x0bCOMMIT"}
+
+
+@pytest.mark.rule("25.2")
+@pytest.mark.parametrize("lost", LOST_PACKETS)
+def test_worker_behind_a_hanging_proxy_loses_no_settle(database, proxy, lost):
+    database.queue("jobs", lock_duration=600)
+    proxy.hang_at(RECEIPT, LOST_PACKETS[lost])
+    worker = database.start("--threads=1", MQLITE_TEST_PROXY_PORT=str(proxy.port))
+    first = database.enqueue("jobs")
+    assert proxy.has_hung.wait(PATIENCE)
+
+    second = database.enqueue("jobs")
+    database.wait_empty()
+
+    assert database.handled() == [first.pk, second.pk]
+    assert "the connection was silent" in worker.output
+    assert "was lost" not in worker.output
+
+
+@pytest.mark.rule("25.2")
+@pytest.mark.parametrize("lost", [*LOST_PACKETS, "the connection"])
+def test_broker_that_loses_its_database_accepts_the_repeated_settle(database, proxy, lost):
+    database.queue("jobs", lock_duration=600)
+    log, port = database.beside / "broker.log", str(proxy.port)
+    with ExitStack() as stack:
+        broker = start_server("runbroker", database.name, log, MQLITE_TEST_PROXY_PORT=port)
+        stack.callback(broker.end)
+        broker.wait_ready()
+        client = Client(url=broker.url, http=stack.enter_context(httpx.Client(timeout=PATIENCE)))
+        client.send("jobs")
+        lease = lease_of("jobs", client.receive_one("jobs"))
+        if lost in LOST_PACKETS:
+            proxy.hang_at(RECEIPT, LOST_PACKETS[lost])
+        else:
+            end_connections(database)
+
+        answers = [client.post("Complete", lease).status_code for _ in range(2)]
+
+    assert answers == [500, 200]
+    assert database.left() == 0
+
+
+PGBOUNCER = shutil.which("pgbouncer") or shutil.which("/usr/sbin/pgbouncer")
+POOLER = """
+[databases]
+* = host={server} user=mqlite
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = {port}
+unix_socket_dir =
+auth_type = any
+pool_mode = transaction
+default_pool_size = 2
+server_round_robin = 1
+"""
+
+
+@pytest.fixture
+def pooler(tmp_path) -> Iterator[int]:
+    """The port of a PgBouncer that gives each transaction another connection."""
+    port, configuration = free_port(), tmp_path / "pgbouncer.ini"
+    configuration.write_text(POOLER.format(server=postgresql.socket_directory(), port=port))
+    user = ["-u", Path(postgresql.socket_directory()).owner()] if os.getuid() == 0 else []
+    with subprocess.Popen([PGBOUNCER, "-q", *user, configuration]) as process:
+        try:
+            wait_until(lambda: is_listening(port), "the pooler to start")
+            yield port
+        finally:
+            process.kill()
+
+
+@pytest.mark.rule("25.3")
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+def test_worker_behind_a_transaction_pooler_polls(database, pooler):
+    worker = database.start(MQLITE_TEST_PROXY_PORT=str(pooler)).wait_ready()
+    database.wait_registered(1)
+
+    accepted = [database.enqueue("atomic", group_id="a").pk for _ in range(20)]
+    database.wait_empty()
+
+    assert database.handled() == accepted
+    assert "ERROR" not in worker.output
+    worker.stop()
+
+
 # The server
 
 
 @pytest.fixture
-def own_server(
-    tmp_path, monkeypatch, django_db_blocker
-) -> Iterator[tuple[postgresql.Server, WorkerDatabase]]:
+def own_server(tmp_path, monkeypatch, django_db_blocker) -> Iterator[tuple[Server, WorkerDatabase]]:
     """A server that survives a power failure, and its database at the alias `worker`."""
-    with postgresql.server(durable=True) as server, django_db_blocker.unblock():
+    with running_server() as server, django_db_blocker.unblock():
         monkeypatch.setenv(postgresql.VARIABLE, str(server.directory))
         with at_alias("postgres", tmp_path, HOST=str(server.directory)) as database:
             migrate = database.run("migrate", "--run-syncdb", "--verbosity=0")
@@ -91,15 +192,17 @@ def own_server(
             yield server, database
 
 
+@pytest.mark.rule("25.2")
 def test_crash_of_the_server_loses_nothing(own_server):
     server, database = own_server
+    database.queue("atomic", lock_duration=3, backoff_base=0)
     worker = database.start("--threads=4").wait_ready()
     accepted: list[int] = []
     for _ in range(3):
         accepted += [database.enqueue("atomic").pk for _ in range(20)]
         server.stop("immediate")
         database.close()
-        server.start(durable=True)
+        server.start()
     database.wait_empty()
 
     assert sorted(database.handled()) == accepted

@@ -9,13 +9,13 @@ from dataclasses import replace
 import psutil
 import pytest
 
-from benchmarks.__main__ import expand_names, run_all
+from benchmarks.__main__ import BY_NAME_ONLY, expand_names, run_all
 from benchmarks.peer_packages import PEERS, SCRIPTS, prepare, pythons
 from benchmarks.peers import Contender, Drained, peer_contender, run_and_kill_children
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
-SHARED = {"django_drain", "django_jobs", "django_project"}
+SHARED = {"django_drain", "django_jobs", "django_project", "on_postgresql"}
 CELLS = ("default, jobs/s", "FULL, jobs/s", "NORMAL, jobs/s")
 
 
@@ -36,7 +36,7 @@ def test_scenarios_in_the_docs_are_listed():
 def test_scenario_all_has_no_peers_unless_compared():
     everything = expand_names(["all"], compare=False)
 
-    assert set(everything) == listed() - {"peers"}
+    assert set(everything) == listed() - BY_NAME_ONLY
     assert expand_names(["all", "cycle", "peers"], compare=True) == [*everything, "peers"]
     assert expand_names(["cycle", "enqueue", "cycle"], compare=False) == ["cycle", "enqueue"]
     assert expand_names(["cycle"], compare=True) == ["cycle", "peers"]

@@ -146,7 +146,7 @@ class Client:
         return response.status_code, body["code"]
 
     def new_name(self, prefix: str = "q") -> str:
-        return f"{prefix}-{next(_numbers)}"
+        return f"{prefix}-{next(_numbers):05}"
 
     def queue(self, **config: Any) -> str:
         """Create a queue; return its name."""

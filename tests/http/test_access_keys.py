@@ -88,7 +88,7 @@ def test_status_and_metrics_need_the_right_to_manage_every_queue(client, client_
     some, every = client_of(manage=["a*"]), client_of(manage=["*"])
 
     assert some.refused("Status") == DENIED
-    assert every.call("Status")["remote"] is False
+    assert every.call("Status")["auth"] is True
     responses = [
         client.http.get(client.url + "/metrics", headers=who.headers) for who in (some, every)
     ]

@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite.models import Queue
 from tests.http.serving import b64, lease_of
-from tests.support.workers import ALIAS
+from tests.support.workers import ALIAS, IS_POSTGRESQL
 
 pytestmark = pytest.mark.rule("19.1")
 
@@ -344,9 +344,9 @@ def test_redriven_message_does_not_revive_its_lease(client):
 def test_status_describes_the_broker(client, served):
     status = client.call("Status")
 
-    assert status["backend"] == "local file"
-    assert (status["remote"], status["auth"]) == (False, True)
-    assert status["location"] == served.name
+    assert status["backend"] == ("postgresql" if IS_POSTGRESQL else "local file")
+    assert (status["remote"], status["auth"]) == (IS_POSTGRESQL, True)
+    assert served.name in status["location"]
     assert status["ping_ms"] >= 0
     assert status["db_size_bytes"] > 0
     assert status["queues"] >= status["subscriptions"]

@@ -14,10 +14,11 @@ from hypothesis import HealthCheck, Phase, given, settings
 
 from django_mqlite.http.additions import RPCS
 from django_mqlite.models import AccessKey
+from django_mqlite.store.move import KEYS
 from django_mqlite.types import RIGHTS
 from tests.http.generated import SHUT, Generated, Known, requests
 from tests.http.serving import Client, start_server
-from tests.support.workers import ALIAS
+from tests.support.workers import ALIAS, IS_POSTGRESQL
 
 REQUESTS = int(os.environ.get("MQLITE_TEST_FUZZ_REQUESTS", "0"))
 """The number of random requests; by default, 300 that are the same in each run."""
@@ -148,6 +149,9 @@ def test_generated_requests_are_answered_and_stay_within_their_rights(server, ro
 def data_version() -> int:
     """Return a number that changes with each commit to the database."""
     with connections[ALIAS].cursor() as cursor:
+        if IS_POSTGRESQL:  # its snapshot also changes with the databases of other tests
+            versions = " UNION ALL ".join(f"SELECT xmin::text FROM {table}" for table in KEYS)
+            return hash(tuple(sorted(cursor.execute(versions).fetchall())))
         return int(cursor.execute("PRAGMA data_version").fetchone()[0])
 
 

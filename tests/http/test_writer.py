@@ -51,7 +51,8 @@ class Group:
 
 
 @pytest.fixture
-def group(queue):
+def group(queue, monkeypatch):
+    monkeypatch.setattr("django_mqlite.http.writer.MAX_GROUP_SECONDS", 60)  # on a slow machine, too
     return Group()
 
 

@@ -40,8 +40,12 @@ def numbers_of(output: str) -> dict[str, int]:
     return {name: int(number.replace(",", "")) for name, number in rows}
 
 
-def test_demo_accounts_for_every_order():
-    code, output = run_demo("--orders", "120", seconds=60)
+@pytest.mark.parametrize(
+    "kind",
+    ["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql_only("starts a server"))],
+)
+def test_demo_accounts_for_every_order(kind):
+    code, output = run_demo("--orders", "120", "--database", kind, seconds=60)
 
     assert code == 0, output
     numbers = numbers_of(output)

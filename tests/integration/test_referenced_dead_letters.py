@@ -17,7 +17,7 @@ from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, row_o
 KINDS = {
     "deferred": "REFERENCES mqlite_messages (id) DEFERRABLE INITIALLY DEFERRED",
     "immediate": "REFERENCES mqlite_messages (id)",
-    "restrict": 'REFERENCES "MQLITE_MESSAGES" (id) ON DELETE RESTRICT',
+    "restrict": "REFERENCES MQLITE_MESSAGES (id) ON DELETE RESTRICT",
 }
 
 
@@ -36,6 +36,8 @@ def refer_to(transactional):
             cursor.execute('INSERT INTO "order" VALUES (%s)', [message.pk])
 
     yield refer_to
+    if connection.in_atomic_block:
+        return  # the test is rolled back
     with connection.cursor() as cursor:
         cursor.execute('DROP TABLE IF EXISTS "order"')
 
@@ -205,6 +207,7 @@ def test_verb_names_the_table_that_refers_to_its_message(
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("transactional", [True], indirect=True)
+@pytest.mark.sqlite_only("creates a trigger of SQLite")
 def test_other_integrity_errors_keep_their_class(transactional, queue):
     message = enqueue_and_claim("jobs")
     before = row_of(message)

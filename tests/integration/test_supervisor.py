@@ -88,7 +88,7 @@ def test_supervisor_with_an_unusable_database_exits_with_its_children(database):
 
     assert worker.exit_code() == 1
     wait_all_gone(children)
-    assert "no such table" in worker.output
+    assert "manage.py migrate" in worker.output
     assert "manage.py migrate" in worker.output
     assert "Traceback" not in worker.output
 

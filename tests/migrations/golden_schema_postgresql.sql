@@ -178,11 +178,11 @@ CREATE INDEX mqlite_messages_completed ON public.mqlite_messages USING btree (qu
 
 CREATE INDEX mqlite_messages_correlation_id ON public.mqlite_messages USING btree (correlation_id) WHERE (correlation_id IS NOT NULL);
 
-CREATE INDEX mqlite_messages_dead ON public.mqlite_messages USING btree (queue, finished_at, id) INCLUDE (dead_letter_reason, error_class) WHERE (state = 'dead_lettered'::text);
+CREATE INDEX mqlite_messages_dead ON public.mqlite_messages USING btree (queue, finished_at, id) WHERE (state = 'dead_lettered'::text);
 
 CREATE INDEX mqlite_messages_deferred ON public.mqlite_messages USING btree (queue, id) WHERE (state = 'deferred'::text);
 
-CREATE INDEX mqlite_messages_died ON public.mqlite_messages USING btree (finished_at, id) INCLUDE (dead_letter_reason, error_class) WHERE (state = 'dead_lettered'::text);
+CREATE INDEX mqlite_messages_died ON public.mqlite_messages USING btree (finished_at, id) WHERE (state = 'dead_lettered'::text);
 
 CREATE INDEX mqlite_messages_expiring ON public.mqlite_messages USING btree (expires_at) WHERE ((expires_at > 0) AND (state = ANY (ARRAY['active'::text, 'deferred'::text, 'scheduled'::text])));
 

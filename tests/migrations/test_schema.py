@@ -42,6 +42,7 @@ def test_schema_equals_the_golden_schema():
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
 
 
+@pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_eight_tables_are_strict():
     with connection.cursor() as cursor:
         cursor.execute("PRAGMA table_list")
@@ -60,6 +61,7 @@ def test_each_table_has_a_managed_model():
 
 
 @pytest.mark.parametrize("model", TABLE_MODELS, ids=lambda model: model._meta.model_name)
+@pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_fields_have_name_type_and_nullability_of_their_columns(model):
     kinds = {"TEXT": (models.TextField, models.JSONField), "BLOB": (models.BinaryField,)}
     numbers = (
@@ -78,6 +80,7 @@ def test_fields_have_name_type_and_nullability_of_their_columns(model):
         assert field.primary_key or field.null != bool(not_null), field
 
 
+@pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_message_row_has_the_columns_in_order():
     """The last three columns are not read by a claim."""
     read = [
@@ -89,6 +92,7 @@ def test_message_row_has_the_columns_in_order():
     assert read == [field.attname for field in Message._meta.concrete_fields]
 
 
+@pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_message_row_and_table_have_the_same_defaults():
     with connection.cursor() as cursor:
         cursor.execute(
@@ -114,6 +118,7 @@ def test_time_columns_have_the_time_field():
             assert isinstance(field, EpochMillisecondsField) == is_time, field
 
 
+@pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_model_and_table_have_the_same_states():
     choices = [value for value, _ in Message._meta.get_field("state").choices]
 

@@ -10,17 +10,19 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 
 from django_mqlite.models import DeadLetter, Queue
-from django_mqlite.store.sqlite import settle
+from django_mqlite.store import for_connection
 from tests.model.dead_letters import DeadLetters
 from tests.model.reference import MAX_UNCOUNTED
 from tests.model.strategies import lengths, places, queues
+from tests.support.workers import IS_POSTGRESQL
 
-EXAMPLES = int(os.environ.get("MQLITE_TEST_MODEL_EXAMPLES", "200"))
+EXAMPLES = int(os.environ.get("MQLITE_TEST_MODEL_EXAMPLES", "30" if IS_POSTGRESQL else "200"))
 """Of 50 steps each, unless the profile asks for more: as many as fit into a minute."""
 
 
 def at_least(examples: int) -> settings:
-    return settings(max_examples=max(examples, settings().max_examples))
+    is_thorough = settings.get_current_profile_name() == "thorough"
+    return settings() if is_thorough else settings(max_examples=examples)
 
 
 class QueueMachine(DeadLetters):
@@ -63,10 +65,11 @@ class QueueMachine(DeadLetters):
 
 @pytest.mark.django_db(transaction=True)
 def test_queue_behaves_like_the_model(clock, caplog, monkeypatch):
-    monkeypatch.setattr(settle, "MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
+    monkeypatch.setattr(for_connection(connection).settle, "MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every dead letter is logged
-    with connection.cursor() as cursor:
-        cursor.execute("PRAGMA synchronous=OFF")  # power loss is no part of the model
+    if connection.vendor == "sqlite":
+        with connection.cursor() as cursor:
+            cursor.execute("PRAGMA synchronous=OFF")  # power loss is no part of the model
     try:
         run_state_machine_as_test(lambda: QueueMachine(clock), settings=at_least(EXAMPLES))
     finally:

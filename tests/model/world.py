@@ -1,5 +1,6 @@
 """The queue in its file and the reference model: the same calls must have the same results."""
 
+import json
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import copy
@@ -9,6 +10,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost, MqliteError
 from django_mqlite.models import Message
+from django_mqlite.store.move import CONTINUE_IDS
 from django_mqlite.testing import FakeClock
 from django_mqlite.timing import epoch_ms
 from django_mqlite.types import Abandonment
@@ -26,15 +28,18 @@ TABLES = (
     "mqlite_dedup",
     "mqlite_settlement_receipts",
     "mqlite_receive_attempts",
-    "sqlite_sequence",
 )
+RESTART_IDS = {
+    "sqlite": "DELETE FROM sqlite_sequence",
+    "postgresql": "ALTER TABLE mqlite_messages ALTER COLUMN id RESTART",
+}
 
 ROWS = """
     SELECT id, queue, state, priority, delivery_count, lock_token,
            CASE state WHEN 'locked' THEN locked_until ELSE 0 END,
            CASE state WHEN 'scheduled' THEN visible_at ELSE 0 END,
            expires_at, finished_at, dead_letter_reason, message_id, unique_key, group_id, body,
-           uncounted_retries, json_extract(progress, '$.fraction'), blocked
+           uncounted_retries, CAST(progress AS TEXT), blocked
       FROM mqlite_messages ORDER BY id
 """
 
@@ -55,6 +60,7 @@ def empty_tables() -> None:
     with connection.cursor() as cursor:
         for table in TABLES:
             cursor.execute(f"DELETE FROM {table}")
+        cursor.execute(RESTART_IDS[connection.vendor])
 
 
 def row_of(record: Record) -> tuple:
@@ -94,6 +100,8 @@ class World:
     def both(self, real: Callable[[], Any], expected: Callable[[], Any]) -> Any:
         """Check that the queue and the model return, or raise, the same."""
         self.model.now = self.clock.ms
+        if connection.vendor == "postgresql":  # the model has no gaps after a rollback
+            CONTINUE_IDS.run(connection, newest=self.model.last_id)
         result, modelled = attempt(real), attempt(expected)
         assert result == modelled, f"the queue: {result}, the model: {modelled}"
         return result
@@ -223,7 +231,10 @@ class World:
         self.model.now = self.clock.ms
         with connection.cursor() as cursor:
             cursor.execute(ROWS)
-            rows = cursor.fetchall()
+            rows = [
+                (*columns, progress and json.loads(progress)["fraction"], blocked)
+                for *columns, progress, blocked in cursor.fetchall()
+            ]
         records = self.model.messages
         expected = [(*row_of(m), m.state in UNFINISHED and not self.model.is_head(m)) for m in
                     sorted(records.values(), key=lambda m: m.id)]  # fmt: skip

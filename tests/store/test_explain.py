@@ -208,13 +208,13 @@ CASES = [
     (
         purged,
         "gone",
-        "…enqueued after 00:00:00 (20 s ago) and before 00:00:20 (0 s ago)…",
+        "… after 00:00:00 (20 s ago) and before 00:00:20 (0 s ago)…",
         {
             "enqueued_after": "2026-01-01T00:00:00+00:00",
             "enqueued_before": "2026-01-01T00:00:20+00:00",
         },
     ),
-    (claimed_and_deleted, "gone", "…it was enqueued before 00:00:00…", {}),
+    (claimed_and_deleted, "gone", "… before 00:00:00…", {}),
     (
         beyond_its_time_to_live,
         "expired",

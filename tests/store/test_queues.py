@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
-from django.db import IntegrityError, connection
+from django.db import DataError, IntegrityError, connection
 
 from django_mqlite import enqueue
 from django_mqlite.conf import QUEUE_OPTIONS, queue_columns
@@ -251,16 +251,16 @@ def test_deletion_of_a_queue_deletes_its_messages_only(clock, queue, make_queue)
 @pytest.mark.parametrize(
     "values",
     [
-        "'fifo', 1, 1, 0",
-        "'standard', 0, 1, 0",
-        "'standard', 1, 0, 0",
-        "'standard', 1, 1, 2",
-        "'standard', 'x', 1, 0",
+        "'fifo', 1, 1, '0'",
+        "'standard', 0, 1, '0'",
+        "'standard', 1, 0, '0'",
+        "'standard', 1, 1, '2'",
+        "'standard', 'x', 1, '0'",
     ],
     ids=["mode", "lock duration", "delivery limit", "paused", "type"],
 )
 def test_table_refuses_an_invalid_queue(clock, db, values):
-    with pytest.raises(IntegrityError), connection.cursor() as cursor:
+    with pytest.raises((IntegrityError, DataError)), connection.cursor() as cursor:
         cursor.execute(
             "INSERT INTO mqlite_queues (name, ordering_mode, lock_duration_ms, max_delivery_count,"
             f" paused, created_at, updated_at) VALUES ('a', {values}, 0, 0)"

@@ -10,6 +10,8 @@ import sys
 
 import pytest
 
+from tests.support.machines import be_on_machine
+
 PR_CAPBSET_DROP = 24
 FILE_MODE_CAPABILITIES = {"CAP_DAC_OVERRIDE": 1, "CAP_DAC_READ_SEARCH": 2}
 
@@ -65,7 +67,17 @@ def constants(arguments: list[str]) -> None:
     execute_from_command_line(arguments[1:])
 
 
-LAUNCHERS = (own_group, child, full_disk, file_modes, constants)
+def machine(arguments: list[str]) -> None:
+    """Run `-m django …` as on another machine: see tests/support/machines.py."""
+    import django  # noqa: PLC0415 - not in the other launchers
+    from django.core.management import execute_from_command_line  # noqa: PLC0415
+
+    django.setup()
+    be_on_machine()
+    execute_from_command_line(arguments[1:])
+
+
+LAUNCHERS = (own_group, child, full_disk, file_modes, constants, machine)
 
 if __name__ == "__main__":
     launch = {launcher.__name__: launcher for launcher in LAUNCHERS}

@@ -2,8 +2,11 @@
 
 import os
 import socket
+import time
 
 MACHINE = "MQLITE_TEST_MACHINE"
+CLOCK_ERROR = "MQLITE_TEST_CLOCK_ERROR"
+"""The seconds by which the clock of the machine is ahead."""
 
 
 def be_on_machine() -> None:
@@ -20,3 +23,5 @@ def be_on_machine() -> None:
     socket.gethostname = lambda: name
     identity.boot_id = registry.boot_id = lambda: f"boot of {name}"
     identity.ProcessIdentity.is_dead = lambda self, *, seen_at: False
+    time_ns, error_ns = time.time_ns, int(os.environ.get(CLOCK_ERROR, "0")) * 10**9
+    time.time_ns = lambda: time_ns() + error_ns

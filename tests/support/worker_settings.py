@@ -20,6 +20,13 @@ if "MQLITE_TEST_MAX_PAGES" in os.environ:
 if ENGINE == "postgresql":
     OPTIONS = {"connect_timeout": 5}
 DATABASES = {"default": {**TEST_DATABASES["default"], "OPTIONS": OPTIONS}}
+if "MQLITE_TEST_PROXY_PORT" in os.environ:
+    DATABASES["default"] |= {"HOST": "127.0.0.1", "PORT": os.environ["MQLITE_TEST_PROXY_PORT"]}
+if "MQLITE_TEST_MOVE_FROM" in os.environ:
+    DATABASES = {
+        "default": {"ENGINE": OWN_ENGINE, "NAME": os.environ["MQLITE_TEST_MOVE_FROM"]},
+        "postgres": DATABASES["default"],
+    }
 DEBUG = "MQLITE_TEST_DEBUG" in os.environ
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["django_mqlite", "tests.support.worker_app"]

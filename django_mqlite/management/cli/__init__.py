@@ -45,7 +45,7 @@ GROUPS = {
     "Configure queues, topics and access": (
         "pause", "resume", "subscribe", "unsubscribe", "schedules", "keys",
     ),
-    "Check and maintain the file": ("health", "doctor", "backup", "vacuum"),
+    "Check and maintain the database": ("health", "doctor", "backup", "vacuum", "move"),
     "Run": ("worker",),
 }  # fmt: skip
 """The names of the subcommands, under the headings of `manage.py mqlite --help`."""

@@ -1,9 +1,12 @@
-"""Commands about the database: health, doctor, backup and vacuum."""
+"""Commands about the database: health, doctor, backup, vacuum and move."""
 
 from argparse import ArgumentParser
 from collections.abc import Iterator
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
+
+from django.db import connections
 
 from django_mqlite.checks import queue_alias
 from django_mqlite.doctor import Diagnosis, diagnose, facts, wal_reset_bug
@@ -18,6 +21,7 @@ from django_mqlite.verbs.database_file import (
     vacuum_incrementally,
 )
 from django_mqlite.verbs.health import health
+from django_mqlite.verbs.move import Move
 from django_mqlite.verbs.storage import DatabaseFile, DatabaseServer
 
 from .arguments import Options, Subcommand, add_yes, seconds
@@ -198,6 +202,28 @@ def _vacuum(options: Options, output: Output) -> None:
     )
 
 
+# move
+
+
+def _add_move_arguments(parser: ArgumentParser) -> None:
+    add = partial(parser.add_argument, choices=tuple(connections))
+    add("--from", dest="source", help="alias of the SQLite database (default: --database)")
+    add("--to", dest="target", required=True, help="alias of the PostgreSQL database")
+
+
+def _move(options: Options, output: Output) -> None:
+    source, target = options["source"] or options["database"] or queue_alias(), options["target"]
+    move = Move(source, target)
+    with output.progress("rows", sum(move.counts().values())) as update:
+        counts = move.run(update)
+    text = [
+        *(f"{table}: {count:,}" for table, count in counts.items()),
+        f"All rows are in {target!r}, verified by counts and hashes.",
+        f"{source!r} is unchanged: switch every process to {target!r} before you start it.",
+    ]
+    output.answer({"from": source, "to": target, "rows": counts}, "\n".join(text))
+
+
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("health", "Check that due messages are being consumed; exit with 1 if not.",
@@ -208,5 +234,7 @@ SUBCOMMANDS = (
         _backup, _add_backup_arguments, "mqlite backup queue-backup.sqlite3"),
     Subcommand("vacuum", "Return free pages of a SQLite file to the disk, or rewrite it.",
         _vacuum, _add_vacuum_arguments, "mqlite vacuum --full"),
+    Subcommand("move", "Copy all queues and messages from SQLite to PostgreSQL, and verify them.",
+        _move, _add_move_arguments, "mqlite move --from default --to postgres"),
 )
 # fmt: on

@@ -1,4 +1,4 @@
-"""manage.py mqlite: inspect and operate the queues, and maintain their file."""
+"""manage.py mqlite: inspect and operate the queues, and maintain their database."""
 
 import re
 import shutil
@@ -19,7 +19,7 @@ class HelpFormatter(RawDescriptionHelpFormatter, DjangoHelpFormatter):
 
 
 class Command(ShellCommand):
-    help = "Inspect and operate the queues, and maintain their file."
+    help = "Inspect and operate the queues, and maintain their database."
     # A project that fails its checks must still be open to inspection.
     requires_system_checks = ()
 

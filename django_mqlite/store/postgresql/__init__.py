@@ -3,6 +3,9 @@
 Many transactions write at the same time, at READ COMMITTED. Each statement therefore guards the
 rows that it writes, and takes the locks of `base` where a rule concerns rows that another
 transaction may be about to store. SQL that is equal is imported from the SQLite store.
+
+Statements that find rows by id write their guard as `state || '' = …`. The statistics of a queue
+are often out of date, and the planner would walk a partial index that it believes to be empty.
 """
 
 from . import (

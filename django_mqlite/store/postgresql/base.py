@@ -185,6 +185,15 @@ READ_COMMITTED = Statement("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
 
 SAMPLE_TIME = Statement("SELECT mqlite_now()")
 
+# Returns the time as well. The settings end with the transaction, so they pass through a pooler.
+# The second one releases the locks of a machine that has vanished in the middle of a transaction.
+LIMIT_WAITS = Statement(
+    """
+    SELECT mqlite_now(), set_config('lock_timeout', %(lock)s, true),
+           set_config('idle_in_transaction_session_timeout', %(idle)s, true)
+    """,
+)
+
 # Undone by the end of the transaction.
 SET_TIME = Statement("SELECT set_config('mqlite.now', %(now)s, true), mqlite_now()")
 

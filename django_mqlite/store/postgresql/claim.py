@@ -84,7 +84,7 @@ CLAIM = Statement(
     + LOCK
     + """
       FROM taken
-     WHERE m.id = taken.id AND m.state = 'active' AND NOT m.blocked
+     WHERE m.id = taken.id AND m.state || '' = 'active' AND NOT m.blocked
     RETURNING """
     + M_COLUMNS,
 )
@@ -144,7 +144,7 @@ CLAIM_DEFERRED = Statement(
     + LOCK
     + """
       FROM taken
-     WHERE m.id = taken.id AND m.state = 'deferred' AND NOT m.blocked
+     WHERE m.id = taken.id AND m.state || '' = 'deferred' AND NOT m.blocked
     RETURNING """
     + M_COLUMNS,
 )
@@ -182,7 +182,14 @@ def claim_deferred(  # noqa: PLR0913 - the parameters of the statement
 
 
 # The delivery is counted, although the row that stores the count is deleted.
-DELETED_COLUMNS = M_COLUMNS.replace(" m.delivery_count,", f" {NEXT_DELIVERY_COUNT},")
+DELETED_COLUMNS = (
+    M_COLUMNS.replace(" m.delivery_count,", f" {NEXT_DELIVERY_COUNT},")
+    .replace(" m.locked_at,", " %(now)s::bigint,")
+    .replace(
+        " m.locked_until,",
+        " %(now)s + (SELECT lock_duration_ms FROM mqlite_queues WHERE name = %(queue)s),",
+    )
+)
 
 # Served by mqlite_messages_active, like CLAIM. Deleting the head of a line needs the lock of the
 # line. A line whose lock is taken is passed over: waiting for it with the row locked could be a
@@ -202,7 +209,7 @@ CLAIM_AND_DELETE = Statement(
            FOR UPDATE SKIP LOCKED)
     DELETE FROM mqlite_messages AS m
      USING taken
-     WHERE m.id = taken.id AND m.state = 'active' AND NOT m.blocked
+     WHERE m.id = taken.id AND m.state || '' = 'active' AND NOT m.blocked
     RETURNING """
     + DELETED_COLUMNS,
 )
@@ -232,14 +239,17 @@ HAS_LINES = Statement(
     """,
 )
 
+# Not EXISTS(), which the planner may turn into a join that reads the whole backlog.
 CLAIMABLE = Statement(
     """
     SELECT q.name, q.max_in_flight > 0 OR q.rate_count > 0
       FROM mqlite_queues AS q
      WHERE NOT q.paused
-       AND EXISTS (SELECT 1 FROM mqlite_messages AS m
-                    WHERE m.queue = q.name AND m.state = 'active' AND NOT m.blocked
-                      AND (m.expires_at = 0 OR m.expires_at > %(now)s))
+       AND (SELECT true FROM mqlite_messages AS m
+             WHERE m.queue = q.name AND m.state = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > %(now)s)
+             ORDER BY priority DESC, id
+             LIMIT 1)
     """,
 )
 

@@ -40,7 +40,7 @@ LOCK_UNIQUE_KEYS_OF = Statement(
     SELECT pg_advisory_xact_lock(%(kind)s, bucket)
       FROM (SELECT DISTINCT mqlite_bucket(coalesce(%(queue)s::text, queue), unique_key) AS bucket
               FROM mqlite_messages
-             WHERE id = ANY (%(ids)s::bigint[]) AND state = 'dead_lettered'
+             WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
                AND unique_key IS NOT NULL
              ORDER BY bucket) AS buckets
     """,
@@ -71,8 +71,8 @@ REDRIVE = Statement(
                                       ORDER BY d.id) AS key_rank
               FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
               JOIN mqlite_messages AS d ON d.id = requested.id
-             WHERE d.state = 'dead_lettered') AS redelivery
-     WHERE m.id = redelivery.dead AND m.state = 'dead_lettered' AND redelivery.key_rank = 1
+             WHERE d.state || '' = 'dead_lettered') AS redelivery
+     WHERE m.id = redelivery.dead AND m.state || '' = 'dead_lettered' AND redelivery.key_rank = 1
        AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
                         WHERE holder.queue = m.queue
                           AND holder.unique_key = m.unique_key
@@ -102,7 +102,7 @@ def _arrays(redeliveries: Sequence[Redelivery]) -> dict[str, list[int]]:
 SKIPPED_DUPLICATES = Statement(
     """
     SELECT id FROM mqlite_messages
-     WHERE id = ANY(%(ids)s::bigint[]) AND state = 'dead_lettered' AND unique_key IS NOT NULL
+     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL
      ORDER BY id
     """,
 )
@@ -122,7 +122,7 @@ DUPLICATES_IN_QUEUE = Statement(
                    row_number() OVER (PARTITION BY unique_key ORDER BY id) AS key_rank
               FROM mqlite_messages
              WHERE id = ANY(%(ids)s::bigint[])
-               AND state = 'dead_lettered' AND unique_key IS NOT NULL) AS dead
+               AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL) AS dead
      WHERE key_rank > 1
         OR EXISTS (SELECT 1 FROM mqlite_messages AS holder
                     WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
@@ -149,7 +149,7 @@ LOCK_LINES_OF_COPIES = Statement(
                                                        ELSE m.group_id END) AS bucket
               FROM mqlite_messages AS m
               JOIN mqlite_queues AS q ON q.name = coalesce(%(queue)s::text, m.queue)
-             WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state = 'dead_lettered'
+             WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' = 'dead_lettered'
                AND (q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL)
              ORDER BY bucket) AS buckets
     """,
@@ -185,7 +185,7 @@ MOVE_DEAD_LETTERS = Statement(
         SELECT m.id, requested.delay
           FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
           JOIN mqlite_messages AS m ON m.id = requested.id
-         WHERE m.state = 'dead_lettered'
+         WHERE m.state || '' = 'dead_lettered'
          ORDER BY m.id),
     copies AS MATERIALIZED (
         SELECT dead.id, dead.delay, """
@@ -213,7 +213,7 @@ MOVE_DEAD_LETTERS = Statement(
         RETURNING id)
     DELETE FROM mqlite_messages AS m
      USING copies, stored
-     WHERE m.id = copies.id AND copies.new_id = stored.id AND m.state = 'dead_lettered'
+     WHERE m.id = copies.id AND copies.new_id = stored.id AND m.state || '' = 'dead_lettered'
     """,
 )
 
@@ -242,7 +242,7 @@ COPY_EDITED = Statement(
     + """
       FROM mqlite_messages AS m
       JOIN mqlite_queues AS q ON q.name = m.queue
-     WHERE m.id = %(id)s AND m.state = 'dead_lettered'"""
+     WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'"""
     + UNLESS_DUPLICATE
     + """
     RETURNING id
@@ -279,7 +279,8 @@ UNGROUPED_DEAD_LETTER = Statement(
       FROM mqlite_messages AS m
       JOIN mqlite_queues AS q ON q.name = %(queue)s
      WHERE m.id = ANY(%(ids)s::bigint[])
-       AND m.state = 'dead_lettered' AND m.group_id IS NULL AND q.ordering_mode = 'group_fifo'
+       AND m.state || '' = 'dead_lettered' AND m.group_id IS NULL
+       AND q.ordering_mode = 'group_fifo'
      LIMIT 1
     """,
 )
@@ -305,7 +306,10 @@ def redrive_into(
 
 
 PURGE = Statement(
-    "DELETE FROM mqlite_messages WHERE id = ANY(%(ids)s::bigint[]) AND state = 'dead_lettered'",
+    """
+    DELETE FROM mqlite_messages
+     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+    """,
 )
 
 
@@ -333,7 +337,7 @@ CLASSES = "SELECT error_class, dead_letter_reason FROM mqlite_messages"
 COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
            count(*)"""
 
-# Served by mqlite_messages_died and mqlite_messages_dead, which cover all columns that are read.
+# Served by mqlite_messages_died and mqlite_messages_dead.
 COUNT_BY_ERROR = Statement(
     COUNTS
     + """

@@ -5,23 +5,25 @@ from collections.abc import Sequence
 from ...types import NewMessage
 from ..rows import Stored
 from ..rules import UNFINISHED
-from ..sqlite.enqueue import INSERT_MESSAGES, check_rules
+from ..sqlite.enqueue import INSERT_MESSAGES, apply_rules
 from ..statement import Connection, Statement
 from .base import LINES, UNIQUE_KEYS, lock_names
-
-__all__ = ["check_rules", "enqueue", "enqueue_many"]
 
 # The lock of the line is taken before the row gets its id, so that the ids of a line are in the
 # order of the commits. MATERIALIZED keeps the planner from moving the lock behind the insert. The
 # trigger mqlite_line_join runs its own statements, which see what was committed before the lock.
 #
+# FOR KEY SHARE waits for a change of the queue's rules, and then reads the new ones.
+#
 # The rest is the statement of the SQLite store.
 ENQUEUE = Statement(
     """
     WITH target AS MATERIALIZED (
-        SELECT name, default_ttl_ms, line,
+        SELECT name, default_ttl_ms, line, now, coalesce(%(visible_at)s, now + %(delay)s) AS due,
                CASE WHEN line IS NOT NULL THEN mqlite_lock_line(name, line) END
           FROM (SELECT name, default_ttl_ms,
+                       coalesce(nullif(%(now)s::bigint, 0),
+                                floor(extract(epoch FROM clock_timestamp()) * 1000)::bigint) AS now,
                        CASE ordering_mode WHEN 'strict_fifo' THEN ''
                                           ELSE %(group_id)s::text END AS line
                   FROM mqlite_queues
@@ -33,22 +35,23 @@ ENQUEUE = Statement(
                            SELECT 1 FROM mqlite_messages
                             WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND """
     + UNFINISHED
-    + """))) AS allowed
+    + """))
+                   FOR KEY SHARE) AS allowed
     )"""
     + INSERT_MESSAGES
     + """
     SELECT name,
-           CASE WHEN %(visible_at)s > %(now)s THEN 'scheduled' ELSE 'active' END,
+           CASE WHEN due > now THEN 'scheduled' ELSE 'active' END,
            %(priority)s, line, line IS NOT NULL,
-           %(visible_at)s, %(now)s,
+           due, now,
            CASE WHEN %(ttl)s = 0 AND default_ttl_ms = 0 THEN 0
-                WHEN %(ttl)s = 0 THEN %(visible_at)s + default_ttl_ms
-                WHEN default_ttl_ms = 0 THEN %(visible_at)s + %(ttl)s
-                ELSE %(visible_at)s + least(%(ttl)s, default_ttl_ms) END,
+                WHEN %(ttl)s = 0 THEN due + default_ttl_ms
+                WHEN default_ttl_ms = 0 THEN due + %(ttl)s
+                ELSE due + least(%(ttl)s, default_ttl_ms) END,
            %(max_delivery_count)s, %(message_id)s, %(correlation_id)s, %(reply_to)s, %(group_id)s,
            %(subject)s, %(content_type)s, %(properties)s::json, %(unique_key)s, %(body)s
       FROM target
-    RETURNING id, state, line, expires_at
+    RETURNING id, state, line, enqueued_at, expires_at
     """,
 )
 
@@ -59,7 +62,8 @@ def enqueue(
     """Store the message, or return None if it is rejected (see check_rules()) or a duplicate.
 
     `deduplicated` is True if the deduplication window has been checked. A unique key is locked
-    first: the statement then sees the message of another transaction that has the key.
+    first: the statement then sees the message of another transaction that has the key. `now` 0
+    means the time of the server.
     """
     if message.unique_key is not None:
         lock_names(connection, UNIQUE_KEYS, [(message.queue, message.unique_key)])
@@ -68,7 +72,8 @@ def enqueue(
         now=now,
         deduplicated=deduplicated,
         queue=message.queue,
-        visible_at=message.visible_from(now),
+        visible_at=message.visible_at,
+        delay=message.delay_ms,
         ttl=message.ttl_ms,
         priority=message.priority,
         max_delivery_count=message.max_delivery_count,
@@ -127,7 +132,7 @@ ENQUEUE_MANY = Statement(
       FROM new
      WHERE (SELECT count(*) FROM locked) >= 0
      ORDER BY place
-    RETURNING id, state, line, expires_at
+    RETURNING id, state, line, enqueued_at, expires_at
     """,
 )
 
@@ -155,3 +160,13 @@ def enqueue_many(
         **{name: [getattr(message, name) for message in messages] for name in DRAFT_COLUMNS},
     )
     return sorted(map(Stored._make, rows))
+
+
+QUEUE_RULES = Statement(
+    "SELECT ordering_mode, dedup_window_ms FROM mqlite_queues WHERE name = %(queue)s FOR KEY SHARE",
+)
+
+
+def check_rules(connection: Connection, queue: str, messages: Sequence[NewMessage]) -> bool:
+    """Check the messages as the SQLite store does; the rules cannot change before the commit."""
+    return apply_rules(connection, queue, QUEUE_RULES.one(connection, queue=queue), messages)

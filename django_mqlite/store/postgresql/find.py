@@ -26,7 +26,7 @@ IDS_BY_STATE = Statement(
             OFFSET CASE WHEN 0 = %(section)s THEN %(position)s ELSE 0 END) AS locked
      UNION ALL
     SELECT section, name, first, second, third
-      FROM (SELECT 1 AS section, queue AS name, blocked::int AS first, -priority AS second,
+      FROM (SELECT 1 AS section, queue AS name, blocked::int AS first, ~priority AS second,
                    id AS third
               FROM mqlite_messages
              WHERE state = 'active' AND (%(queue)s::text IS NULL OR queue = %(queue)s)
@@ -275,7 +275,7 @@ def containing(connection: Connection, ids: Sequence[int], text: str) -> set[int
         connection,
         ids=list(ids),
         bytes=text.encode(),
-        escaped=json.dumps(text)[1:-1],
+        escaped=json.dumps(text, ensure_ascii=False)[1:-1],
         text=None if "\0" in text else text,  # PostgreSQL stores no text with U+0000
     )
     return {id for (id,) in rows}

@@ -85,7 +85,7 @@ RELEASE_EXPIRED_LEASES = Statement(
                CASE WHEN at_limit
                     THEN 'the lease of delivery ' || m.delivery_count || ' expired' END
       FROM expired
-     WHERE m.id = target_id AND m.state = 'locked' AND m.locked_until <= %(now)s
+     WHERE m.id = target_id AND m.state || '' = 'locked' AND m.locked_until <= %(now)s
     RETURNING """
     + RELEASED_COLUMNS,
 )
@@ -126,7 +126,7 @@ RELEASE_WORKER = Statement(
                CASE WHEN at_limit
                     THEN 'the worker of delivery ' || m.delivery_count || ' died' END
       FROM orphaned
-     WHERE m.id = target_id AND m.state = 'locked' AND m.locked_by = %(worker)s
+     WHERE m.id = target_id AND m.state || '' = 'locked' AND m.locked_by = %(worker)s
     RETURNING """
     + RELEASED_COLUMNS,
 )
@@ -179,7 +179,7 @@ RELEASE_LEASE = Statement(
     + """ AS at_limit
               FROM mqlite_messages AS e JOIN mqlite_queues AS q ON q.name = e.queue
              WHERE e.id = %(id)s) AS target
-     WHERE m.id = target_id AND m.lock_token = %(lock_token)s AND m.state = 'locked'
+     WHERE m.id = target_id AND m.lock_token = %(lock_token)s AND m.state || '' = 'locked'
     RETURNING """
     + RELEASED_COLUMNS,
 )
@@ -229,7 +229,7 @@ INTERRUPT = Statement(
               JOIN mqlite_messages AS e ON e.id = lease.id
               JOIN mqlite_queues AS q ON q.name = e.queue) AS target
      WHERE m.id = target_id AND m.lock_token = token AND m.queue = lease_queue
-       AND m.state = 'locked' AND m.locked_until > %(now)s
+       AND m.state || '' = 'locked' AND m.locked_until > %(now)s
     RETURNING """
     + INTERRUPTED_COLUMNS,
 )

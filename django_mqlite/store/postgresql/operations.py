@@ -29,7 +29,7 @@ __all__ = [
 CANCEL = Statement(
     """
     DELETE FROM mqlite_messages
-     WHERE id = %(id)s AND state = 'scheduled' AND delivery_count = 0 AND errors IS NULL
+     WHERE id = %(id)s AND state || '' = 'scheduled' AND delivery_count = 0 AND errors IS NULL
        AND (%(queue)s::text IS NULL OR queue = %(queue)s::text)
     """,
 )
@@ -162,7 +162,7 @@ ACTIVATE = Statement(
     """
     UPDATE mqlite_messages
        SET state = 'active', visible_at = %(now)s
-     WHERE id = ANY(%(ids)s::bigint[]) AND state = 'deferred'
+     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'deferred'
        AND (%(queue)s::text IS NULL OR queue = %(queue)s::text)
     """,
 )

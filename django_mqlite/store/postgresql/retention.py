@@ -41,7 +41,7 @@ def completed_to_prune(connection: Connection, *, now: int, limit: int) -> list[
 
 
 PRUNE_COMPLETED = Statement(
-    "DELETE FROM mqlite_messages WHERE id = ANY(%(ids)s::bigint[]) AND state = 'completed'",
+    "DELETE FROM mqlite_messages WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'completed'",
 )
 
 
@@ -91,7 +91,7 @@ TOO_LARGE = Statement(
 FREE_DEAD_LETTERS = Statement(
     """
     SELECT id FROM mqlite_messages
-     WHERE id = ANY(%(ids)s::bigint[]) AND state = 'dead_lettered'
+     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
        FOR UPDATE SKIP LOCKED
     """,
 )

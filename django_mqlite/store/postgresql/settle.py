@@ -103,37 +103,50 @@ def held(connection: Connection, leases: Sequence[Lease]) -> dict[Lease, HeldRow
     return {Lease(queue=row.queue, id=row.id, lock_token=row.lock_token): row for row in rows}
 
 
+RETENTION = """coalesce(lease.retain,
+                        (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
+
+COMPLETIONS = f"""unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[],
+                      %(retains)s::bigint[], %(results)s::text[])
+               AS lease (id, token, queue, retain, result)
+         WHERE m.id = lease.id AND m.lock_token = lease.token AND m.queue = lease.queue
+           AND m.state || '' = 'locked' AND m.locked_until > %(now)s
+           AND {RETENTION}"""
+"""The live leases of a batch; a statement continues it with a condition on their retention."""
+
+WITH_RECEIPTS = """
+        RETURNING m.id, lease.token, m.queue)
+    INSERT INTO mqlite_settlement_receipts (message, lock_token, queue, verb, arguments, expires_at)
+    SELECT id, token, queue, 'complete', '', %(expires_at)s FROM done
+    RETURNING queue, message, lock_token
+    """
+
 # A single message is completed as a batch of one, so there is one statement and one query plan.
 # A completion may set how long its message is kept; otherwise the queue decides. The token, state
 # and deadline are checked on the row that is deleted, not only in a sub-select: after a wait only
 # that row is checked again.
 COMPLETE = Statement(
     """
-    DELETE FROM mqlite_messages AS m
-     USING unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[], %(retains)s::bigint[])
-           AS lease (id, token, queue, retain),
-           mqlite_queues AS q
-     WHERE m.id = lease.id AND m.lock_token = lease.token AND m.queue = lease.queue
-       AND m.state = 'locked' AND m.locked_until > %(now)s
-       AND q.name = m.queue AND coalesce(lease.retain, q.retain_completed_ms) = 0
-    RETURNING m.id
-    """,
+    WITH done AS (
+        DELETE FROM mqlite_messages AS m
+         USING """
+    + COMPLETIONS
+    + " = 0"
+    + WITH_RECEIPTS,
 )
 
 RETAIN = Statement(
     """
-    UPDATE mqlite_messages AS m
-       SET state = 'completed', finished_at = %(now)s,
-           kept_until = %(now)s + coalesce(lease.retain, q.retain_completed_ms),
-           result = lease.result::json, lock_token = NULL, locked_until = 0
-      FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[], %(retains)s::bigint[],
-                  %(results)s::text[]) AS lease (id, token, queue, retain, result),
-           mqlite_queues AS q
-     WHERE m.id = lease.id AND m.lock_token = lease.token AND m.queue = lease.queue
-       AND m.state = 'locked' AND m.locked_until > %(now)s
-       AND q.name = m.queue AND coalesce(lease.retain, q.retain_completed_ms) > 0
-    RETURNING m.id
-    """,
+    WITH done AS (
+        UPDATE mqlite_messages AS m
+           SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + """
+    + RETENTION
+    + """,
+               result = lease.result::json, lock_token = NULL, locked_until = 0
+          FROM """
+    + COMPLETIONS
+    + " > 0"
+    + WITH_RECEIPTS,
 )
 
 
@@ -144,30 +157,23 @@ def complete(
 
     A lost lease does not affect the others.
     """
-    # The statements return ids, so a batch contains each message only once.
-    by_message = {lease.id: lease for lease in completions}
-    batch = list(by_message.values())
-    others = {lease: c for lease, c in completions.items() if lease != by_message[lease.id]}
-    now = lock_messages(connection, by_message, now=now, to_delete=True)
-    leases = lease_arrays(batch)
-    retains = [completions[lease].retain_ms for lease in batch]
-    results = [completions[lease].result for lease in batch]
-    completed_ids = {id for (id,) in COMPLETE.all(connection, now=now, retains=retains, **leases)}
-    if len(completed_ids) < len(batch):
-        completed_ids |= {
-            id
-            for (id,) in RETAIN.all(connection, now=now, retains=retains, results=results, **leases)
-        }
-    completed = [lease for lease in batch if lease.id in completed_ids]
-    if completed:
-        write_receipts(connection, completed, "complete", "", now=now)
-    missed = [lease for lease in batch if lease.id not in completed_ids]
-    repeated = replayed(connection, missed, "complete", "", now=now) if missed else frozenset()
-    return {
-        **(complete(connection, others, now=now) if others else {}),
-        **dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True)),
-        **dict.fromkeys(completed, SettleResult(State.COMPLETED)),
+    now = lock_messages(connection, [lease.id for lease in completions], now=now, to_delete=True)
+    retains = [completion.retain_ms for completion in completions.values()]
+    values = {
+        **lease_arrays(completions),
+        "retains": retains,
+        "results": [completion.result for completion in completions.values()],
+        "now": now,
+        "expires_at": now + RECEIPT_LIFE_MS,
     }
+    rows = [] if all(retains) else COMPLETE.all(connection, **values)
+    if len(rows) < len(completions):
+        rows += RETAIN.all(connection, **values)
+    completed = {Lease(queue=queue, id=id, lock_token=token) for queue, id, token in rows}
+    results = {lease: SettleResult(State.COMPLETED) for lease in completions if lease in completed}
+    missed = [lease for lease in completions if lease not in completed]
+    repeated = replayed(connection, missed, "complete", "", now=now) if missed else frozenset()
+    return results | dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
 
 
 # The delivery limit is the message's own, or else the queue's. The head of a line keeps its place
@@ -199,7 +205,7 @@ ABANDON = Statement(
               FROM mqlite_messages JOIN mqlite_queues ON name = queue
              WHERE id = %(id)s) AS target
      WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
-       AND m.state = 'locked' AND m.locked_until > %(now)s
+       AND m.state || '' = 'locked' AND m.locked_until > %(now)s
     RETURNING state, visible_at, dead_letter_reason
     """,
 )
@@ -243,7 +249,7 @@ RETRY_UNCOUNTED = Statement(
     + """,
            lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
      WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-       AND state = 'locked' AND locked_until > %(now)s
+       AND state || '' = 'locked' AND locked_until > %(now)s
        AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
     RETURNING state, visible_at, dead_letter_reason
     """,
@@ -289,7 +295,7 @@ REJECT = Statement(
     + """%(error)s::jsonb) END,
            lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
      WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-       AND state = 'locked' AND locked_until > %(now)s
+       AND state || '' = 'locked' AND locked_until > %(now)s
     RETURNING state, visible_at, dead_letter_reason
     """,
 )
@@ -324,7 +330,7 @@ DEFER = Statement(
        SET state = 'deferred',
            lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
      WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-       AND state = 'locked' AND locked_until > %(now)s
+       AND state || '' = 'locked' AND locked_until > %(now)s
     RETURNING state, visible_at, dead_letter_reason
     """,
 )
@@ -369,7 +375,7 @@ RENEW = Statement(
       FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
            AS lease (id, token, queue)
      WHERE m.id = lease.id AND m.lock_token = lease.token AND m.queue = lease.queue
-       AND m.state = 'locked' AND m.locked_until > %(now)s
+       AND m.state || '' = 'locked' AND m.locked_until > %(now)s
     RETURNING m.queue, m.id, m.lock_token, m.locked_until
     """,
 )
@@ -401,7 +407,7 @@ SET_PROGRESS = Statement(
     """
     UPDATE mqlite_messages SET progress = %(progress)s::json
      WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-       AND state = 'locked' AND locked_until > %(now)s
+       AND state || '' = 'locked' AND locked_until > %(now)s
     """,
 )
 

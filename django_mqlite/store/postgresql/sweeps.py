@@ -24,7 +24,7 @@ ACTIVATE_DUE = Statement(
     UPDATE mqlite_messages AS m
        SET state = 'active'
       FROM due
-     WHERE m.id = due.id AND m.state = 'scheduled' AND m.visible_at <= %(now)s
+     WHERE m.id = due.id AND m.state || '' = 'scheduled' AND m.visible_at <= %(now)s
     """,
 )
 

@@ -46,7 +46,7 @@ ENQUEUE = Statement(
                 WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND """
     + UNFINISHED
     + """))
-    RETURNING id, state, line, expires_at
+    RETURNING id, state, line, enqueued_at, expires_at
     """,
 )
 
@@ -121,7 +121,7 @@ ENQUEUE_MANY = Statement(
        AND (ordering_mode <> 'group_fifo' OR group_id IS NOT NULL)
        AND (ordering_mode <> 'strict_fifo' OR priority = 0)
      ORDER BY place
-    RETURNING id, state, line, expires_at
+    RETURNING id, state, line, enqueued_at, expires_at
     """,
 )
 
@@ -176,7 +176,13 @@ def check_rules(connection: Connection, queue: str, messages: Sequence[NewMessag
 
     Raises QueueNotFound, GroupRequired or PriorityRefused if the queue's rules reject a message.
     """
-    row = QUEUE_RULES.one(connection, queue=queue)
+    return apply_rules(connection, queue, QUEUE_RULES.one(connection, queue=queue), messages)
+
+
+def apply_rules(
+    connection: Connection, queue: str, row: tuple[str, int] | None, messages: Sequence[NewMessage]
+) -> bool:
+    """Check the messages against a row of QUEUE_RULES, as check_rules() describes."""
     if row is None:
         raise QueueNotFound(queue, queue_names(connection))
     ordering_mode, dedup_window_ms = row

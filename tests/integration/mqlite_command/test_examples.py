@@ -23,6 +23,8 @@ ON_FILES = ("backup", "vacuum")
 """Commands that cannot run in the transaction of a test."""
 SERVING = "worker"
 """The command that runs until it is stopped."""
+MOVING = "move"
+"""The command that needs two databases; tests/crash/test_move.py runs its example."""
 
 
 @pytest.fixture
@@ -56,7 +58,9 @@ def stop(seconds):
     raise KeyboardInterrupt
 
 
-@pytest.mark.parametrize("name", [name for name in SUBCOMMANDS if name not in {*ON_FILES, SERVING}])
+@pytest.mark.parametrize(
+    "name", [name for name in SUBCOMMANDS if name not in {*ON_FILES, SERVING, MOVING}]
+)
 def test_example_runs(shop, reply, monkeypatch, name):
     shop(STATES.get(name, "active"))
     monkeypatch.setattr(SLEEP, stop)

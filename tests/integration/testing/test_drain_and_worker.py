@@ -134,6 +134,7 @@ def commit_by_hand():
     make("b")
     transaction.rollback()
     make("c")
+    transaction.commit()
     transaction.set_autocommit(True)
 
 

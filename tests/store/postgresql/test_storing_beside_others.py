@@ -3,14 +3,19 @@
 As in test_settling_beside_others, the tests show what simpler statements would do.
 """
 
+from functools import partial
 from threading import Event
 
 import pytest
-from django.db import IntegrityError, connection
+from django.db import IntegrityError, connection, transaction
 
-from django_mqlite import Draft, enqueue
+from django_mqlite import Draft, TransactionRefused, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.timing import now_ms
 from django_mqlite.transactions import TransactionConflict
+from django_mqlite.types import Completion
+from django_mqlite.verbs.claim import Claim, claim_rows
+from django_mqlite.verbs.settle import Settlement
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 from tests.support.verbs import claim_ids, claim_one
@@ -251,6 +256,47 @@ def test_two_claims_of_one_attempt_get_the_same_message(jobs, first):
 
 def claim_ids_of_attempt(attempt_id):
     return [m.pk for m in Message.objects.claim("jobs", limit=1, attempt_id=attempt_id)]
+
+
+@pytest.mark.parametrize("verb", [enqueue, enqueue_many])
+def test_enqueue_beside_a_change_of_the_queue_follows_the_new_rules(jobs, verb):
+    operator, sender = Caller(), Caller()
+    operator.inside(lambda: Queue.objects.create_queue("jobs", ordering_mode="strict_fifo"))
+    sender.start(lambda: verb("jobs", [None]))
+    sender.wait_for_lock()
+
+    operator.commit()
+    sender.end()
+
+    assert Message.objects.get().line == ""
+
+
+def test_rollback_of_a_claim_in_a_transaction_would_undo_a_lease_in_use(jobs, first):
+    message = enqueue("jobs", None)
+    first.begin()
+    claim_rows(first.connection, "jobs", Claim(), now=now_ms())
+    first.rollback()
+
+    with transaction.atomic(), pytest.raises(TransactionRefused):
+        claim_one("jobs")
+
+    again = claim_one("jobs")
+    assert (again.pk, again.delivery_count) == (message.pk, 1)
+
+
+def test_group_commits_of_two_workers_do_not_wait_for_each_other(jobs):
+    ids = [message.pk for message in enqueue_many("jobs", range(4))]
+    held = [Settlement(message=claim_one("jobs"), outcome=Completion()) for _ in range(2)]
+    turn = partial(Message.objects.settle_and_claim, queues=["jobs"], limit=1, worker="worker")
+    other = Caller()
+
+    results = [other.inside(lambda: turn(held[:1])), turn(held[1:])]
+    other.commit()
+
+    assert [(settled, claimed.pk) for (settled,), (claimed,) in results] == [
+        (True, ids[2]),
+        (True, ids[3]),
+    ]
 
 
 # -- Deadlocks ------------------------------------------------------------------------------------
