@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from django.apps import AppConfig, apps
+from django.conf import settings
 from django.core.checks import CheckMessage, Tags, Warning, register
 from django.core.management import find_commands, get_commands
 from django.db import connections
@@ -84,8 +85,14 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
     ]
 
 
+DEFERRED_READS = "django_mqlite.middleware.DeferredReadsMiddleware"
+
+
 def _check_atomic_requests(connection: Any) -> Iterator[CheckMessage]:
-    if not connection.settings_dict.get("ATOMIC_REQUESTS"):
+    if (
+        not connection.settings_dict.get("ATOMIC_REQUESTS")
+        or DEFERRED_READS in settings.MIDDLEWARE[-1:]
+    ):
         return
     if mode_of(connection) in WAITING_MODES:
         yield Warning(
@@ -93,7 +100,7 @@ def _check_atomic_requests(connection: Any) -> Iterator[CheckMessage]:
             "IMMEDIATE: every request holds the write lock until it ends, even if it only reads, "
             "so requests and workers run one at a time.",
             hint="Remove ATOMIC_REQUESTS and use transaction.atomic() around the writes that "
-            "belong together.",
+            f"belong together, or add {DEFERRED_READS!r} at the end of MIDDLEWARE.",
             id="mqlite.W006",
         )
 

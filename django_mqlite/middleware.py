@@ -1,0 +1,85 @@
+"""Middleware that lets reading requests run side by side under ATOMIC_REQUESTS on SQLite."""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+from django.db import OperationalError, connections
+from django.http import HttpRequest, HttpResponse
+
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
+
+
+class DeferredReadsMiddleware:
+    """Run the views of safe HTTP methods without the write lock. List it last in MIDDLEWARE.
+
+    Their transaction begins DEFERRED. If a view writes after all and another writer is in its way,
+    the transaction is rolled back, and the view runs once more with the write lock.
+    """
+
+    def __init__(self, get_response: Callable[[HttpRequest], HttpResponse]) -> None:
+        self.get_response = get_response
+
+    def __call__(self, request: Any) -> HttpResponse:
+        request.mqlite_attempt = None
+        if request.method in SAFE_METHODS:
+            with Attempt() as attempt:
+                request.mqlite_attempt = attempt
+                response = self.get_response(request)
+            request.mqlite_attempt = None
+            if not attempt.is_rolled_back:
+                return response
+        return self.get_response(request)
+
+    def process_view(self, request: Any, view: Any, *arguments: Any) -> None:
+        """Defer the transactions that Django is about to open for the view."""
+        if request.mqlite_attempt is None:
+            return
+        for connection in connections.all():
+            if (
+                connection.vendor == "sqlite"
+                and connection.settings_dict["ATOMIC_REQUESTS"]
+                and connection.alias not in getattr(view, "_non_atomic_requests", ())
+                and connection.get_autocommit()
+            ):
+                request.mqlite_attempt.enter_context(request.mqlite_attempt.deferring(connection))
+
+    def process_exception(self, request: Any, error: Exception) -> HttpResponse | None:
+        """Replace the error of a refused write with a response that is never sent."""
+        attempt = request.mqlite_attempt
+        if attempt is None or error is not attempt.conflict:
+            return None
+        attempt.is_rolled_back = True
+        return HttpResponse()
+
+
+class Attempt(ExitStack):
+    """The first run of a view, and the error of a write that its transaction could not make."""
+
+    conflict: OperationalError | None = None
+    is_rolled_back = False
+
+    @contextmanager
+    def deferring(self, connection: Any) -> Iterator[None]:
+        """Defer the next transaction; later ones, such as those of commit hooks, begin as usual."""
+        mode, begun = connection.transaction_mode, 0
+
+        def observe(execute: Any, sql: str, *arguments: Any) -> Any:
+            nonlocal begun
+            if sql.startswith("BEGIN"):
+                begun += 1
+                if begun > 1 and sql == "BEGIN DEFERRED":
+                    sql = f"BEGIN {mode or ''}"
+            try:
+                return execute(sql, *arguments)
+            except OperationalError as error:
+                if begun == 1 and connection.in_atomic_block and "database is locked" in str(error):
+                    self.conflict = error
+                raise
+
+        connection.transaction_mode = "DEFERRED"
+        try:
+            with connection.execute_wrapper(observe):
+                yield
+        finally:
+            connection.transaction_mode = mode
