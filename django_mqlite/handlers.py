@@ -72,6 +72,8 @@ def is_generator_function(function: object) -> bool:
 
 def check_has_run(returned: object) -> None:
     """Raise NothingHasRun if a handler returned a generator or an awaitable instead of a result."""
+    if returned is None:
+        return
     if inspect.isawaitable(returned) or isinstance(returned, Generator | AsyncGenerator):
         raise NothingHasRun(returned)
 

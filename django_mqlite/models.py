@@ -265,7 +265,7 @@ class Message(GuardedModel):
             return None
         return Lease(
             queue=self.queue,
-            id=self.pk,
+            id=self.id,
             lock_token=self.claimed_token,
             lost=self.lease_lost,
         )

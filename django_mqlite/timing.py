@@ -98,7 +98,7 @@ def epoch_ms(at: datetime) -> int:
         raise ValueError(
             f"{at!r} has no time zone: pass an aware datetime, for example datetime.now(UTC)"
         )
-    return (at - EPOCH) // timedelta(milliseconds=1)
+    return (at - EPOCH) // MILLISECOND
 
 
 Duration = timedelta | int | float

@@ -60,6 +60,8 @@ ERROR_CLASS = f"nullif(replace({LAST_CLASS}, {MODULE}, ''), '')"
 
 # AUTOINCREMENT: ids are never reused, so an old reference cannot point to a new message.
 #
+# The checks avoid long IN lists, for which SQLite would build a temporary table for each row.
+#
 # `line` names the ordered line of the message: its group, '' in a strict_fifo queue (one line for
 # the whole queue), NULL for no order. `blocked` is 1 behind another unfinished message of the line.
 # The triggers keep exactly one unblocked message, the head, per line, and a unique index makes a
@@ -69,9 +71,10 @@ MESSAGES = f"""
 CREATE TABLE mqlite_messages (
     id                      INTEGER PRIMARY KEY AUTOINCREMENT,
     queue                   TEXT    NOT NULL REFERENCES mqlite_queues (name) ON DELETE CASCADE,
-    state                   TEXT    NOT NULL DEFAULT 'active' CHECK (state IN
-                                    ('active', 'locked', 'deferred', 'scheduled',
-                                     'completed', 'dead_lettered')),
+    state                   TEXT    NOT NULL DEFAULT 'active' CHECK (
+                                    state = 'active' OR state = 'locked' OR state = 'deferred' OR
+                                    state = 'scheduled' OR state = 'completed' OR
+                                    state = 'dead_lettered'),
     priority                INTEGER NOT NULL DEFAULT 0,
     line                    TEXT,
     blocked                 INTEGER NOT NULL DEFAULT 0 CHECK (blocked IN (0, 1)),
@@ -112,8 +115,7 @@ CREATE TABLE mqlite_messages (
     CHECK (finished_at BETWEEN 0 AND 253402300799999),
     CHECK (kept_until BETWEEN 0 AND 253402300799999),
     CHECK ((state = 'locked') = (lock_token IS NOT NULL)),
-    CHECK (blocked = 0 OR (line IS NOT NULL AND
-                           state IN ('active', 'locked', 'deferred', 'scheduled')))
+    CHECK (blocked = 0 OR (line IS NOT NULL AND state <> 'completed' AND state <> 'dead_lettered'))
 ) STRICT
 """
 
@@ -134,7 +136,8 @@ CREATE TABLE mqlite_settlement_receipts (
     message    INTEGER NOT NULL,
     lock_token TEXT    NOT NULL,
     queue      TEXT    NOT NULL,
-    verb       TEXT    NOT NULL CHECK (verb IN ('complete', 'abandon', 'reject', 'defer')),
+    verb       TEXT    NOT NULL CHECK (verb = 'complete' OR verb = 'abandon' OR verb = 'reject' OR
+                                       verb = 'defer'),
     arguments  TEXT    NOT NULL,
     expires_at INTEGER NOT NULL CHECK (expires_at BETWEEN 0 AND 253402300799999),
     PRIMARY KEY (message, lock_token)
@@ -330,6 +333,26 @@ TRIGGERS = [
            AND NOT EXISTS (SELECT 1 FROM mqlite_messages
                             WHERE queue = NEW.queue AND line = NEW.line AND blocked = 0
                               AND state IN ('active', 'locked', 'deferred', 'scheduled'));
+    END
+    """,
+    # The running totals of a queue's dead letters. Their rows exist once retention has needed them.
+    """
+    CREATE TRIGGER mqlite_dead_change AFTER UPDATE OF state ON mqlite_messages
+    WHEN (OLD.state = 'dead_lettered') <> (NEW.state = 'dead_lettered')
+    BEGIN
+        UPDATE mqlite_meta
+           SET value = value + iif(NEW.state = 'dead_lettered', 1, -1)
+                             * iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
+         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
+    END
+    """,
+    """
+    CREATE TRIGGER mqlite_dead_leave AFTER DELETE ON mqlite_messages
+    WHEN OLD.state = 'dead_lettered'
+    BEGIN
+        UPDATE mqlite_meta
+           SET value = value - iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
+         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
     END
     """,
 ]

@@ -20,7 +20,6 @@ from ..handlers import Enqueue, is_generator_function
 from ..message import TASK
 from ..message import Draft as MessageDraft
 from ..schedules import Schedule
-from ..task_facts import task_facts
 from ..timing import milliseconds
 from ..transactions import after_commit
 from .checks import check_backend, check_installed
@@ -34,7 +33,7 @@ from .options import (
     encode_options,
     options_of,
 )
-from .results import readable_result, registered_task, result_from
+from .results import new_result, readable_result, registered_task
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
@@ -56,6 +55,9 @@ class MqliteBackend(BaseTaskBackend):
     supports_get_result = True
     supports_priority = True
 
+    _last_valid: Any = None
+    """The task that was validated last. Tasks are frozen, and often used many times in a row."""
+
     @property
     def result_ttl_ms(self) -> int:
         """RESULT_TTL in milliseconds, 0 to keep no results. Raises ImproperlyConfigured."""
@@ -74,6 +76,11 @@ class MqliteBackend(BaseTaskBackend):
 
     def validate_task(self, task: Any) -> None:
         """Raise InvalidTask with the reason if the task cannot be enqueued with this backend."""
+        if task is not self._last_valid:
+            self._validate(task)
+            self._last_valid = task
+
+    def _validate(self, task: Any) -> None:
         super().validate_task(task)
         if is_generator_function(task.func):
             raise InvalidTask(
@@ -145,11 +152,7 @@ class MqliteBackend(BaseTaskBackend):
 
         If this code does not have the task, calling `result.task.func` raises UnknownTask.
         """
-        if "\0" in str(result_id):  # PostgreSQL cannot even look for it
-            raise TaskResultDoesNotExist(result_id)
-        candidates = message_manager().filter(message_id=str(result_id), content_type=TASK)
-        # Not order_by(): SQLite might read the whole table to avoid sorting.
-        message = max(candidates, key=lambda message: message.pk, default=None)
+        message = message_manager().of_task(str(result_id))
         if message is None:
             raise TaskResultDoesNotExist(result_id)
         return readable_result(message)
@@ -212,7 +215,7 @@ class MqliteBackend(BaseTaskBackend):
 
     def _new_result(self, task: Any, message: "Message") -> Any:
         """Return the result of a new message, and send task_enqueued after commit."""
-        result = result_from(task_facts(message), task)
+        result = new_result(message, task, self.alias)
         send = partial(signals.task_enqueued.send_robust, type(self), task_result=result)
         after_commit(str(message._state.db), send)
         return result
@@ -232,10 +235,12 @@ def message_manager() -> "MessageManager[Message]":
 
     Raises ImproperlyConfigured if the app is not installed.
     """
-    for error in check_installed():
-        raise ImproperlyConfigured(f"{error.msg} {error.hint}")
-    model: type[Message] = apps.get_model("django_mqlite", "Message")
-    return model.objects.db_manager(model.objects.database)
+    try:
+        model: type[Message] = apps.get_model("django_mqlite", "Message")
+    except LookupError:
+        (error,) = check_installed()
+        raise ImproperlyConfigured(f"{error.msg} {error.hint}") from None
+    return model.objects
 
 
 def prepare_call(schedule: Schedule) -> Enqueue:

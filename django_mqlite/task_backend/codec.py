@@ -4,6 +4,7 @@ import inspect
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from hashlib import sha256
 from inspect import Parameter
 from string import Formatter
@@ -52,6 +53,12 @@ def encoded_call(
     return body
 
 
+@lru_cache(maxsize=1_024)
+def _signature(function: Callable[..., Any]) -> inspect.Signature:
+    """Return the function's own signature: one that it wraps may accept other arguments."""
+    return inspect.signature(function, follow_wrapped=False)
+
+
 def _bind(
     function: Callable[..., Any],
     args: Sequence[Any],
@@ -61,9 +68,7 @@ def _bind(
 ) -> inspect.BoundArguments:
     """Bind the arguments, with a context if it takes one, to the function's parameters."""
     try:
-        # Not the signature of a wrapped function, which may accept other arguments.
-        signature = inspect.signature(function, follow_wrapped=False)
-        bound = signature.bind(*(["context"] if takes_context else []), *args, **kwargs)
+        bound = _signature(function).bind(*(["context"] if takes_context else []), *args, **kwargs)
     except TypeError as error:
         raise TypeError(
             f"{function.__qualname__}() does not take these arguments: {error}"
@@ -100,7 +105,7 @@ def unique_key(
 
 def check_unique(function: Callable[..., Any], unique: str, *, takes_context: bool) -> None:
     """Raise ValueError if `unique` is not a format string for arguments of the function."""
-    signature = inspect.signature(function, follow_wrapped=False)
+    signature = _signature(function)
     parameters = list(signature.parameters.values())[1 if takes_context else 0 :]
     kinds = {parameter.kind for parameter in parameters}
     names = {parameter.name for parameter in parameters}

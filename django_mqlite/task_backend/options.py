@@ -38,6 +38,8 @@ class TaskOptions:
     atomic: bool | None = None
 
 
+NO_OPTIONS = TaskOptions()
+
 NAMES = ("max_attempts", "backoff", "group_id", "message_id", "ttl", "unique", "timeout")
 """The options that a single call can set. They are stored with it, because a worker runs it."""
 DURATIONS = ("backoff", "ttl", "timeout")
@@ -187,7 +189,8 @@ class Call:
 
 def options_of(task: Any) -> TaskOptions:
     """Return the options set on the task or, by default, on its function. Accepts any Task."""
-    return replace(getattr(task.func, _ATTRIBUTE, TaskOptions()), **_own_options(task))
+    options, own = getattr(task.func, _ATTRIBUTE, NO_OPTIONS), _own_options(task)
+    return replace(options, **own) if own else options
 
 
 def encode_options(task: Any) -> dict[str, Any]:
@@ -210,8 +213,7 @@ def stored_options(message: Any) -> dict[str, Any]:
 
 
 def _own_options(task: Any) -> dict[str, Any]:
-    own = {name: getattr(task, name, None) for name in NAMES}
-    return {name: value for name, value in own.items() if value is not None}
+    return {name: value for name in NAMES if (value := getattr(task, name, None)) is not None}
 
 
 def checked_options(options: TaskOptions) -> TaskOptions:

@@ -1,5 +1,6 @@
 """Conversion of messages to the framework's Task and TaskResult."""
 
+import json
 from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
@@ -87,13 +88,17 @@ def task_of(facts: TaskFacts) -> Any:
     task = registered_task(facts.path)
     if facts.backend not in task_backends.settings:
         raise UnknownTask(facts.path, f"its backend {facts.backend!r} is not in TASKS")
-    if not hasattr(task_backends[facts.backend], "result_ttl_ms"):
+    backend = task_backends[facts.backend]
+    if not hasattr(backend, "result_ttl_ms"):
         raise UnknownTask(facts.path, f"its backend {facts.backend!r} is no longer MqliteBackend")
     options = _framework_options(facts)
     if isinstance(task, MqliteTask):
         options |= decode_options(facts.options)
     try:
-        return replace(task, **options)
+        if any(getattr(task, name) != value for name, value in options.items()):
+            return replace(task, **options)
+        backend.validate_task(task)
+        return task
     except InvalidTask as error:
         raise UnknownTask(facts.path, str(error)) from error
 
@@ -147,6 +152,25 @@ class MqliteTaskContext(TaskContext):
     async def aset_progress(self, fraction: float, text: str = "") -> None:
         """Call set_progress() from async code."""
         await self.message.aset_progress(fraction, text)
+
+
+def new_result(message: "Message", task: Any, backend: str) -> Any:
+    """Return the TaskResult of a message that was just stored, which has no history to read."""
+    call = json.loads(bytes(message.body).decode())
+    return MqliteTaskResult(
+        task=task,
+        id=message.message_id or "",
+        status=TaskResultStatus.READY,
+        enqueued_at=message.enqueued_at,
+        started_at=None,
+        last_attempted_at=None,
+        finished_at=None,
+        args=call["args"],
+        kwargs=call["kwargs"],
+        backend=backend,
+        errors=[],
+        worker_ids=[],
+    )
 
 
 def result_from(facts: TaskFacts, task: Any) -> Any:

@@ -109,7 +109,9 @@ def handler_of(message: "Message") -> Handler:
 
 def _handler_of(message: "Message") -> Handler:
     task = registered_task(message.subject or "")
-    options = replace(options_of(task), **stored_options(message))
+    options = options_of(task)
+    if stored := stored_options(message):
+        options = replace(options, **stored)
     return Handler(
         queue=message.queue,
         function=run_async if iscoroutinefunction(task.func) else run,

@@ -36,7 +36,7 @@ def from_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]
     return _instances(model, using, map(_python_values, rows))
 
 
-def _parsed(document: str) -> Any:
+def parsed(document: str) -> Any:
     """Return the document, or its text if SQLite accepted it and Python cannot parse it."""
     try:
         return json.loads(document)
@@ -50,7 +50,7 @@ def _python_values(row: MessageRow) -> dict[str, Any]:
         values[name] = moment(values[name])
     for name in _DOCUMENTS:
         if values[name] is not None:
-            values[name] = _parsed(values[name])
+            values[name] = parsed(values[name])
     values["blocked"] = bool(values["blocked"])
     return values
 
@@ -83,7 +83,9 @@ def runs_foreign_code() -> bool:
 
 
 def _runs_foreign_code(model: type[models.Model]) -> bool:
-    has_listeners = pre_init.has_listeners(model) or post_init.has_listeners(model)
+    has_listeners = bool(pre_init.receivers or post_init.receivers) and (
+        pre_init.has_listeners(model) or post_init.has_listeners(model)
+    )
     return has_listeners or _overrides_loading(model)
 
 

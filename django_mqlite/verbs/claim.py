@@ -25,6 +25,9 @@ from .base import M, from_claimed_rows, from_worker_rows, lock_ms
 from .references import naming_references
 from .settle import Settlement, SettleVerbs, restoring_states, settle
 
+MAX_BYTES = 64 * 1024 * 1024
+"""The default size of the bodies of a claim, because other writers wait while it reads them."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
@@ -39,7 +42,7 @@ class Claim:
     lock_ms: int | None = None
     at_least_ms: int = 0
     attempt_id: str | None = None
-    max_bytes: int | None = None
+    max_bytes: int = MAX_BYTES
 
 
 Take = Callable[..., list[MessageRow]]
@@ -147,12 +150,9 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
     size = 0
     room = NO_LIMIT
     in_flight_limited = False
-    while min(claim.limit - len(rows), room) > 0 and (
-        claim.max_bytes is None or size <= claim.max_bytes
-    ):
-        limit = min(claim.limit - len(rows), step, room)
-        if claim.max_bytes is not None:
-            limit = min(limit, (claim.max_bytes - size) // get_settings().max_body_bytes + 1)
+    while min(claim.limit - len(rows), room) > 0 and size <= claim.max_bytes:
+        fitting = (claim.max_bytes - size) // get_settings().max_body_bytes + 1
+        limit = min(claim.limit - len(rows), step, room, fitting)
         batch = take(limit=limit)
         in_flight_limited = in_flight_limited or batch.in_flight_limited
         room = min(room - len(batch.rows), batch.room)
@@ -171,8 +171,10 @@ UNREADABLE = Rejection(
 
 
 def _is_unreadable(message: Any) -> bool:
+    properties, errors = message.properties, message.errors
     return not (
-        isinstance(message.properties, dict | None) and isinstance(message.errors, list | None)
+        (properties is None or isinstance(properties, dict))
+        and (errors is None or isinstance(errors, list))
     )
 
 
@@ -194,14 +196,14 @@ class ClaimVerbs(SettleVerbs[M]):
         lock_duration: Duration | None = None,
         worker: str | None = None,
         attempt_id: str | None = None,
-        max_bytes: int | None = None,
+        max_bytes: int = MAX_BYTES,
     ) -> list[M]:
         """Claim up to `limit` messages of `queue` under a lease, in claim order; [] for none.
 
         Each claim counts a delivery. The lease lasts `lock_duration` (timedelta or seconds), by
         default the queue's; settle each message before it ends, or renew it. `worker` is a name
-        for display. With `max_bytes`, the message that brings the bodies over that size is the
-        last one.
+        for display. The message that brings the bodies over `max_bytes`, by default 64 MiB, is
+        the last one.
 
         Calling it twice claims different messages, unless `attempt_id` is given: for 30 minutes the
         same attempt gets the same messages and tokens again while their leases are held, and
@@ -215,7 +217,7 @@ class ClaimVerbs(SettleVerbs[M]):
             worker=optional_text(worker, "worker"),
             lock_ms=lock_ms(lock_duration),
             attempt_id=optional_text(attempt_id, "attempt_id"),
-            max_bytes=None if max_bytes is None else checked_integer(max_bytes, "max_bytes"),
+            max_bytes=checked_integer(max_bytes, "max_bytes"),
         )
         while True:
             with self._claiming() as (connection, now):
@@ -275,7 +277,7 @@ class ClaimVerbs(SettleVerbs[M]):
         *,
         limit: int = 1,
         attempt_id: str | None = None,
-        max_bytes: int | None = None,
+        max_bytes: int = MAX_BYTES,
     ) -> list[M]:
         """Claim up to `limit` messages of `queue` and delete them: there is nothing to settle.
 
@@ -291,7 +293,7 @@ class ClaimVerbs(SettleVerbs[M]):
         claim = Claim(
             limit=checked_integer(limit, "limit"),
             attempt_id=optional_text(attempt_id, "attempt_id"),
-            max_bytes=None if max_bytes is None else checked_integer(max_bytes, "max_bytes"),
+            max_bytes=checked_integer(max_bytes, "max_bytes"),
         )
         with write_transaction(self.database) as (connection, now):
             rows = delete_rows(connection, queue, claim, now=now)

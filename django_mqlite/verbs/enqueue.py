@@ -176,7 +176,7 @@ class EnqueueVerbs(Verbs[M]):
             with write_transaction(self.database) as (connection, now):
                 stored = store_unless_duplicate(connection, new, now=now)
         ring_after_commit(connection)
-        return self._instance(new, stored)
+        return self._instance(connection.alias, new, stored)
 
     aenqueue = async_twin(enqueue)
 
@@ -195,8 +195,9 @@ class EnqueueVerbs(Verbs[M]):
         new_messages = self._new_messages(queue, items, common)
         stored = self._store_many(queue, new_messages)
         ring_after_commit(self.connection)
+        using = self.database
         return [
-            self._instance_or_conflict(new, result)
+            self._instance_or_conflict(using, new, result)
             for new, result in zip(new_messages, stored, strict=True)
         ]
 
@@ -222,7 +223,8 @@ class EnqueueVerbs(Verbs[M]):
             stored = [_store(connection, new, now) for new in new_messages]
         ring_after_commit(connection)
         return [
-            self._instance(new, result) for new, result in zip(new_messages, stored, strict=True)
+            self._instance(connection.alias, new, result)
+            for new, result in zip(new_messages, stored, strict=True)
         ]
 
     apublish = async_twin(publish)
@@ -265,7 +267,7 @@ class EnqueueVerbs(Verbs[M]):
         ring_after_commit(connection)
         return [
             [
-                self._instance_or_conflict(new, result)
+                self._instance_or_conflict(connection.alias, new, result)
                 for new, result in zip(batch, results, strict=True)
             ]
             for batch, results in zip(copies, stored, strict=True)
@@ -299,18 +301,20 @@ class EnqueueVerbs(Verbs[M]):
         )
 
     def _instance_or_conflict(
-        self, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
+        self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
     ) -> M | DuplicateConflict:
-        return stored if isinstance(stored, DuplicateConflict) else self._instance(new, stored)
+        return (
+            stored if isinstance(stored, DuplicateConflict) else self._instance(using, new, stored)
+        )
 
-    def _instance(self, new: NewMessage, stored: Stored | Duplicate) -> M:
+    def _instance(self, using: str, new: NewMessage, stored: Stored | Duplicate) -> M:
         if isinstance(stored, int):
-            return duplicate_of(self.model, self.database, stored, new)
+            return duplicate_of(self.model, using, stored, new)
         if isinstance(stored, MessageRow):
-            (message,) = from_rows(self.model, self.database, [stored])
+            (message,) = from_rows(self.model, using, [stored])
             message.duplicate = True  # type: ignore[attr-defined]
             return message
-        return from_stored(self.model, self.database, new, stored)
+        return from_stored(self.model, using, new, stored)
 
 
 def _routes(connection: Any, topic: str) -> list[Route]:

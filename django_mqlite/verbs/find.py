@@ -17,12 +17,13 @@ from ..arguments import (
     optional_text,
 )
 from ..guard import safe_repr
+from ..message import TASK
 from ..store import for_connection
-from ..store.rows import Criteria, Position
+from ..store.rows import Criteria, MessageRow, Position
 from ..timing import epoch_ms
 from ..types import MAX_INTEGER, Explanation, Page, State
 from .async_twins import async_twin, has_async_twin
-from .base import M, Verbs, from_rows, require_queue
+from .base import M, Verbs, from_rows, parsed, require_queue
 from .explain import explain
 
 MAX_SEARCHED = 10_000
@@ -276,6 +277,19 @@ class FindVerbs(Verbs[M]):
         """Return the id of the message stored last, even if it has been deleted; 0 for none."""
         store = for_connection(self.connection)
         return store.explain.newest_id(self.connection)
+
+    def of_task(self, task_id: str) -> M | None:
+        """Return the newest message of the task with this id, or None if there is none."""
+        if "\0" in task_id:  # PostgreSQL cannot even look for it
+            return None
+        connection = self.connection
+        store = for_connection(connection)
+        row = store.find.NEWEST_TASK.one(connection, task_id=task_id, content_type=TASK)
+        if row is None:
+            return None
+        (message,) = from_rows(self.model, connection.alias, [MessageRow._make(row[1:])])
+        vars(message)["progress"] = row[0] and parsed(row[0])
+        return message
 
     def arrivals(self, after: int, *, queue: str | None = None, limit: int = 100) -> list[M]:
         """Return the first messages with ids above `after`, sorted. Raises QueueNotFound."""

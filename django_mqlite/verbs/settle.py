@@ -26,7 +26,7 @@ from .base import M, Verbs, get_model, lock_ms
 from .references import naming_references
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)  # not frozen, which is slow to create
 class Settlement:
     """A delivery and its outcome."""
 
@@ -43,7 +43,7 @@ class Settlement:
 
     def __post_init__(self) -> None:
         if self.details is None and self.error is not None:
-            object.__setattr__(self, "details", describe_error(self.error))
+            self.details = describe_error(self.error)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -284,7 +284,8 @@ class SettleVerbs(Verbs[M]):
         ValueError for messages of another database.
         """
         self._check_messages(messages)
-        settlements = [Settlement(message=message, outcome=Completion()) for message in messages]
+        completion = Completion()
+        settlements = [Settlement(message=message, outcome=completion) for message in messages]
         with restoring_states(settlements), write_transaction(self.database) as (connection, now):
             return settle(connection, settlements, now=now)
 
@@ -353,14 +354,15 @@ class SettleVerbs(Verbs[M]):
             )
 
     def _check_messages(self, messages: Any) -> None:
+        model, databases = self.model._meta.concrete_model or (), (None, self.database)
         if not isinstance(messages, Sequence) or not all(
-            isinstance(message, self.model._meta.concrete_model or ()) for message in messages
+            isinstance(message, model) for message in messages
         ):
             raise TypeError(
                 f"messages must be a list of claimed messages, not {safe_repr(messages)}"
             )
         for message in messages:
-            if message._state.db not in (None, self.database):
+            if message._state.db not in databases:
                 raise ValueError(
                     f"{message} is in database {message._state.db!r}: use "
                     f"Message.objects.db_manager({message._state.db!r})"

@@ -31,8 +31,11 @@ logger = get_logger("django_mqlite.worker")
 REAP_AFTER_COMMIT = 0.05
 """Maximum seconds between a commit and the next sweep; one sweep serves many commits."""
 
-REAP_DELAY_LIMIT = 0.05
+REAP_DELAY_LIMIT = 0.005
 """Maximum seconds that a sweep which is due may be delayed by claims."""
+
+MAX_GATHER = 0.01
+"""Maximum seconds that a busy worker waits for handlers, so that one commit settles all of them."""
 
 
 class Consumer:
@@ -68,6 +71,8 @@ class Consumer:
         self._database_errors = DatabaseErrors(options.using)
         self._unsettled: list[Settlement] = []
         self._idle = False
+        self._has_backlog = False
+        self._gather_seconds = 0.0
         self._rotation = 0
         self._deadline = 0.0
         self._messages = Message.objects.db_manager(options.using)
@@ -78,17 +83,25 @@ class Consumer:
         Messages whose handlers are still running after the shutdown timeout are released.
         Raises the database's error if it does not recover.
         """
+        queries_log = connections[self._options.using].queries_log
         while not self._done:
-            self._wakeup.wait(self.poll())
-            connections[
-                self._options.using
-            ].queries_log.clear()  # with DEBUG, Django keeps all queries
+            seconds = self.poll()
+            self._wakeup.wait(0 if self._gather() else seconds)
+            queries_log.clear()  # with DEBUG, Django keeps all queries
         if awaited := len(self._pool.awaited):
             logger.info("no more claims; waiting for %d running handlers", awaited)
         while self._has_unfinished and (left := self._grace()) > 0:
             self._wakeup.wait(min(left, self.poll(claim=False)))
         if self._has_unfinished:
             self._release_running()
+
+    def _gather(self) -> bool:
+        """Wait for handlers that fill all threads, at most as long as their claim took.
+
+        Returns True if any has ended. Quick handlers would otherwise get a commit each.
+        """
+        seconds, self._gather_seconds = self._gather_seconds, 0.0
+        return seconds > 0 and self._pool.wait_for_all(seconds)
 
     @property
     def _has_unfinished(self) -> bool:
@@ -121,8 +134,7 @@ class Consumer:
         """Settle, claim and reap once; return the seconds to wait. Only reads while idle."""
         self._collect()
         try:
-            self._notice_commits()
-            queues = self._claimable_queues() if claim else []
+            queues = self._next_queues(claim=claim)
             if not queues or self._reap_is_overdue:
                 self._reap_and_register()
                 queues = queues or (self._claimable_queues() if claim else [])
@@ -141,6 +153,15 @@ class Consumer:
         until_reap = self._reap_at - time.monotonic() if self._reaper else MAX_POLL_INTERVAL
         until_limit = self._limits_open_at - time.monotonic() if can_claim else MAX_POLL_INTERVAL
         return max(0, min(self._wakeup.poll_interval, until_reap, until_limit))
+
+    def _next_queues(self, *, claim: bool) -> list[str]:
+        """Return the queues to claim from, without a query while the first one has a backlog."""
+        has_backlog, self._has_backlog = self._has_backlog, False
+        if claim and has_backlog and self._unsettled:
+            self._reap_soon()
+            return [self._options.queues[0]]
+        self._notice_commits()
+        return self._claimable_queues() if claim else []
 
     def _notice_commits(self) -> None:
         """Query again after a commit, which may have added a message or an earlier schedule."""
@@ -227,6 +248,7 @@ class Consumer:
 
     def _settle_and_claim(self, queues: list[str]) -> None:
         at_least_ms = 0 if self._renewer is None else self._renewer.minimum_lease_ms
+        started = time.monotonic()
         try:
             held, messages = self._messages.settle_and_claim(
                 self._unsettled,
@@ -253,6 +275,11 @@ class Consumer:
         self._log_stall(messages, at_least_ms)
         for message in messages:
             self._pool.start(message)
+        if messages and self._pool.free == 0:
+            self._gather_seconds = min(time.monotonic() - started, MAX_GATHER)
+            first, *others = self._options.queues
+            takes_turns = self._options.round_robin and others
+            self._has_backlog = messages[-1].queue == first and not takes_turns
 
     def _log_stall(self, messages: Sequence[Message], at_least_ms: int) -> None:
         """Log once that and why leases are longer than the lock_duration of their queue."""

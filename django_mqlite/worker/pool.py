@@ -3,7 +3,8 @@
 import time
 from collections import deque
 from collections.abc import Callable
-from queue import SimpleQueue
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 from threading import Event, Thread
 
 from django.db import connections
@@ -60,6 +61,8 @@ class Pool:
         self._is_async = is_async
         self._loop = loop
         self._finished: deque[DeliveryResult] = deque()
+        self._is_gathering = False
+        self._all_finished: SimpleQueue[None] = SimpleQueue()
         self.busy = Event()
         """Set when a message is started. The lease renewer waits for it while no handler runs."""
         self.busy_since = 0.0
@@ -108,6 +111,23 @@ class Pool:
 
     def _slot_of(self, message: Message) -> Slot | None:
         return next((slot for slot in self._slots if slot.message is message), None)
+
+    def wait_for_all(self, seconds: float) -> bool:
+        """Wait until all running handlers have ended, at most this long; return whether any has.
+
+        `on_finished` is not called for those that end meanwhile.
+        """
+        self._all_finished = SimpleQueue()
+        self._is_gathering = True
+        if not self._have_all_finished:
+            with suppress(Empty):
+                self._all_finished.get(timeout=seconds)
+        self._is_gathering = False  # before the result is read, so that no end goes unnoticed
+        return bool(self._finished)
+
+    @property
+    def _have_all_finished(self) -> bool:
+        return len(self._finished) >= len(self._running)
 
     def take_finished(self) -> list[DeliveryResult]:
         """Return the deliveries that ended since the last call, and free their slots."""
@@ -170,4 +190,7 @@ class Pool:
 
     def _finish(self, finished: DeliveryResult) -> None:
         self._finished.append(finished)
-        self._on_finished()
+        if not self._is_gathering:
+            self._on_finished()
+        elif self._have_all_finished:
+            self._all_finished.put(None)

@@ -26,7 +26,7 @@ from .registry import WorkerEntry, release_dead_workers
 from .shutdown import Shutdown
 from .watchdogs import watched
 
-BATCH = 1_000
+BATCH = 250
 """Maximum rows of a batch, so that no other writer waits long."""
 
 Sweep = Callable[..., int]
@@ -71,7 +71,7 @@ MAX_POLL_INTERVAL = 1.0
 HOUSEKEEPING_INTERVAL = 10.0
 """Seconds between two rounds of HOUSEKEEPING."""
 
-BATCH_PAUSE = 0.01
+BATCH_PAUSE = 0.005
 """Seconds between two batches, about the duration of one, so that other writers get a turn."""
 
 IN_USE_PAUSE = 0.1

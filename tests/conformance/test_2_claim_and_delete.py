@@ -138,3 +138,9 @@ def test_rollback_restores_a_claimed_and_deleted_message(clock, queue):
 
     assert list(Message.objects.values()) == before
     assert claim_ids("jobs") == [stored.pk]
+
+
+def test_claim_has_a_byte_budget_by_default(queue):
+    Message.objects.enqueue_many("jobs", [bytes(1024 * 1024)] * 66)
+
+    assert len(Message.objects.claim("jobs", limit=1_000)) == 65

@@ -7,16 +7,18 @@ import pytest
 from django.db import connection
 
 from django_mqlite import enqueue
-from django_mqlite.models import Message
+from django_mqlite.models import Message, MetaEntry, Queue
 from django_mqlite.types import Completion
 from django_mqlite.verbs.sweeps import (
     activate_due,
     expire,
     next_event_in,
     prune_completed,
+    prune_dead_letters,
+    prune_records,
     release_expired_leases,
 )
-from tests.support.verbs import claim_one, enqueue_and_claim
+from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim
 
 pytestmark = [
     pytest.mark.django_db,
@@ -152,6 +154,26 @@ def expire_one(clock):
     return lambda: expire("default", limit=100)
 
 
+def bounded(option, value):
+    """Return the preparation of a sweep that deletes ten dead letters beyond this bound."""
+
+    def prepare(clock):
+        Queue.objects.create_queue("jobs", **{option: value})
+        MetaEntry.objects.filter(key__startswith="dead_").delete()  # fill() bypasses the totals
+        dead_letter("jobs")
+        clock.advance(1)
+        assert prune_dead_letters("default", limit=10) == 10
+        return lambda: prune_dead_letters("default", limit=10)
+
+    prepare.__name__ = option
+    return prepare
+
+
+def prune_receipts(clock):
+    clock.advance(3_600)
+    return lambda: prune_records("default", limit=5)
+
+
 def next_event(clock):
     return lambda: next_event_in("default")
 
@@ -174,6 +196,8 @@ VERBS = [
     activate,
     expire_one,
     next_event,
+    *(bounded(option, 1) for option in ("dlq_max_age", "dlq_max_count", "dlq_max_bytes")),
+    prune_receipts,
 ]
 
 
@@ -190,7 +214,7 @@ def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_que
         make_queue(name)
     fill(clock, FEW)
     for head in ("jobs", "more-jobs"):
-        assert claim_one(head).group_id == "g"  # or the lines would not be blocked
+        assert claim_one(head, lock_duration=86_400).group_id == "g"  # it blocks its line
     among_few = costs(clock)
 
     fill(clock, MANY - FEW)

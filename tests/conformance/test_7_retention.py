@@ -9,6 +9,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import Completion
 from django_mqlite.verbs import sweeps
 from django_mqlite.verbs.settle import Settlement
+from django_mqlite.verbs.sweeps import prune_dead_letters
 from tests.support.verbs import (
     claim_ids,
     dead_letter,
@@ -241,3 +242,17 @@ def test_completions_with_and_without_a_result_are_settled_together(clock, make_
         (messages[1].pk, 7),
         (messages[2].pk, "x"),
     ]
+
+
+@pytest.mark.parametrize("bound", [{"dlq_max_count": 3}, {"dlq_max_bytes": 30}])
+@pytest.mark.parametrize("verb", ["purge", "redrive"])
+def test_bound_follows_dead_letters_that_come_and_go(clock, make_queue, bound, verb):
+    make_queue("jobs", **bound)
+    ids = [dead_letter("jobs", b"x" * 10).pk for _ in range(3)]
+    assert prune_dead_letters("default", limit=10) == 0
+
+    ids += [dead_letter("jobs", b"x" * 10).pk for _ in range(2)]
+    getattr(DeadLetter.objects, verb)([ids.pop(2)])
+
+    assert [prune_dead_letters("default", limit=10) for _ in range(2)] == [1, 0]
+    assert sorted(DeadLetter.objects.values_list("pk", flat=True)) == ids[1:]

@@ -54,6 +54,9 @@ class FakePool:
     def end(self, message, error=None):
         self._finished.append(DeliveryResult(message=message, error=error))
 
+    def wait_for_all(self, seconds):
+        return bool(self._finished)
+
     def take_finished(self):
         finished, self._finished = self._finished, []
         for result in finished:
@@ -581,3 +584,23 @@ def test_burst_waits_for_messages_behind_a_limit(clock, make_queue, make_consume
     poll_until_idle(consumer)
 
     assert consumer._done
+
+
+@pytest.mark.parametrize(
+    ("queues", "queries"), [(("jobs", "other"), 0), (("other", "jobs"), 1)], ids=["first", "second"]
+)
+def test_only_a_backlog_of_the_first_queue_saves_the_query(
+    queue, make_queue, make_consumer, pool, queues, queries
+):
+    make_queue("other")
+    Message.objects.enqueue_many("jobs", range(4))
+    consumer = make_consumer(queues=queues)
+    consumer.poll()
+    Message.objects.enqueue("other", None)
+    pool.end(pool.running[0])
+
+    with CaptureQueriesContext(connection) as captured:
+        consumer.poll()
+
+    assert pool.running[-1].queue == queues[0]
+    assert sum(query["sql"].split()[0] == "SELECT" for query in captured) == queries

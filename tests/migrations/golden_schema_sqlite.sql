@@ -24,9 +24,10 @@ CREATE TABLE mqlite_dedup (
 CREATE TABLE mqlite_messages (
     id                      INTEGER PRIMARY KEY AUTOINCREMENT,
     queue                   TEXT    NOT NULL REFERENCES mqlite_queues (name) ON DELETE CASCADE,
-    state                   TEXT    NOT NULL DEFAULT 'active' CHECK (state IN
-                                    ('active', 'locked', 'deferred', 'scheduled',
-                                     'completed', 'dead_lettered')),
+    state                   TEXT    NOT NULL DEFAULT 'active' CHECK (
+                                    state = 'active' OR state = 'locked' OR state = 'deferred' OR
+                                    state = 'scheduled' OR state = 'completed' OR
+                                    state = 'dead_lettered'),
     priority                INTEGER NOT NULL DEFAULT 0,
     line                    TEXT,
     blocked                 INTEGER NOT NULL DEFAULT 0 CHECK (blocked IN (0, 1)),
@@ -67,8 +68,7 @@ CREATE TABLE mqlite_messages (
     CHECK (finished_at BETWEEN 0 AND 253402300799999),
     CHECK (kept_until BETWEEN 0 AND 253402300799999),
     CHECK ((state = 'locked') = (lock_token IS NOT NULL)),
-    CHECK (blocked = 0 OR (line IS NOT NULL AND
-                           state IN ('active', 'locked', 'deferred', 'scheduled')))
+    CHECK (blocked = 0 OR (line IS NOT NULL AND state <> 'completed' AND state <> 'dead_lettered'))
 ) STRICT;
 
 CREATE TABLE mqlite_meta (
@@ -123,7 +123,8 @@ CREATE TABLE mqlite_settlement_receipts (
     message    INTEGER NOT NULL,
     lock_token TEXT    NOT NULL,
     queue      TEXT    NOT NULL,
-    verb       TEXT    NOT NULL CHECK (verb IN ('complete', 'abandon', 'reject', 'defer')),
+    verb       TEXT    NOT NULL CHECK (verb = 'complete' OR verb = 'abandon' OR verb = 'reject' OR
+                                       verb = 'defer'),
     arguments  TEXT    NOT NULL,
     expires_at INTEGER NOT NULL CHECK (expires_at BETWEEN 0 AND 253402300799999),
     PRIMARY KEY (message, lock_token)
@@ -197,6 +198,23 @@ CREATE INDEX mqlite_attempts_expiry ON mqlite_receive_attempts (expires_at);
 CREATE INDEX mqlite_receipts_expiry ON mqlite_settlement_receipts (expires_at);
 
 CREATE INDEX mqlite_subscriptions_topic ON mqlite_subscriptions (topic, subscription);
+
+CREATE TRIGGER mqlite_dead_change AFTER UPDATE OF state ON mqlite_messages
+    WHEN (OLD.state = 'dead_lettered') <> (NEW.state = 'dead_lettered')
+    BEGIN
+        UPDATE mqlite_meta
+           SET value = value + iif(NEW.state = 'dead_lettered', 1, -1)
+                             * iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
+         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
+    END;
+
+CREATE TRIGGER mqlite_dead_leave AFTER DELETE ON mqlite_messages
+    WHEN OLD.state = 'dead_lettered'
+    BEGIN
+        UPDATE mqlite_meta
+           SET value = value - iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
+         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
+    END;
 
 CREATE TRIGGER mqlite_line_finish AFTER UPDATE OF state ON mqlite_messages
     WHEN OLD.line IS NOT NULL AND OLD.blocked = 0

@@ -125,5 +125,5 @@ def test_model_and_table_have_the_same_states():
     with connection.cursor() as cursor:
         cursor.execute("SELECT sql FROM sqlite_master WHERE name = 'mqlite_messages'")
         ((sql,),) = cursor.fetchall()
-    (listed,) = re.findall(r"CHECK \(state IN\s*\((.*?)\)\)", sql, re.DOTALL)
+    (listed,) = re.findall(r"CHECK \(\s+(state = .*?)\)", sql, re.DOTALL)
     assert sorted(choices) == sorted(re.findall(r"'(\w+)'", listed))

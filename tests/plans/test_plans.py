@@ -100,6 +100,8 @@ EXPECTED = {
     "retention.COMPLETED_TO_PRUNE": {KEPT_LONG_ENOUGH},
     "retention.DEAD_LETTER_BOUNDS": {DEAD},
     "retention.PRUNE_COMPLETED": {BY_ID},
+    "retention.COUNT_TOTALS": {DEAD},
+    "find.NEWEST_TASK": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "retention.TOO_LARGE": {DEAD},
     "retention.TOO_MANY": {DEAD},
     "retention.TOO_OLD": {DEAD_SINCE},
@@ -229,7 +231,8 @@ def test_every_statement_on_messages_has_an_expected_plan():
         *(
             name
             for name in STATEMENTS
-            if name.startswith("find.") and name not in ("find.IDENTIFIER_IDS", "find.BROWSE_SIZES")
+            if name.startswith("find.")
+            and name not in ("find.IDENTIFIER_IDS", "find.BROWSE_SIZES", "find.NEWEST_TASK")
         ),
         "queues.QUEUE_STATS",
         "dead_letters.NEXT_BATCH",

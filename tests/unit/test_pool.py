@@ -156,3 +156,20 @@ def test_import_that_raises_ends_the_delivery_and_not_the_thread(handlers):
         (finished,) = pool.take_finished()
         assert isinstance(finished.error, KeyboardInterrupt)
     pool.close()
+
+
+@pytest.mark.parametrize(("ending", "seconds"), [(0, 0), (1, 0.01), (2, 600)])
+def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, seconds):
+    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    for id in (1, 2):
+        pool.start(Message(id=id))
+    handlers.finish(min(ending, 1))
+    if ending == 2:
+        handlers.end.release()
+
+    assert pool.wait_for_all(seconds) == bool(ending)
+
+    assert len(pool.take_finished()) == ending
+    handlers.finish(2 - ending)  # later ends are reported again
+    pool.take_finished()
+    pool.close()

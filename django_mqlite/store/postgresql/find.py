@@ -438,3 +438,17 @@ def arrivals(
         connection, queue=queue, after=after, limit=limit, held_back_ms=HELD_BACK_MS
     )
     return [MessageRow._make(row) for row in rows]
+
+
+# Served by mqlite_messages_message_id (message_id).
+NEWEST_TASK = Statement(
+    """
+    SELECT progress::text, """
+    + MESSAGE_COLUMNS
+    + """
+      FROM mqlite_messages
+     WHERE message_id = %(task_id)s AND content_type = %(content_type)s
+     ORDER BY +id DESC
+     LIMIT 1
+    """,
+)

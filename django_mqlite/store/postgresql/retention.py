@@ -72,20 +72,20 @@ TOO_MANY = Statement(
     """,
 )
 
-# The newest dead letters are kept while the sum of their bodies is within the limit.
+# The oldest dead letters are deleted until the bodies of the others are within the limit. There is
+# no running total as on SQLite, because all transactions that change it would wait for each other.
 TOO_LARGE = Statement(
     """
     SELECT id
-      FROM (SELECT id, finished_at,
-                   sum(octet_length(body)) OVER (ORDER BY finished_at DESC, id DESC) AS kept
-              FROM mqlite_messages
-             WHERE queue = %(queue)s AND state = 'dead_lettered') AS dead
-     WHERE kept > %(max_bytes)s
-     ORDER BY finished_at, id
-     LIMIT %(limit)s
+      FROM (SELECT id, sum(size) OVER (ORDER BY finished_at, id) - size AS freed_before
+              FROM (SELECT id, finished_at, length(body) AS size FROM mqlite_messages
+                     WHERE queue = %(queue)s AND state = 'dead_lettered'
+                     ORDER BY finished_at, id
+                     LIMIT %(limit)s) AS oldest) AS summed
+     WHERE freed_before < (SELECT sum(length(body)) - %(max_bytes)s FROM mqlite_messages
+                            WHERE queue = %(queue)s AND state = 'dead_lettered')
     """,
 )
-
 
 # Messages that another transaction uses are left out, so that the sweep does not wait for it.
 FREE_DEAD_LETTERS = Statement(

@@ -397,3 +397,17 @@ def arrivals(
     """Return the first messages with an id above `after`, of one queue or of all."""
     rows = ARRIVALS.all(connection, queue=queue, after=after, limit=limit)
     return [MessageRow._make(row) for row in rows]
+
+
+# Served by mqlite_messages_message_id (message_id).
+NEWEST_TASK = Statement(
+    """
+    SELECT progress, """
+    + MESSAGE_COLUMNS
+    + """
+      FROM mqlite_messages INDEXED BY mqlite_messages_message_id
+     WHERE message_id = %(task_id)s AND content_type = %(content_type)s
+     ORDER BY id DESC
+     LIMIT 1
+    """,
+)

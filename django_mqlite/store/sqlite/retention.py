@@ -48,8 +48,9 @@ DEAD_LETTER_BOUNDS = Statement(
     """
     SELECT name, dlq_max_age_ms, dlq_max_count, dlq_max_bytes
       FROM mqlite_queues
-     WHERE EXISTS (SELECT 1 FROM mqlite_messages
-                    WHERE queue = name AND state = 'dead_lettered')
+     WHERE (SELECT true FROM mqlite_messages
+             WHERE queue = name AND state = 'dead_lettered'
+             ORDER BY finished_at LIMIT 1)
     """,
 )
 
@@ -69,28 +70,53 @@ TOO_OLD = Statement(
     """,
 )
 
+# The totals and the rows are read in one statement: another reaper may delete some at any moment.
 TOO_MANY = Statement(
     """
     SELECT id FROM mqlite_messages
      WHERE queue = %(queue)s AND state = 'dead_lettered'
      ORDER BY finished_at, id
-     LIMIT min(%(limit)s, max(0, (SELECT count(*) FROM mqlite_messages
-                                   WHERE queue = %(queue)s AND state = 'dead_lettered')
-                                 - %(max_count)s))
+     LIMIT (SELECT min(%(limit)s, max(0, CAST(total(value) AS INTEGER) - %(max_count)s))
+              FROM mqlite_meta WHERE key = 'dead_count:' || %(queue)s)
     """,
 )
 
-# The newest dead letters are kept while the sum of their bodies is within the limit.
+EXCESS_BYTES = """(SELECT value - %(max_bytes)s FROM mqlite_meta
+                    WHERE key = 'dead_bytes:' || %(queue)s)"""
+
+# The oldest dead letters are deleted until the bodies of the others are within the limit.
 TOO_LARGE = Statement(
     """
     SELECT id
-      FROM (SELECT id, finished_at,
-                   sum(length(body)) OVER (ORDER BY finished_at DESC, id DESC) AS kept
-              FROM mqlite_messages
-             WHERE queue = %(queue)s AND state = 'dead_lettered')
-     WHERE kept > %(max_bytes)s
-     ORDER BY finished_at, id
-     LIMIT %(limit)s
+      FROM (SELECT id, sum(size) OVER (ORDER BY finished_at, id) - size AS freed_before
+              FROM (SELECT id, finished_at, length(body) AS size FROM mqlite_messages
+                     WHERE queue = %(queue)s AND state = 'dead_lettered'
+                     ORDER BY finished_at, id
+                     LIMIT iif("""
+    + EXCESS_BYTES
+    + """ > 0, %(limit)s, 0)))
+     WHERE freed_before < """
+    + EXCESS_BYTES,
+)
+
+# Triggers keep the totals exact for the verbs. A daily count includes rows of other programs.
+HAS_TOTALS = Statement(
+    """
+    SELECT count(*) = 2 FROM mqlite_meta
+     WHERE key IN ('dead_count:' || %(queue)s, 'dead_bytes:' || %(queue)s)
+       AND updated_at BETWEEN %(now)s - 86400000 AND %(now)s + 86400000
+    """,
+)
+
+COUNT_TOTALS = Statement(
+    """
+    WITH totals AS MATERIALIZED (
+        SELECT count(*) AS letters, coalesce(sum(length(body)), 0) AS bytes FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'dead_lettered')
+    REPLACE INTO mqlite_meta (key, value, updated_at)
+    SELECT 'dead_count:' || %(queue)s, letters, %(now)s FROM totals
+     UNION ALL
+    SELECT 'dead_bytes:' || %(queue)s, bytes, %(now)s FROM totals
     """,
 )
 
@@ -103,6 +129,8 @@ def dead_letters_exceeding(
     Those beyond the maximum age come first, then those beyond the count and the bytes.
     """
     queue, max_age, max_count, max_bytes = bounds
+    if max(max_count, max_bytes) > 0 and not HAS_TOTALS.value(connection, queue=queue, now=now):
+        COUNT_TOTALS.run(connection, queue=queue, now=now)
     rows: list[tuple[int]] = []
     if max_age > 0:
         rows += TOO_OLD.all(connection, queue=queue, max_age=max_age, now=now, limit=limit)
@@ -114,11 +142,11 @@ def dead_letters_exceeding(
 
 
 # Served by the indexes on expires_at of the three tables. A read, so that a sweep that has nothing
-# to delete does not take the write lock.
+# to delete does not take the write lock. For EXISTS(), PostgreSQL might scan a table.
 RECORDS_TO_PRUNE = Statement(
     """
-    SELECT EXISTS (SELECT 1 FROM mqlite_settlement_receipts WHERE expires_at <= %(now)s)
-        OR EXISTS (SELECT 1 FROM mqlite_receive_attempts WHERE expires_at <= %(now)s)
-        OR EXISTS (SELECT 1 FROM mqlite_dedup WHERE expires_at <= %(now)s)
+    SELECT (SELECT min(expires_at) FROM mqlite_settlement_receipts WHERE expires_at <= %(now)s) >= 0
+        OR (SELECT min(expires_at) FROM mqlite_receive_attempts WHERE expires_at <= %(now)s) >= 0
+        OR (SELECT min(expires_at) FROM mqlite_dedup WHERE expires_at <= %(now)s) >= 0
     """,
 )

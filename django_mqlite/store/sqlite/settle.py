@@ -152,39 +152,27 @@ def complete(
     A lost lease does not affect the others.
     """
     # The statements return ids, so a batch contains each message only once.
-    by_message = {lease.id: lease for lease in completions}
-    batch = list(by_message.values())
-    others = {lease: c for lease, c in completions.items() if lease != by_message[lease.id]}
-    encoded = _encoded(batch, completions)
-    completed_ids = {id for (id,) in COMPLETE.all(connection, leases=encoded, now=now)}
-    if len(completed_ids) < len(batch):
-        completed_ids |= {id for (id,) in RETAIN.all(connection, leases=encoded, now=now)}
-    completed = [lease for lease in batch if lease.id in completed_ids]
+    batch = {lease.id: (lease, completion) for lease, completion in completions.items()}
+    entries = [
+        (lease.id, lease.lock_token, lease.queue, completion.retain_ms, completion.result)
+        for lease, completion in batch.values()
+    ]
+    encoded = json.dumps(entries)
+    keeps_all = all(completion.retain_ms for completion in completions.values())
+    ids = [] if keeps_all else COMPLETE.all(connection, leases=encoded, now=now)
+    if len(ids) < len(batch):
+        ids += RETAIN.all(connection, leases=encoded, now=now)
+    completed = [batch.pop(id)[0] for (id,) in ids]
     if completed:
         write_receipts(connection, completed, "complete", "", now=now)
-    missed = [lease for lease in batch if lease.id not in completed_ids]
-    repeated = replayed(connection, missed, "complete", "", now=now) if missed else frozenset()
-    return {
-        **(complete(connection, others, now=now) if others else {}),
-        **dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True)),
-        **dict.fromkeys(completed, SettleResult(State.COMPLETED)),
-    }
-
-
-def _encoded(batch: Sequence[Lease], completions: Mapping[Lease, Completion]) -> str:
-    """Return the JSON array of [id, token, queue, retention, result] for COMPLETE and RETAIN."""
-    return json.dumps(
-        [
-            (
-                lease.id,
-                lease.lock_token,
-                lease.queue,
-                completions[lease].retain_ms,
-                completions[lease].result,
-            )
-            for lease in batch
-        ]
-    )
+    results = dict.fromkeys(completed, SettleResult(State.COMPLETED))
+    if missed := [lease for lease, _ in batch.values()]:
+        repeated = replayed(connection, missed, "complete", "", now=now)
+        results |= dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
+    if len(entries) < len(completions):
+        others = completions.keys() - {*completed, *missed}
+        results |= complete(connection, {lease: completions[lease] for lease in others}, now=now)
+    return results
 
 
 BACKOFF = Statement(
