@@ -8,6 +8,7 @@ import os
 import pkgutil
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -34,8 +35,12 @@ NOT_SCENARIOS = {
 }
 
 
-BY_NAME_ONLY = {"peers", "postgresql", "postgresql_bloat", "postgresql_peers"}
+BY_NAME_ONLY = {"peers", "postgresql", "postgresql_bloat", "postgresql_peers", "slow_disk"}
 """Scenarios that need the network or PostgreSQL."""
+
+MAX_LOAD = 0.5
+QUIET_TIMEOUT = 180
+"""Seconds that `--docs` waits for the load to fall."""
 
 DOCS = Path(benchmarks.__file__).parent.parent / "docs" / "benchmarks.md"
 
@@ -114,16 +119,29 @@ def run_in_subprocess(name: str) -> dict[str, object]:
         return json.loads(output.read_text(encoding="utf-8"))[name]
 
 
+def wait_for_quiet() -> None:
+    """Wait until the load of earlier scenarios has subsided; exit if the machine stays busy."""
+    deadline = time.monotonic() + QUIET_TIMEOUT
+    while (load := os.getloadavg()[0]) > MAX_LOAD:
+        if time.monotonic() >= deadline:
+            raise SystemExit(
+                f"The load is {load:.2f}: figures for the documentation need {MAX_LOAD} or less. "
+                "Stop other programs, or run without --docs."
+            )
+        time.sleep(1)
+
+
 def run_all(names: list[str], *, docs: bool, output: Path | None, here: bool) -> None:
     results = {}
     for name in names:
+        if docs:
+            wait_for_quiet()
         results[name] = run(name) if here else run_in_subprocess(name)
         show(name, results[name]["rows"])
         if docs:
             fill_docs(name, results[name]["rows"])
         if output:  # after each scenario, so that a failure loses no other result
             output.write_text(json.dumps(results, indent=2) + "\n", encoding="utf-8")
-    print(json.dumps({name: result.get("environment") for name, result in results.items()}))
 
 
 def expand_names(names: list[str], *, compare: bool) -> list[str]:

@@ -1,16 +1,9 @@
-"""What does an enqueue cost, 1 or 64 per commit, compared with bare statements?
+"""What does an enqueue cost, 1 or 64 per commit, compared with bare statements?"""
 
-The bare statement through Django's cursor shows Django's part of the cost.
-"""
-
-from django.db import connection
-
-from benchmarks.floor import Floor, at_each_level, now_ms, repeated
+from benchmarks.floor import Floor, at_each_level, repeated
 from benchmarks.measure import Row, against_floor
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Queue
-from django_mqlite.store.sqlite import enqueue as store
-from django_mqlite.types import NewMessage
 
 BODY = b"x" * 256
 BATCH = [BODY] * 64
@@ -30,11 +23,6 @@ def run() -> list[Row]:
         floor.enqueue("enqueue", BODY)
         return 1
 
-    def by_cursor() -> int:
-        new = NewMessage(queue="enqueue", body=BODY, content_type="application/octet-stream")
-        store.enqueue(connection, new, now=now_ms())
-        return 1
-
     def enqueue_batch() -> int:
         return len(enqueue_many("enqueue", BATCH))
 
@@ -48,11 +36,6 @@ def run() -> list[Row]:
             rows += [
                 against_floor(
                     f"1 per commit, {level}", repeated(ones, enqueue_one), repeated(ones, floor_one)
-                ),
-                against_floor(
-                    f"the same statement through Django's cursor, {level}",
-                    repeated(ones, by_cursor),
-                    repeated(ones, floor_one),
                 ),
                 against_floor(
                     f"64 per commit, {level}",

@@ -29,7 +29,7 @@ COMPLETE = bare(settle.COMPLETE)
 WRITE_RECEIPTS = bare(settle.WRITE_RECEIPTS)
 
 NO_OPTIONS = dict.fromkeys(
-    ("message_id", "correlation_id", "reply_to", "group_id", "subject", "properties")
+    ("message_id", "correlation_id", "reply_to", "group_id", "subject", "properties", "unique_key")
 )
 
 BareLease = tuple[int, str, str]
@@ -105,6 +105,8 @@ class Floor:
             "secret": secrets.token_hex(16),
             "worker": None,
             "lock_duration": None,
+            "at_least": 0,
+            "within_limits": False,
         }
         return [(row[0], row[11], row[1]) for row in self._driver.execute(CLAIM, values).fetchall()]
 

@@ -13,7 +13,9 @@ from django_mqlite.task_backend.compat import task
 
 @handler("noop")
 def do_nothing(message: Message) -> None:
-    """Do nothing, to measure rates."""
+    """Do nothing, or sleep for the milliseconds in the subject, to measure rates."""
+    if message.subject:
+        time.sleep(int(message.subject) / 1_000)
 
 
 @task()

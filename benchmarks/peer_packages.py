@@ -1,9 +1,11 @@
 """The peers: their packages, notes on the comparison, and their virtual environments."""
 
 import os
+import platform
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -122,7 +124,7 @@ PEERS = (
         script="honker_batches",
         packages=("honker",),
         jobs=(40_000, 0, 0),
-        note="leases, retries; keeps dead jobs",
+        note="leases, retries; keeps dead jobs; with the system's SQLite",
     ),
 )
 
@@ -140,14 +142,26 @@ def prepare(peer: Peer) -> str:
         return f"needs Python {peer.min_python[0]}.{peer.min_python[1]}, which is not installed"
     for command in (
         [python, "-m", "venv", "--clear", peer.home],
-        [peer.python, "-m", "pip", "install", "--quiet", *peer.packages],
+        [peer.python, "-m", "pip", "install", "--quiet", *_wheel_options(peer), *peer.packages],
     ):
         result = subprocess.run(command, capture_output=True, text=True, check=False)
         if result.returncode:
             print(f"{peer.name}:\n{result.stderr[-2000:]}", file=sys.stderr)
             return "could not be installed"
+    for bundled in peer.home.glob("lib/*/site-packages/honker.libs/libsqlite3-*"):
+        for system in Path("/usr/lib").glob("*/libsqlite3.so.0"):
+            shutil.copy(system, bundled)
     peer.installed.write_text(requirements, encoding="utf-8")
     return ""
+
+
+def _wheel_options(peer: Peer) -> list[str]:
+    """Accept honker's wheel on an older glibc: only its SQLite needs 2.38, and that is replaced."""
+    if peer.packages != ("honker",) or sys.platform != "linux":
+        return []
+    packages = sysconfig.get_path("platlib", "venv", {"platbase": peer.home})
+    wheel = f"--platform=manylinux_2_38_{platform.machine()}"
+    return ["--only-binary=:all:", wheel, f"--target={packages}"]
 
 
 def pythons(min_python: tuple[int, int]) -> Iterator[str]:

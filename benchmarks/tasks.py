@@ -1,6 +1,7 @@
 """What do tasks cost to enqueue, alone and in bulk, and to claim beside 250,000 finished ones?"""
 
 import os
+from functools import partial
 
 from django.db import connection, transaction
 
@@ -36,15 +37,18 @@ def run() -> list[dict[str, object]]:
 
 
 def enqueues() -> list[Figure]:
-    ones = [timed(nothing.enqueue)[0] for _ in range(ROUNDS)]
-    drafts = [Draft() for _ in range(MANY)]
-    many = [timed(lambda: nothing.enqueue_many(drafts))[0] / MANY for _ in range(5)]
-    plain = [timed(lambda: Message.objects.enqueue("default", b""))[0] for _ in range(ROUNDS)]
+    """Measure tasks and messages with the same data, in turns."""
+    drafts, data = [Draft() for _ in range(MANY)], {"args": [], "kwargs": {}}
+    message = partial(Message.objects.enqueue, "default", data)
+    messages = partial(Message.objects.enqueue_many, "default", [data] * MANY)
+    ones = [(timed(message)[0], timed(nothing.enqueue)[0]) for _ in range(ROUNDS)]
+    many = [(timed(messages)[0], timed(partial(nothing.enqueue_many, drafts))[0]) for _ in range(5)]
     Message.objects.all().delete()
     return [
-        figure("enqueue a message", plain),
-        figure("enqueue a task", ones),
-        figure(f"enqueue_many() of {MANY:,} tasks: each", many),
+        figure("enqueue a message", [spent for spent, _ in ones]),
+        figure("enqueue a task", [spent for _, spent in ones]),
+        figure(f"enqueue_many() of {MANY:,} messages: each", [spent / MANY for spent, _ in many]),
+        figure(f"enqueue_many() of {MANY:,} tasks: each", [spent / MANY for _, spent in many]),
     ]
 
 
@@ -64,16 +68,18 @@ def fill() -> None:
 
 def measure(label: str) -> list[Figure]:
     """Claim one of ten ready tasks and return it to the queue after each round."""
-    results = nothing.using(max_attempts=ROUNDS).enqueue_many([Draft() for _ in range(READY)])
-    claims, lookups = [], []
+    results = nothing.using(max_attempts=ROUNDS + 1).enqueue_many([Draft() for _ in range(READY)])
+    claims, lookups, gets = [], [], []
     for number in range(ROUNDS):
         spent, (message,) = timed(lambda: Message.objects.claim("default"))
         claims.append(spent)
         message.abandon(delay=0)
+        gets.append(timed(partial(Message.objects.get, pk=message.pk))[0])
         id = results[number % READY].id
         lookups.append(timed(lambda id=id: nothing.get_result(id))[0])
     Message.objects.filter(state="active").delete()
     return [
         figure(f"{label}: claim 1 of {READY} ready tasks", claims),
         figure(f"{label}: get_result()", lookups),
+        figure(f"{label}: Message.objects.get()", gets),
     ]

@@ -19,6 +19,14 @@ ROUNDS = 3
 SETUPS = ((1, 1), (1, 8), (1, 64), (2, 8))
 """Processes and threads of each setup."""
 
+# Not through the ORM, which would take processor time from the worker.
+LEFT = """
+    SELECT 1 FROM mqlite_messages WHERE queue = 'noop' AND state = 'active'
+     UNION ALL
+    SELECT 1 FROM mqlite_messages WHERE queue = 'noop' AND state = 'locked'
+     LIMIT 1
+"""
+
 # SQLite counts the commits in the index of its WAL: the second word of the header's first copy.
 COUNT_COMMITS = "import sys; sys.stdout.buffer.write(open(sys.argv[1], 'rb').read(12)[8:])"
 
@@ -44,23 +52,27 @@ def row(processes: int, threads: int, level: str, rounds: list[tuple[float, floa
     }
 
 
-def drain(processes: int, threads: int, synchronous: str) -> tuple[float, float]:
+def drain(
+    processes: int, threads: int, synchronous: str, *, backlog: int = BACKLOG, sleep_ms: int = 0
+) -> tuple[float, float]:
     """Drain a backlog; return messages per second and commits per 1,000 messages."""
     os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = synchronous
     queue = Queue.objects.get(name="noop")
     queue.pause()
-    Message.objects.enqueue_many("noop", [b"x" * 256] * BACKLOG)
+    Message.objects.enqueue_many(
+        "noop", [b"x" * 256] * backlog, subject=str(sleep_ms) if sleep_ms else None
+    )
     options = (f"--threads={threads}", f"--processes={processes}", "--queues=noop")
     with running_worker(*options) as worker:
         wait_until(lambda: len(registered_workers("default")) == processes, worker)
         before = commits()
         started = time.perf_counter()
         queue.resume()
-        wait_until(lambda: not Message.objects.filter(queue="noop").exists(), worker)
+        wait_until(lambda: not connection.connection.execute(LEFT).fetchall(), worker)
         spent = time.perf_counter() - started
         committed = commits() - before - 1  # without the commit of resume()
     os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = "FULL"
-    return BACKLOG / spent, committed * 1000 / BACKLOG
+    return backlog / spent, committed * 1000 / backlog
 
 
 def commits() -> int:

@@ -1,9 +1,11 @@
 """The benchmarks: scenarios, the packages they are compared with, and results."""
 
 import json
+import os
 import re
 import subprocess
 import sys
+from contextlib import nullcontext
 from dataclasses import replace
 
 import psutil
@@ -190,3 +192,33 @@ def test_rate_is_shown_with_its_spread():
         contender.measure("NORMAL")
 
     assert contender.row()["NORMAL, jobs/s"] == "20 (10–30)"
+
+
+@pytest.mark.parametrize(("load", "is_written"), [(0.5, True), (0.51, False)])
+def test_figures_of_a_busy_machine_stay_out_of_the_docs(tmp_path, monkeypatch, load, is_written):
+    page = tmp_path / "benchmarks.md"
+    page.write_text("<!-- cycle -->\n<!-- end -->\n")
+    monkeypatch.setattr("benchmarks.__main__.DOCS", page)
+    monkeypatch.setattr("benchmarks.__main__.QUIET_TIMEOUT", 0)
+    monkeypatch.setattr("benchmarks.__main__.run_in_subprocess", lambda _: {"rows": [{"n": 17}]})
+    monkeypatch.setattr("os.getloadavg", lambda: (load, 0, 0))
+
+    with nullcontext() if is_written else pytest.raises(SystemExit, match="The load is"):
+        run_all(["cycle"], docs=True, output=None, here=False)
+
+    assert ("17" in page.read_text()) == is_written
+
+
+@pytest.mark.parametrize("name", ["enqueue", "claim_complete"])
+def test_scenario_with_a_floor_prints_only_its_table(name):
+    process = subprocess.run(
+        [sys.executable, "-m", "benchmarks", "run", name, "--here"],
+        cwd=ROOT,
+        env={**os.environ, "MQLITE_BENCHMARK_ROUNDS": "1"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+    assert process.stderr == ""
+    assert "of floor" in process.stdout
