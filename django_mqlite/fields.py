@@ -1,7 +1,7 @@
 """Model fields for documents, points in time and durations."""
 
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django import forms
 from django.core.exceptions import ValidationError
@@ -31,7 +31,13 @@ class DocumentField(models.JSONField):
             return value
 
 
-class ComputedTextField(models.TextField):  # type: ignore[type-arg]
+if TYPE_CHECKING:
+    NullableTextField = models.TextField[str | None, str | None]
+else:
+    NullableTextField = models.TextField
+
+
+class ComputedTextField(NullableTextField):
     """A text that the table computes from other columns; it is never written."""
 
     generated = True
@@ -39,7 +45,7 @@ class ComputedTextField(models.TextField):  # type: ignore[type-arg]
     """The fields whose save() would read this one again; guarded models save none of them."""
 
 
-class EpochMillisecondsField(models.Field):  # type: ignore[type-arg]
+class EpochMillisecondsField(models.Field):
     """INTEGER epoch milliseconds in the table, an aware UTC `datetime` (or None for 0) in Python.
 
     USE_TZ has no effect, because a lease must not change with a setting.
@@ -87,7 +93,7 @@ class SecondsField(forms.FloatField):
         return milliseconds(super().clean(value), "duration")
 
 
-class MillisecondsField(models.BigIntegerField):  # type: ignore[type-arg]
+class MillisecondsField(models.BigIntegerField):
     """A duration of at least `minimum` milliseconds; forms show it in seconds."""
 
     description = "Duration in milliseconds"

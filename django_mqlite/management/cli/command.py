@@ -23,7 +23,7 @@ CLOSED_PIPE = 141
 class Stderr(OutputWrapper):
     """The stderr of a command. A warning that cannot be written does not end the command."""
 
-    def write(self, *args: Any, **options: Any) -> None:  # type: ignore[override]
+    def write(self, *args: Any, **options: Any) -> None:
         with suppress(OSError):
             super().write(*args, **options)
 
