@@ -23,7 +23,7 @@ def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int 
     if "\0" in value:
         raise ValueError(f"{name} must not contain NUL characters: {safe_repr(value)}")
     if not value.isascii() and (size := len(encode_text(value, name))) > 2 * max_length:
-        # An entry of an index of PostgreSQL cannot exceed 2,704 bytes.
+        # A PostgreSQL index entry cannot exceed 2,704 bytes.
         raise ValueError(f"{name} must have at most {2 * max_length} bytes as UTF-8, not {size}")
     return str.__str__(value)
 

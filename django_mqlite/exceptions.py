@@ -308,6 +308,16 @@ class WorkerDied(MqliteError):
     """The process of the worker died."""
 
 
+class MoveUnfinished(MqliteError):
+    """The database is the target of a `mqlite move` that has not finished."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "The queue has been copied to this database only in part. Run `manage.py mqlite move` "
+            "again before you use it."
+        )
+
+
 class SchemaVersionMismatch(MqliteError):
     """The tables in the database belong to a newer release, which this code does not support."""
 

@@ -91,7 +91,7 @@ def _check_isolation(connection: Any, facts: ServerFacts) -> Iterator[CheckMessa
     configured = connection.settings_dict["OPTIONS"].get("isolation_level")
     level = facts.isolation
     if configured is not None:
-        level = getattr(configured, "name", str(configured)).replace("_", " ").lower()
+        level = connection.Database.IsolationLevel(configured).name.replace("_", " ").lower()
     if level != READ_COMMITTED:
         yield Error(
             f"Transactions of database {connection.alias!r} are {level}: statements that have "

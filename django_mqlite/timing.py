@@ -28,9 +28,9 @@ class SystemClock:
         return time.time_ns() // 1_000_000 + self.offset_ms
 
     def follow(self, read: Callable[[], int]) -> int:
-        """Read and return the time of a server; correct this clock if it certainly differs.
+        """Read and return the time of a server, and adjust the offset to it.
 
-        The server read its time at some moment during the call, so a slow call corrects less.
+        A difference within the duration of the round trip is ignored.
         """
         before = time.time_ns() // 1_000_000
         now = read()

@@ -11,8 +11,9 @@ from threading import current_thread, main_thread
 from types import FrameType
 from typing import Any
 
-from django.db import connections
+from django.db import OperationalError, connections
 
+from ..transactions import is_lock_timeout, service_connection
 from . import wire
 from .broker import (
     MAX_REQUEST_BYTES,
@@ -54,6 +55,7 @@ class Runtime:
         self._using = using
         self._writer = Writer(using, self._deliver)
         self._readers = ThreadPoolExecutor(READERS, thread_name_prefix="mqlite-http-reader")
+        self._waiters = ThreadPoolExecutor(READERS, thread_name_prefix="mqlite-http-waiter")
 
     async def write(self, call: Callable[[], Any]) -> Any:
         """Run a short write, which may share its commit with others."""
@@ -64,6 +66,15 @@ class Runtime:
         except asyncio.CancelledError:
             job.canceled = True
             raise
+        except OperationalError as error:
+            if not is_lock_timeout(error):
+                raise
+        return await self.loop.run_in_executor(self._waiters, self._write_alone, call)
+
+    def _write_alone(self, call: Callable[[], Any]) -> Any:
+        """Repeat a write that has to wait for another transaction, without delaying the writer."""
+        with service_connection(self._using):
+            return _closing(self._using, call)
 
     async def read(self, call: Callable[[], Any]) -> Any:
         """Run a read, or a write of several transactions, on a connection of its own."""
@@ -74,6 +85,7 @@ class Runtime:
         self.polls.close()
         self._writer.close()
         self._readers.shutdown()
+        self._waiters.shutdown()
 
     def _deliver(self, jobs: Sequence[Job]) -> None:
         with suppress(RuntimeError):  # the loop is closed

@@ -93,7 +93,7 @@ def refusal_of(error: Exception) -> Refusal:
         return invalid_argument(str(error))
     logger.error("a request failed: %s", type(error).__name__, exc_info=error)
     if isinstance(error, Error):
-        return Refusal(500, "internal", f"The database failed: {error}.")
+        return Refusal(500, "internal", f"The database failed: {str(error).rstrip('.')}.")
     if isinstance(error, MqliteError | ImproperlyConfigured):
         return Refusal(500, "internal", str(error))
     return Refusal(500, "internal", "The broker failed; its log has the details.")

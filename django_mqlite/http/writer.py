@@ -28,6 +28,12 @@ MAX_GROUP = 128
 MAX_GROUP_SECONDS = 0.05
 """The limits of a group, because other processes wait for the write lock meanwhile."""
 
+LOCK_TIMEOUT = 0.05
+"""Seconds that the writer waits for a lock on PostgreSQL, because all requests wait meanwhile."""
+
+CHECK_AFTER = 1.0
+"""Idle seconds after which the connection is checked, because the server may have restarted."""
+
 
 class Job:
     """A write, and its result or its error once it has been committed."""
@@ -71,9 +77,13 @@ class Writer:
 
     def _run(self) -> None:
         try:
-            with service_connection(self._using):
+            with service_connection(self._using, lock_timeout=LOCK_TIMEOUT):
+                used_at = time.monotonic()
                 while (job := self._jobs.get()) is not None:
+                    if time.monotonic() - used_at > CHECK_AFTER:
+                        close_broken_connection(self._using)
                     self._deliver(self._commit(job))
+                    used_at = time.monotonic()
         finally:
             connections.close_all()
 

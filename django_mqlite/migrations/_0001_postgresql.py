@@ -276,6 +276,23 @@ CREATE FUNCTION mqlite_lock_line(queue TEXT, line TEXT) RETURNS void LANGUAGE sq
 $$
 """
 
+# Locks the lines of the messages, and returns those whose line another transaction keeps for long.
+# It waits briefly first, because a line that many transactions use in turn is never free.
+LINES_IN_USE = """
+CREATE FUNCTION mqlite_lines_in_use(ids BIGINT[]) RETURNS SETOF BIGINT LANGUAGE plpgsql
+SET lock_timeout = '250ms' SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM mqlite_lock_line(queue, line) FROM mqlite_messages
+      WHERE id = ANY (ids) ORDER BY mqlite_bucket(queue, line);
+EXCEPTION WHEN lock_not_available THEN
+    RETURN QUERY
+    WITH lines AS MATERIALIZED (SELECT id, queue, line FROM mqlite_messages WHERE id = ANY (ids))
+    SELECT id FROM lines
+     WHERE NOT pg_try_advisory_xact_lock(1836149761, mqlite_bucket(queue, line));
+END
+$$
+"""
+
 # The rules are those of the triggers of SQLite. Each takes the lock of the line first: otherwise
 # it would not see a message of the line that another open transaction has stored or ended, and the
 # line would have two heads or none. Statements that take the lock before they touch a row hold it
@@ -359,7 +376,7 @@ TRIGGERS = [
 CREATE = [
     *(QUEUES, SUBSCRIPTIONS, MESSAGES, DEDUP, RECEIPTS, ATTEMPTS, META, ACCESS_KEYS),
     *INDEXES,
-    *(NOW, BUCKET, LOCK_LINE, LINE_JOIN, LINE_LEAVE, LINE_RETURN),
+    *(NOW, BUCKET, LOCK_LINE, LINES_IN_USE, LINE_JOIN, LINE_LEAVE, LINE_RETURN),
     *TRIGGERS,
 ]
 
@@ -375,6 +392,7 @@ DROP = [
     "DROP FUNCTION mqlite_line_join()",
     "DROP FUNCTION mqlite_line_leave()",
     "DROP FUNCTION mqlite_line_return()",
+    "DROP FUNCTION mqlite_lines_in_use(BIGINT[])",
     "DROP FUNCTION mqlite_lock_line(TEXT, TEXT)",
     "DROP FUNCTION mqlite_bucket(TEXT, TEXT)",
     "DROP FUNCTION mqlite_now()",

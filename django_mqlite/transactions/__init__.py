@@ -125,17 +125,22 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
     return batch
 
 
-def service_connection(using: str) -> AbstractContextManager[None]:
+def service_connection(using: str, *, lock_timeout: float = 5) -> AbstractContextManager[None]:
     """Use this thread's connection for a loop that others depend on, such as a worker's.
 
     On PostgreSQL, every wait of the connection has a timeout, and the process follows the clock of
-    the server.
+    the server. `lock_timeout` is in seconds.
     """
     connection: Any = connections[using]
     service: AbstractContextManager[None] = _module(connection.vendor).service_connection(
-        connection
+        connection, lock_timeout
     )
     return service
+
+
+def is_lock_timeout(error: BaseException | None) -> bool:
+    """Return whether PostgreSQL refused a statement because it waited too long for a lock."""
+    return error is not None and getattr(error.__cause__, "sqlstate", None) == "55P03"
 
 
 def close_broken_connection(using: str) -> bool:

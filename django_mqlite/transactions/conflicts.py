@@ -31,8 +31,7 @@ class TransactionConflict(MqliteError, OperationalError):
         super().__init__(
             f"PostgreSQL cancelled the transaction because it conflicts with another one "
             f"({reason}). Nothing was written: repeat the whole atomic() block. Transactions that "
-            "enqueue to several groups conflict less often if all of them use the groups in the "
-            "same order."
+            "enqueue to several groups conflict less often if each uses one enqueue_many()."
         )
 
 

@@ -25,9 +25,6 @@ CONFLICTS = ("40001", "40P01")
 
 READ_ONLY = "25006"
 
-LOCK_TIMEOUT = 5
-"""Seconds that a service waits for a lock, as long as it waits on SQLite by default."""
-
 ANSWER_TIMEOUT = 10
 """Seconds that a service waits for the server, and the server for a service in a transaction."""
 
@@ -48,9 +45,11 @@ def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
 def write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
     """Run one statement without a transaction or a savepoint; it reads the server's time itself.
 
-    That saves three round trips. A service needs a transaction for its timeouts.
+    That saves three round trips. The timeouts of a service and a configured isolation level apply
+    only in a transaction.
     """
-    if getattr(connection, "is_service", False) and connection.get_autocommit():
+    has_level = "isolation_level" in connection.settings_dict["OPTIONS"]
+    if (has_level or _is_service(connection)) and connection.get_autocommit():
         with write_transaction(connection) as begun:
             yield begun
         return
@@ -83,6 +82,10 @@ def yield_to_other_writers(connection: Any) -> AbstractContextManager[None]:
     return nullcontext()
 
 
+def _is_service(connection: Any) -> bool:
+    return hasattr(connection, "service_lock_timeout")
+
+
 def _sqlstate(error: BaseException) -> str | None:
     return getattr(error.__cause__, "sqlstate", None)
 
@@ -98,30 +101,35 @@ def _now(connection: Any, *, is_outermost: bool) -> int:
         return set_time(connection, clock.now_ms())
     if not is_outermost:
         return set_time(connection, None)
-    if not getattr(connection, "is_service", False):
+    if not _is_service(connection):
         return sample_time(connection)
     return clock.follow(
-        partial(LIMIT_WAITS.value, connection, lock=f"{LOCK_TIMEOUT}s", idle=f"{ANSWER_TIMEOUT}s")
+        partial(
+            LIMIT_WAITS.value,
+            connection,
+            lock=f"{connection.service_lock_timeout}s",
+            idle=f"{ANSWER_TIMEOUT}s",
+        )
     )
 
 
 @contextmanager
-def service_connection(connection: Any) -> Iterator[None]:
+def service_connection(connection: Any, lock_timeout: float) -> Iterator[None]:
     """Limit the waits of the connection inside the block, also after it has reconnected."""
-    connection.is_service = True
+    connection.service_lock_timeout = lock_timeout
     try:
         if connection.connection is not None:
             _prepare_service(connection)
         yield
     finally:
-        connection.is_service = False
+        del connection.service_lock_timeout
         if connection.connection is not None:
             vars(connection.connection).pop("wait", None)
 
 
 @receiver(connection_created)
 def _prepare_service(connection: Any, **_: Any) -> None:
-    if not getattr(connection, "is_service", False):
+    if not _is_service(connection):
         return
     driver, clock = connection.connection, timing.clock_in_use()
     driver.wait = partial(_wait, driver)

@@ -78,7 +78,7 @@ def yield_to_other_writers(connection: Any) -> Iterator[None]:
         time.sleep(min(time.monotonic() - started, MAX_PAUSE))
 
 
-def service_connection(connection: Any) -> AbstractContextManager[None]:
+def service_connection(connection: Any, lock_timeout: float) -> AbstractContextManager[None]:
     """Change nothing: the wait for the write lock has a timeout, and there is only one clock."""
     return nullcontext()
 

@@ -23,7 +23,7 @@ from .any_text import retry_with_any_text
 from .async_twins import async_twin, has_async_twin
 from .base import M, from_claimed_rows, from_worker_rows, lock_ms
 from .references import naming_references
-from .settle import Settlement, SettleVerbs, restoring_states, settle
+from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
 
 MAX_BYTES = 64 * 1024 * 1024
 """The default size of the bodies of a claim, because other writers wait while it reads them."""
@@ -324,16 +324,17 @@ class ClaimVerbs(SettleVerbs[M]):
         limit: int,
         worker: str,
         at_least_ms: int = 0,
-    ) -> tuple[list[bool], list[M]]:
+    ) -> tuple[Sequence[bool | None], list[M]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
         Claims from the queues in the given order; a lease lasts at least `at_least_ms`. Returns for
-        each settlement whether its lease was still held, and the claimed messages.
+        each settlement whether its lease was still held, and the claimed messages. None means that
+        a long transaction holds the message's group: the lease was renewed, so try again later.
         """
         claims: list[Claimed] = []
         left = limit
         with restoring_states(settlements), write_transaction(self.database) as (connection, now):
-            held = settle(connection, settlements, now=now)
+            held = settle_or_postpone(connection, settlements, now=now)
             for queue in queues:
                 if left > 0:
                     claim = Claim(limit=left, worker=worker, at_least_ms=at_least_ms)

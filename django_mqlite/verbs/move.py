@@ -1,10 +1,12 @@
 """Move the queue from SQLite to PostgreSQL."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from django.db import DatabaseError, DataError, IntegrityError, connections, transaction
 
+from ..exceptions import MoveUnfinished
 from ..schema import check_schema, schema_differences
 from ..store import for_connection
 from ..store.move import (
@@ -77,8 +79,8 @@ class Move:
         refusal = f"Cannot move to database {self._target.alias!r}"
         if _newest_id(self._target) > (newest or 0):
             raise NotPossible(
-                f"{refusal}: messages have been stored in it, and two queues cannot be merged. "
-                "Use a database that has only been migrated."
+                f"{refusal}: it has been used, or an earlier move has finished and one of the "
+                "databases has changed since. Two queues cannot be merged."
             )
         for table in self._tables if newest is None else ():
             keys = set() if table.name == "mqlite_meta" else table.keys(self._target)
@@ -122,7 +124,7 @@ class Move:
             self._write(table, table.key_of(batch[half - 1]), batch[half:])
 
     def _first_difference(self) -> str | None:
-        """Return the name of the first table whose copy has another count or hash, or None."""
+        """Return the name of the first table whose copy differs in count or hash, or None."""
         for table in self._tables:
             if table.count(self._source) != table.count(self._target):
                 return table.name
@@ -150,7 +152,8 @@ def _check_ready(connection: Any) -> None:
             f"Database {alias!r} does not have the queue's tables: run "
             f"`manage.py migrate --database {alias}`."
         )
-    check_schema(connection)
+    with suppress(MoveUnfinished):
+        check_schema(connection)
     for difference in schema_differences(connection):
         raise NotPossible(f"The schema of database {alias!r} has been changed: {difference}.")
     for worker in live_workers(alias):

@@ -141,7 +141,10 @@ class QueueVerbs(Verbs[M]):
         """Create the queue or change its row to `config`; return whether anything was written."""
         name = checked_name(name)
         with write_transaction(self.database) as (connection, now):
-            for_connection(connection).queues.lock_queue(connection, name)
+            store = for_connection(connection)
+            if store.queues.queue_config(connection, name) == config:
+                return False  # without the lock, which waits for every open enqueue
+            store.queues.lock_queue(connection, name)
             _check_owner(connection, name, config.kind)
             return _declare(connection, name, config, now=now)
 

@@ -115,6 +115,28 @@ def settle(connection: Any, settlements: Sequence[Settlement], *, now: int) -> l
     return held
 
 
+POSTPONED_LEASE_MS = 5_000
+"""The minimum lease of a postponed settle, so that it lasts until the next attempt."""
+
+
+def settle_or_postpone(
+    connection: Any, settlements: Sequence[Settlement], *, now: int
+) -> Sequence[bool | None]:
+    """Settle as settle() does, but do not wait for a long transaction that holds a line.
+
+    Returns None for the messages of such a line, and renews their leases instead.
+    """
+    store = for_connection(connection)
+    in_lines = [s.message.id for s in settlements if s.message.line is not None]
+    in_use = store.settle.lines_in_use(connection, in_lines) if in_lines else ()
+    if not in_use:
+        return settle(connection, settlements, now=now)
+    leases = [s.message.lease for s in settlements if s.message.id in in_use]
+    store.settle.renew(connection, leases, now=now, lock_duration=None, at_least=POSTPONED_LEASE_MS)
+    held = iter(settle(connection, [s for s in settlements if s.message.id not in in_use], now=now))
+    return [None if s.message.id in in_use else next(held) for s in settlements]
+
+
 def _makes_room(message: Any) -> bool:
     """Return whether another message may become claimable when the message is settled."""
     return message.line is not None or message.in_flight_limited

@@ -34,6 +34,9 @@ REAP_AFTER_COMMIT = 0.05
 REAP_DELAY_LIMIT = 0.005
 """Maximum seconds that a sweep which is due may be delayed by claims."""
 
+POSTPONE_FOR = 0.5
+"""Seconds until a settle is retried whose group is held by another transaction."""
+
 MAX_GATHER = 0.01
 """Maximum seconds that a busy worker waits for handlers, so that one commit settles all of them."""
 
@@ -70,6 +73,8 @@ class Consumer:
         self._may_have_work = True
         self._database_errors = DatabaseErrors(options.using)
         self._unsettled: list[Settlement] = []
+        self._postponed: list[Settlement] = []
+        self._postponed_until = math.inf
         self._idle = False
         self._has_backlog = False
         self._gather_seconds = 0.0
@@ -105,7 +110,7 @@ class Consumer:
 
     @property
     def _has_unfinished(self) -> bool:
-        return bool(self._pool.awaited or self._unsettled)
+        return bool(self._pool.awaited or self._unsettled or self._postponed)
 
     def _grace(self) -> float:
         """Return the seconds left for running handlers, counted from the shutdown request."""
@@ -147,12 +152,13 @@ class Consumer:
         self._database_errors.cleared()
         can_claim = claim and self._free > 0
         waits = self._may_have_work or queues or self._pool.running or self._waits_for_limit
-        self._idle = not waits
+        self._idle = not (waits or self._postponed)
         if self._may_have_work and can_claim:
             return 0
         until_reap = self._reap_at - time.monotonic() if self._reaper else MAX_POLL_INTERVAL
         until_limit = self._limits_open_at - time.monotonic() if can_claim else MAX_POLL_INTERVAL
-        return max(0, min(self._wakeup.poll_interval, until_reap, until_limit))
+        until_retry = self._postponed_until - time.monotonic()
+        return max(0, min(self._wakeup.poll_interval, until_reap, until_limit, until_retry))
 
     def _next_queues(self, *, claim: bool) -> list[str]:
         """Return the queues to claim from, without a query while the first one has a backlog."""
@@ -196,6 +202,9 @@ class Consumer:
 
     def _collect(self) -> None:
         """Take the finished deliveries; settlements stay queued until they are written."""
+        if time.monotonic() >= self._postponed_until:
+            self._unsettled += self._postponed
+            self._postponed, self._postponed_until = [], math.inf
         for finished in self._pool.take_finished():
             if not finished.settled:
                 self._unsettled.append(_settlement(finished))
@@ -261,13 +270,7 @@ class Consumer:
             self._settle_singly()
             return
         for settlement, is_held in zip(self._unsettled, held, strict=True):
-            if not is_held:
-                _log_lost_lease(settlement.message)
-                continue
-            if settlement.counts:
-                self._count(settlement.message)
-            if not isinstance(settlement.outcome, Completion):
-                self._reap_soon()  # the retry may be due before the next sweep
+            self._record(settlement, is_held=is_held)
         self._unsettled = []
         self._may_have_work = True  # settling the head of a group makes the next message claimable
         self.claimed += len(messages)
@@ -280,6 +283,18 @@ class Consumer:
             first, *others = self._options.queues
             takes_turns = self._options.round_robin and others
             self._has_backlog = messages[-1].queue == first and not takes_turns
+
+    def _record(self, settlement: Settlement, *, is_held: bool | None) -> None:
+        if is_held is None:
+            self._postponed.append(settlement)
+            self._postponed_until = min(self._postponed_until, time.monotonic() + POSTPONE_FOR)
+        elif not is_held:
+            _log_lost_lease(settlement.message)
+        else:
+            if settlement.counts:
+                self._count(settlement.message)
+            if not isinstance(settlement.outcome, Completion):
+                self._reap_soon()  # the retry may be due before the next sweep
 
     def _log_stall(self, messages: Sequence[Message], at_least_ms: int) -> None:
         """Log once that and why leases are longer than the lock_duration of their queue."""

@@ -4,7 +4,8 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import httpx
@@ -91,6 +92,17 @@ def proxy() -> Iterator[Proxy]:
         yield proxy
 
 
+@contextmanager
+def broker_of(database: WorkerDatabase, **environment: str) -> Iterator[Client]:
+    broker = start_server("runbroker", database.name, database.beside / "broker.log", **environment)
+    try:
+        broker.wait_ready()
+        with httpx.Client(timeout=PATIENCE) as http:
+            yield Client(url=broker.url, http=http)
+    finally:
+        broker.end()
+
+
 RECEIPT = b"INSERT INTO mqlite_settlement_receipts"
 LOST_PACKETS = {"the commit": b"Q\0\0\0\x0bCOMMIT", "its answer": b"C\0\0\0\x0bCOMMIT"}
 
@@ -116,12 +128,7 @@ def test_worker_behind_a_hanging_proxy_loses_no_settle(database, proxy, lost):
 @pytest.mark.parametrize("lost", [*LOST_PACKETS, "the connection"])
 def test_broker_that_loses_its_database_accepts_the_repeated_settle(database, proxy, lost):
     database.queue("jobs", lock_duration=600)
-    log, port = database.beside / "broker.log", str(proxy.port)
-    with ExitStack() as stack:
-        broker = start_server("runbroker", database.name, log, MQLITE_TEST_PROXY_PORT=port)
-        stack.callback(broker.end)
-        broker.wait_ready()
-        client = Client(url=broker.url, http=stack.enter_context(httpx.Client(timeout=PATIENCE)))
+    with broker_of(database, MQLITE_TEST_PROXY_PORT=str(proxy.port)) as client:
         client.send("jobs")
         lease = lease_of("jobs", client.receive_one("jobs"))
         if lost in LOST_PACKETS:
@@ -131,7 +138,8 @@ def test_broker_that_loses_its_database_accepts_the_repeated_settle(database, pr
 
         answers = [client.post("Complete", lease).status_code for _ in range(2)]
 
-    assert answers == [500, 200]
+    assert answers[1] == 200
+    assert answers[0] == 500 or lost not in LOST_PACKETS  # an idle writer reconnects first
     assert database.left() == 0
 
 
@@ -176,6 +184,52 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
     assert database.handled() == accepted
     assert "ERROR" not in worker.output
     worker.stop()
+
+
+# Long transactions
+
+HOLD_GROUP = "BEGIN; SELECT mqlite_lock_line('jobs', 'held')"
+
+
+@pytest.mark.rule("25.5")
+def test_long_transaction_on_a_group_delays_no_other_message(database):
+    database.queue("jobs", lock_duration=3)
+    head, behind = (database.enqueue("jobs", group_id="held") for _ in range(2))
+    others = [database.enqueue("jobs", group_id=group) for group in (None, "free", "free")]
+
+    with database.other_program() as other:
+        other.execute(HOLD_GROUP)
+        worker = database.start("--threads=2", "--burst")
+        database.wait_gone(*others)
+        deadline = database.row(head)["locked_until"]
+        wait_until(lambda: database.row(head)["locked_until"] > deadline, "a renewal")
+
+    assert worker.ended_well()
+    assert sorted(database.handled()) == [message.pk for message in (head, behind, *others)]
+    assert "ERROR" not in worker.output
+
+
+@pytest.mark.rule("25.5")
+def test_long_transaction_on_a_group_delays_no_other_request(database):
+    with broker_of(database) as client, ThreadPoolExecutor() as threads:
+        with database.other_program() as other:
+            other.execute(HOLD_GROUP)
+            held = threads.submit(client.send, "jobs", group_id="held")
+            waiting = f"SELECT 1 {OTHERS} AND wait_event = 'advisory'"
+            wait_until(lambda: database.rows(waiting), "the request to wait")
+
+            free = client.send("jobs", group_id="free")
+
+        assert held.result(PATIENCE) > free
+
+
+@pytest.mark.rule("25.5")
+def test_migrate_without_changes_does_not_wait_for_an_enqueue(database):
+    with database.transaction():
+        for queue in ("jobs", "default"):
+            database.enqueue(queue)
+
+        assert database.run("migrate").ended_well()
 
 
 # The server

@@ -153,7 +153,7 @@ def test_finished_move_is_verified_again_until_the_target_is_used():
 
     new.claim_and_delete("jobs")
 
-    with pytest.raises(CommandError, match="messages have been stored in it"):
+    with pytest.raises(CommandError, match="an earlier move has finished"):
         move()
 
 
@@ -177,6 +177,21 @@ def test_message_that_arrives_in_the_target_during_the_move_is_kept():
         Move(OLD, ALIAS).run(lambda rows: rows == 3 and new.enqueue("jobs", "own"))
 
     assert new.get(pk=6).data == "own"
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["runworker", "runreaper", "runbroker --open", "mqlite enqueue jobs 1", "mqlite doctor"],
+)
+def test_unfinished_target_cannot_be_used(database, command):
+    old.enqueue_many("jobs", range(5))
+    interrupt_after(3)
+
+    process = database.run(*command.split())
+
+    assert process.exit_code() == 1
+    assert "Run `manage.py mqlite move` again" in process.output
+    assert "Traceback" not in process.output
 
 
 def test_copy_that_differs_is_reported(database):

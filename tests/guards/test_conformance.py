@@ -34,7 +34,7 @@ RULES_OF_SECTION = {
     22: 3,
     23: 5,
     24: 8,
-    25: 4,
+    25: 5,
 }
 RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]
 

@@ -219,7 +219,7 @@ def _move(options: Options, output: Output) -> None:
     text = [
         *(f"{table}: {count:,}" for table, count in counts.items()),
         f"All rows are in {target!r}, verified by counts and hashes.",
-        f"{source!r} is unchanged: switch every process to {target!r} before you start it.",
+        f"{source!r} is unchanged. Configure the project to use {target!r} before you restart it.",
     ]
     output.answer({"from": source, "to": target, "rows": counts}, "\n".join(text))
 

@@ -103,6 +103,14 @@ def held(connection: Connection, leases: Sequence[Lease]) -> dict[Lease, HeldRow
     return {Lease(queue=row.queue, id=row.id, lock_token=row.lock_token): row for row in rows}
 
 
+LINES_IN_USE = Statement("SELECT mqlite_lines_in_use(%(ids)s::bigint[])")
+
+
+def lines_in_use(connection: Connection, ids: Sequence[int]) -> set[int]:
+    """Return the messages whose line a long transaction holds; lock the lines of the others."""
+    return {id for (id,) in LINES_IN_USE.all(connection, ids=list(ids))}
+
+
 RETENTION = """coalesce(lease.retain,
                         (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
 

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
+from ...exceptions import MoveUnfinished
 from ...types import Lease
 from ..rows import MessageRow
 from ..rules import SCHEMA
@@ -48,13 +49,15 @@ def encode_leases(leases: Iterable[Lease]) -> str:
     return json.dumps([(lease.id, lease.lock_token, lease.queue) for lease in leases])
 
 
-SCHEMA_TOKEN = Statement("SELECT value FROM mqlite_meta WHERE key = 'schema'")
+SCHEMA_TOKEN = Statement("SELECT key, value FROM mqlite_meta WHERE key IN ('schema', 'move')")
 
 
 def schema_token(connection: Connection) -> str | None:
-    """Return the schema number that is stored in the database, or None if there is none."""
-    row = SCHEMA_TOKEN.one(connection)
-    return row[0] if row else None
+    """Return the stored schema number, or None if there is none. Raises MoveUnfinished."""
+    values: dict[str, str] = dict(SCHEMA_TOKEN.all(connection))
+    if "move" in values:
+        raise MoveUnfinished
+    return values.get("schema")
 
 
 WRITE_SCHEMA_TOKEN = Statement(

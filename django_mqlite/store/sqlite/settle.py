@@ -104,6 +104,11 @@ def held(connection: Connection, leases: Sequence[Lease]) -> dict[Lease, HeldRow
     return {Lease(queue=row.queue, id=row.id, lock_token=row.lock_token): row for row in rows}
 
 
+def lines_in_use(connection: Connection, ids: Sequence[int]) -> set[int]:
+    """Return no message: no other transaction holds a line while this one has the write lock."""
+    return set()
+
+
 # A single message is completed as a batch of one, so there is one statement and one query plan.
 # A completion may set how long its message is kept; otherwise the queue decides. The token, state
 # and deadline are checked on the row that is deleted, not only in the sub-select: with several

@@ -271,6 +271,20 @@ def test_enqueue_beside_a_change_of_the_queue_follows_the_new_rules(jobs, verb):
     assert Message.objects.get().line == ""
 
 
+def test_configured_isolation_level_applies_to_a_single_enqueue(groups, monkeypatch):
+    options = connection.settings_dict["OPTIONS"]
+    monkeypatch.setitem(options, "options", "-c default_transaction_isolation=serializable")
+    monkeypatch.setitem(options, "isolation_level", 2)  # read committed
+    earlier, later = Caller(), Caller()
+    earlier.inside(IN_GROUP_A)
+    later.start(IN_GROUP_A)
+    later.wait_for_lock()
+
+    earlier.commit()
+
+    assert later.end().blocked
+
+
 def test_rollback_of_a_claim_in_a_transaction_would_undo_a_lease_in_use(jobs, first):
     message = enqueue("jobs", None)
     first.begin()
