@@ -91,7 +91,7 @@ DEFERRED_READS = "django_mqlite.middleware.DeferredReadsMiddleware"
 def _check_atomic_requests(connection: Any) -> Iterator[CheckMessage]:
     if (
         not connection.settings_dict.get("ATOMIC_REQUESTS")
-        or DEFERRED_READS in settings.MIDDLEWARE[-1:]
+        or DEFERRED_READS in settings.MIDDLEWARE[:1]
     ):
         return
     if mode_of(connection) in WAITING_MODES:
@@ -100,7 +100,7 @@ def _check_atomic_requests(connection: Any) -> Iterator[CheckMessage]:
             "IMMEDIATE: every request holds the write lock until it ends, even if it only reads, "
             "so requests and workers run one at a time.",
             hint="Remove ATOMIC_REQUESTS and use transaction.atomic() around the writes that "
-            f"belong together, or add {DEFERRED_READS!r} at the end of MIDDLEWARE.",
+            f"belong together, or add {DEFERRED_READS!r} at the start of MIDDLEWARE.",
             id="mqlite.W006",
         )
 

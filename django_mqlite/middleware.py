@@ -1,4 +1,4 @@
-"""Middleware that lets reading requests run side by side under ATOMIC_REQUESTS on SQLite."""
+"""Middleware that lets reading requests run concurrently under ATOMIC_REQUESTS on SQLite."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -11,10 +11,10 @@ SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 
 
 class DeferredReadsMiddleware:
-    """Run the views of safe HTTP methods without the write lock. List it last in MIDDLEWARE.
+    """Run the views of safe HTTP methods without the write lock. List it first in MIDDLEWARE.
 
-    Their transaction begins DEFERRED. If a view writes after all and another writer is in its way,
-    the transaction is rolled back, and the view runs once more with the write lock.
+    Their transaction begins DEFERRED. If the view writes and that conflicts with another
+    transaction, it is rolled back, and the request is handled again with the write lock.
     """
 
     def __init__(self, get_response: Callable[[HttpRequest], HttpResponse]) -> None:
@@ -23,12 +23,15 @@ class DeferredReadsMiddleware:
     def __call__(self, request: Any) -> HttpResponse:
         request.mqlite_attempt = None
         if request.method in SAFE_METHODS:
+            untouched = {**vars(request), "META": request.META.copy()}
             with Attempt() as attempt:
                 request.mqlite_attempt = attempt
                 response = self.get_response(request)
-            request.mqlite_attempt = None
             if not attempt.is_rolled_back:
                 return response
+            if hasattr(request, "_body"):  # the stream cannot be read twice
+                untouched["_body"] = request.body
+            request.__dict__ = untouched  # without the user and the session that the view changed
         return self.get_response(request)
 
     def process_view(self, request: Any, view: Any, *arguments: Any) -> None:
@@ -47,17 +50,24 @@ class DeferredReadsMiddleware:
     def process_exception(self, request: Any, error: Exception) -> HttpResponse | None:
         """Replace the error of a refused write with a response that is never sent."""
         attempt = request.mqlite_attempt
-        if attempt is None or error is not attempt.conflict:
+        if attempt is None or not attempt.is_rolled_back:
             return None
-        attempt.is_rolled_back = True
-        return HttpResponse()
+        return HttpResponse(status=500)  # with this status, Django does not save the session
 
 
 class Attempt(ExitStack):
-    """The first run of a view, and the error of a write that its transaction could not make."""
+    """The first run of a view."""
 
-    conflict: OperationalError | None = None
-    is_rolled_back = False
+    _has_conflict = False
+    _is_committed = False
+
+    @property
+    def is_rolled_back(self) -> bool:
+        """True if a write was refused, and the transaction did not commit in spite of that."""
+        return self._has_conflict and not self._is_committed
+
+    def _note_commit(self) -> None:
+        self._is_committed = True
 
     @contextmanager
     def deferring(self, connection: Any) -> Iterator[None]:
@@ -74,7 +84,9 @@ class Attempt(ExitStack):
                 return execute(sql, *arguments)
             except OperationalError as error:
                 if begun == 1 and connection.in_atomic_block and "database is locked" in str(error):
-                    self.conflict = error
+                    self._has_conflict = True
+                    # Not on_commit(), whose hook would be dropped with an open savepoint.
+                    connection.run_on_commit.insert(0, (set(), self._note_commit, False))
                 raise
 
         connection.transaction_mode = "DEFERRED"

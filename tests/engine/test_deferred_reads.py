@@ -1,7 +1,10 @@
 """Under ATOMIC_REQUESTS, the middleware lets safe methods run without the write lock."""
 
+from contextlib import suppress
+
 import pytest
 from asgiref.sync import async_to_sync
+from django.contrib import messages
 from django.core.checks import run_checks
 from django.db import OperationalError, connection, transaction
 from django.http import JsonResponse
@@ -24,15 +27,35 @@ def read(request):
     return JsonResponse({"count": count})
 
 
-def write(request):
-    count = Message.objects.count()
+def overtake(request):
     lock_was_free.append(another_writer_gets_in())
     if "overtaken" in request.GET and lock_was_free[-1]:
         with another_connection() as other:
             other.execute(
                 "INSERT INTO mqlite_messages (queue, enqueued_at, body) VALUES ('jobs', 1, x'')"
             )
+
+
+def write(request):
+    count = Message.objects.count()
+    overtake(request)
     enqueue("jobs", count)
+    return JsonResponse({})
+
+
+def change_the_request(request):
+    request.user.first_name += "x"
+    request.session["visits"] = request.session.get("visits", 0) + 1
+    messages.info(request, "once")
+    overtake(request)
+    getattr(request.session, request.GET["overtaken"])()
+    request.user.save()
+    return JsonResponse({"messages": len(messages.get_messages(request))})
+
+
+def ignore_the_conflict(request):
+    with suppress(OperationalError), transaction.atomic():
+        write(request)
     return JsonResponse({})
 
 
@@ -53,13 +76,22 @@ def fail(request):
 
 
 urlpatterns = [
-    path(view.__name__, view) for view in (read, write, read_after_commit, own_transaction, fail)
+    path(view.__name__, view)
+    for view in (
+        read,
+        write,
+        read_after_commit,
+        own_transaction,
+        fail,
+        change_the_request,
+        ignore_the_conflict,
+    )
 ]
 
 
 @pytest.fixture(autouse=True)
 def project(settings, monkeypatch, queue):
-    settings.MIDDLEWARE = [*settings.MIDDLEWARE, DEFERRED_READS]
+    settings.MIDDLEWARE = [DEFERRED_READS, *settings.MIDDLEWARE]
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
     lock_was_free.clear()
 
@@ -97,6 +129,22 @@ def test_view_that_is_overtaken_runs_again_with_the_lock(send):
     assert [message.data for message in Message.objects.order_by("pk")] == [b"", 1]
 
 
+@pytest.mark.parametrize("first_write", ["save", "cycle_key", "keys"])
+def test_second_run_has_a_fresh_user_and_session(admin_client, admin_user, first_write):
+    response = admin_client.get("/change_the_request", {"overtaken": first_write})
+
+    admin_user.refresh_from_db()
+    assert lock_was_free == [True, False]
+    assert response.json() == {"messages": 1}
+    assert (admin_user.first_name, admin_client.session["visits"]) == ("x", 1)
+
+
+def test_view_that_has_committed_is_not_repeated(send):
+    assert send("GET", "/ignore_the_conflict?overtaken").status_code == 200
+
+    assert lock_was_free == [True]
+
+
 def test_view_with_another_error_is_not_repeated(send):
     with pytest.raises(OperationalError, match="no such table"):
         send("GET", "/fail")
@@ -104,7 +152,7 @@ def test_view_with_another_error_is_not_repeated(send):
     assert lock_was_free == [True]
 
 
-def test_warning_ends_when_the_middleware_is_last(settings):
+def test_warning_ends_when_the_middleware_is_first(settings):
     def warns():
         return "mqlite.W006" in [message.id for message in run_checks(tags=["mqlite"])]
 
