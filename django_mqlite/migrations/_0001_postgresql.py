@@ -276,7 +276,7 @@ CREATE FUNCTION mqlite_lock_line(queue TEXT, line TEXT) RETURNS void LANGUAGE sq
 $$
 """
 
-# Locks the lines of the messages, and returns those whose line another transaction keeps for long.
+# Locks the lines of the messages, and returns those whose line a long transaction holds.
 # It waits briefly first, because a line that many transactions use in turn is never free.
 LINES_IN_USE = """
 CREATE FUNCTION mqlite_lines_in_use(ids BIGINT[]) RETURNS SETOF BIGINT LANGUAGE plpgsql

@@ -355,6 +355,14 @@ TRIGGERS = [
          WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
     END
     """,
+    # No verb changes these columns. If another program does, the totals are counted again.
+    """
+    CREATE TRIGGER mqlite_dead_edit AFTER UPDATE OF queue, body ON mqlite_messages
+    WHEN OLD.state = 'dead_lettered' OR NEW.state = 'dead_lettered'
+    BEGIN
+        DELETE FROM mqlite_meta WHERE key GLOB 'dead_*';
+    END
+    """,
 ]
 
 CREATE = [

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
@@ -10,6 +11,7 @@ from django_mqlite.types import Completion
 from django_mqlite.verbs import sweeps
 from django_mqlite.verbs.settle import Settlement
 from django_mqlite.verbs.sweeps import prune_dead_letters
+from tests.support.engines import execute
 from tests.support.verbs import (
     claim_ids,
     dead_letter,
@@ -256,3 +258,16 @@ def test_bound_follows_dead_letters_that_come_and_go(clock, make_queue, bound, v
 
     assert [prune_dead_letters("default", limit=10) for _ in range(2)] == [1, 0]
     assert sorted(DeadLetter.objects.values_list("pk", flat=True)) == ids[1:]
+
+
+@pytest.mark.parametrize("change", ["queue = 'other'", "body = substr(body, 1, 0)"])
+def test_bound_follows_a_change_by_another_program(clock, make_queue, change):
+    make_queue("other")
+    make_queue("jobs", dlq_max_bytes=10)
+    dead_letter("jobs", b"x" * 10)
+    prune_dead_letters("default", limit=10)
+
+    execute(connection, f"UPDATE mqlite_messages SET {change}")
+    dead_letter("jobs", b"x" * 10)
+
+    assert prune_dead_letters("default", limit=10) == 0

@@ -208,6 +208,12 @@ CREATE TRIGGER mqlite_dead_change AFTER UPDATE OF state ON mqlite_messages
          WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
     END;
 
+CREATE TRIGGER mqlite_dead_edit AFTER UPDATE OF queue, body ON mqlite_messages
+    WHEN OLD.state = 'dead_lettered' OR NEW.state = 'dead_lettered'
+    BEGIN
+        DELETE FROM mqlite_meta WHERE key GLOB 'dead_*';
+    END;
+
 CREATE TRIGGER mqlite_dead_leave AFTER DELETE ON mqlite_messages
     WHEN OLD.state = 'dead_lettered'
     BEGIN
