@@ -313,7 +313,7 @@ class MoveUnfinished(MqliteError):
 
     def __init__(self) -> None:
         super().__init__(
-            "The queue has been copied to this database only in part. Run `manage.py mqlite move` "
+            "The queue has been only partly copied to this database. Run `manage.py mqlite move` "
             "again before you use it."
         )
 

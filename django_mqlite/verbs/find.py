@@ -280,7 +280,7 @@ class FindVerbs(Verbs[M]):
 
     def of_task(self, task_id: str) -> M | None:
         """Return the newest message of the task with this id, or None if there is none."""
-        if "\0" in task_id:  # PostgreSQL cannot even look for it
+        if "\0" in task_id:  # PostgreSQL rejects NUL characters
             return None
         connection = self.connection
         store = for_connection(connection)

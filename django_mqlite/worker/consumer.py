@@ -34,7 +34,7 @@ REAP_AFTER_COMMIT = 0.05
 REAP_DELAY_LIMIT = 0.005
 """Maximum seconds that a sweep which is due may be delayed by claims."""
 
-POSTPONE_FOR = 0.5
+POSTPONE_FOR = 1.0
 """Seconds until a settle is retried whose group is held by another transaction."""
 
 MAX_GATHER = 0.01
@@ -335,6 +335,7 @@ class Consumer:
         These deliveries are not counted, except those of handlers that lost their lease because
         they exceeded their timeout.
         """
+        self._postponed_until = 0
         self._collect()
         running = [message for message in self._pool.running if message.state == State.LOCKED]
         self._unsettled += [
@@ -347,6 +348,12 @@ class Consumer:
             if message.lease_lost
         ]
         self._settle_and_claim([])
+        for settlement in self._postponed:
+            logger.warning(
+                "message %s was not settled, because another transaction holds its group; its "
+                "lease will expire",
+                settlement.message,
+            )
         self._interrupt([message for message in running if not message.lease_lost])
 
     def _interrupt(self, messages: Sequence[Message]) -> None:

@@ -122,7 +122,7 @@ class Pool:
         if not self._have_all_finished:
             with suppress(Empty):
                 self._all_finished.get(timeout=seconds)
-        self._is_gathering = False  # before the result is read, so that no end goes unnoticed
+        self._is_gathering = False  # before the result is read, so that no handler is missed
         return bool(self._finished)
 
     @property

@@ -210,6 +210,24 @@ def test_long_transaction_on_a_group_delays_no_other_message(database):
 
 
 @pytest.mark.rule("25.5")
+@pytest.mark.parametrize("has_ended", [True, False])
+def test_worker_stops_beside_a_long_transaction(database, has_ended):
+    steps = {} if has_ended else {"wait_for": database.file("go-on")}
+    head = database.enqueue("jobs", steps, group_id="held")
+    running = database.enqueue_waiting()
+
+    with database.other_program() as other:
+        other.execute(HOLD_GROUP)
+        worker = database.start("--shutdown-timeout=1")
+        database.wait_started()
+        wait_until(lambda: len(database.handled()) == has_ended, "the first handler")
+        worker.stop()
+
+    assert (database.state(head), database.state(running)) == ("locked", "active")
+    assert f"message #{head.pk} of jobs was" in worker.output
+
+
+@pytest.mark.rule("25.5")
 def test_long_transaction_on_a_group_delays_no_other_request(database):
     with broker_of(database) as client, ThreadPoolExecutor() as threads:
         with database.other_program() as other:

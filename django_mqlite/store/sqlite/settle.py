@@ -105,7 +105,7 @@ def held(connection: Connection, leases: Sequence[Lease]) -> dict[Lease, HeldRow
 
 
 def lines_in_use(connection: Connection, ids: Sequence[int]) -> set[int]:
-    """Return no message: no other transaction holds a line while this one has the write lock."""
+    """Return an empty set: with the write lock held, no other transaction holds a line."""
     return set()
 
 
