@@ -68,6 +68,9 @@ logger = get_logger("django_mqlite.worker")
 MAX_POLL_INTERVAL = 1.0
 """Maximum seconds until a clock change or a dead worker on this machine is noticed."""
 
+SUPERVISOR_GRACE = 0.3
+"""Seconds that a dead worker is left to its supervisor, which knows which deliveries count."""
+
 HOUSEKEEPING_INTERVAL = 10.0
 """Seconds between two rounds of HOUSEKEEPING."""
 
@@ -89,6 +92,7 @@ class Reaper:
         self._dispatcher = dispatcher
         self._housekeeping_at = 0.0
         self._check_workers_at = 0.0
+        self._found_dead: set[str] | None = None
         self._repaired_to = LinePosition()
 
     def poll(self) -> float:
@@ -98,12 +102,13 @@ class Reaper:
         """
         until_tick = self._dispatcher.poll() if self._dispatcher else None
         wait = self._sweep()
+        if self._found_dead:
+            wait = min(wait, SUPERVISOR_GRACE)
         return wait if until_tick is None else min(wait, until_tick)
 
     def _sweep(self) -> float:
         if time.monotonic() >= self._check_workers_at:
-            self._check_workers_at = time.monotonic() + MAX_POLL_INTERVAL
-            release_dead_workers(self._using)
+            self._check_workers()
             self._repaired_to = repair_lines(self._using, self._repaired_to)
         wait = next_event_in(self._using)
         if wait == 0:
@@ -118,6 +123,20 @@ class Reaper:
                 return BATCH_PAUSE
             self._housekeeping_at = time.monotonic() + HOUSEKEEPING_INTERVAL
         return MAX_POLL_INTERVAL if wait is None else min(wait or BATCH_PAUSE, MAX_POLL_INTERVAL)
+
+    def _check_workers(self) -> None:
+        """Release the workers that were dead at the start, or at the previous check."""
+        known, found = self._found_dead, set()
+
+        def is_due(worker: str) -> bool:
+            found.add(worker)
+            return known is None or worker in known
+
+        release_dead_workers(self._using, is_due)
+        self._found_dead = found
+        self._check_workers_at = time.monotonic() + (
+            SUPERVISOR_GRACE if found else MAX_POLL_INTERVAL
+        )
 
     def run(self, shutdown: Shutdown) -> None:
         """Reap in a separate process until shutdown is requested.

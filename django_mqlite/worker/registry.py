@@ -4,6 +4,7 @@ Registrations are for monitoring and faster recovery; correctness depends on lea
 """
 
 import time
+from collections.abc import Callable
 
 from .. import timing
 from ..doorbell import database_path
@@ -76,17 +77,20 @@ class WorkerEntry:
         unregister(self._options.using, self._options.name)
 
 
-def release_dead_workers(using: str) -> int:
+def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda worker: True) -> int:
     """Release the leases of dead workers on this machine; return the number of messages.
 
     A process is identified by boot, pid namespace, pid and start time. A reused pid, a process in
     another container and a machine with the same name are therefore never mistaken for a worker.
-    For workers elsewhere, only stale registrations are deleted; their leases expire.
+    For workers elsewhere, only stale registrations are deleted; their leases expire. A dead worker
+    is left for a later call unless `is_due` returns True for its name.
     """
     released_count, now = 0, timing.now_ms()
     for record in registered_workers(using):
         identity = identity_of(record)
         if identity.is_dead(seen_at=record.seen_at):
+            if not is_due(record.worker):
+                continue
             released_count += release_all(using, record.worker, "its worker process is dead")
             unregister(using, record.worker)
         elif not (identity.is_here or is_live(record, now=now)):

@@ -12,16 +12,20 @@ from django_mqlite.models import Message
 from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker import reaper as reaper_module
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
+from django_mqlite.worker.identity import ProcessIdentity
+from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.reaper import (
     BATCH_PAUSE,
     HOUSEKEEPING,
     MAX_POLL_INTERVAL,
     STANDALONE_POLL_INTERVAL,
+    SUPERVISOR_GRACE,
     URGENT,
     Reaper,
     run_all,
     run_round,
 )
+from django_mqlite.worker.registry import WorkerEntry
 from tests.support.verbs import enqueue_and_claim, state_of
 
 
@@ -170,3 +174,21 @@ def test_runreaper_once_reports_its_sweeps(queue, clock):
 
     lines = output.getvalue().splitlines()
     assert lines[:2] == ["leases released: 2", "schedules activated: 1"]
+
+
+def test_worker_that_has_just_died_is_first_left_to_its_supervisor(queue, monkeypatch):
+    reaper = Reaper("default")
+    options = WorkerOptions(using="default", queues=("jobs",))
+    WorkerEntry(options).refresh(in_flight=1)
+    Message.objects.enqueue("jobs", None)
+    Message.objects.claim("jobs", worker=options.name)
+    reaper.poll()
+    monkeypatch.setattr(ProcessIdentity, "is_dead", lambda identity, seen_at: True)
+
+    states = []
+    for _ in range(2):
+        reaper._check_workers_at = 0
+        assert reaper.poll() == SUPERVISOR_GRACE
+        states.append(Message.objects.get().state)
+
+    assert states == ["locked", "active"]
