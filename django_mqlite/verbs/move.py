@@ -32,6 +32,9 @@ class Move:
     """
 
     def __init__(self, source: str, target: str) -> None:
+        for alias in (source, target):
+            if alias not in connections:
+                raise NotPossible(f"There is no database {alias!r}: add it to DATABASES.")
         self._source: Any = connections[source]
         self._target: Any = connections[target]
         if (self._source.vendor, self._target.vendor) != ("sqlite", "postgresql"):

@@ -161,7 +161,7 @@ def test_dead_letter_is_read_and_redriven(page, site, boss, shoot):
         page.goto(site.url + OVERVIEW)
         depth(page, "1").click()
         page.get_by_role("link", name=str(letter.pk), exact=True).click()
-        page.get_by_text("CardDeclined").first.click()
+        page.locator("summary", has_text="CardDeclined").first.click()
         assert "raise CardDeclined" in page.inner_text("main")
         assert "became a dead letter" in page.get_by_role("region", name="Why").inner_text()
         page.locator("details summary").first.click()

@@ -240,3 +240,8 @@ def test_target_that_is_not_ready_is_refused(database, error):
 def test_other_direction_is_refused():
     with pytest.raises(CommandError, match="from SQLite to PostgreSQL"):
         mqlite("move", "--from", ALIAS, "--to", OLD)
+
+
+def test_unknown_alias_is_refused():
+    with pytest.raises(CommandError, match="no database 'nowhere'"):
+        mqlite("move", "--from", OLD, "--to", "nowhere")

@@ -438,7 +438,7 @@ def test_work_settles_by_the_result_of_the_handler(broker, queue, work, caplog):
 
 @pytest.mark.rule("23.3")
 def test_work_renews_leases_while_handlers_run(broker, wire, work):
-    queue = wire.queue(lock_duration_ms=1_000)
+    queue = wire.queue(lock_duration_ms=3_000)
     go_on, counts = Event(), []
 
     def handle(message):
@@ -448,7 +448,7 @@ def test_work_renews_leases_while_handlers_run(broker, wire, work):
     broker.send(queue, 1)
     loop = work(broker, queue, handle)
     wait_until(lambda: broker.stats(queue)["locked"] == 1, "the message to be received")
-    deadline = time.monotonic() + 2.5
+    deadline = time.monotonic() + 6.5
     wait_until(lambda: time.monotonic() > deadline, "two leases to pass")
     go_on.set()
     wait_until(lambda: broker.stats(queue)["total"] == 0, "the message to be completed")

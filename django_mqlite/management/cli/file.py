@@ -6,8 +6,6 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
-from django.db import connections
-
 from django_mqlite.checks import queue_alias
 from django_mqlite.doctor import Diagnosis, diagnose, facts, wal_reset_bug
 from django_mqlite.formatting import format_duration, format_time
@@ -206,7 +204,7 @@ def _vacuum(options: Options, output: Output) -> None:
 
 
 def _add_move_arguments(parser: ArgumentParser) -> None:
-    add = partial(parser.add_argument, choices=tuple(connections))
+    add = partial(parser.add_argument, metavar="ALIAS")
     add("--from", dest="source", help="alias of the SQLite database (default: --database)")
     add("--to", dest="target", required=True, help="alias of the PostgreSQL database")
 
