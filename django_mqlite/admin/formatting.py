@@ -30,7 +30,10 @@ def printable(text: str) -> str:
 
 def shortened(text: str | None) -> str | None:
     """Return the beginning of a text, for a list."""
-    return Truncator(printable(text)).chars(PREVIEW_CHARACTERS) if text else None
+    text = printable(text or "")
+    if len(text) <= PREVIEW_CHARACTERS:  # Truncator examines every character
+        return text or None
+    return Truncator(text).chars(PREVIEW_CHARACTERS)
 
 
 def preformatted(text: str) -> SafeString:

@@ -12,6 +12,7 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext, ngettext
 
 from .. import timing
+from ..exceptions import QueueNotFound
 from ..formatting import format_duration, state_label
 from ..models import Queue
 from ..timing import EPOCH, moment
@@ -121,7 +122,11 @@ class Situation:
         using = Queue.objects.database
         workers = registered_workers(using)
         live, _lost = split_by_life(workers)
-        overviews = [row for row in Queue.objects.overview(live) if row.stats.queue in names]
+        try:
+            counted = Queue.objects.overview(live, queue=min(names) if len(names) == 1 else None)
+        except QueueNotFound:  # it has just been deleted
+            counted = []
+        overviews = [row for row in counted if row.stats.queue in names]
         if restricted:
             workers = [_within(worker, names) for worker in workers]
             workers = [worker for worker in workers if worker.queues]

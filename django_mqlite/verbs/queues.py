@@ -193,12 +193,15 @@ class QueueVerbs(Verbs[M]):
         at: int | None = store.queues.OLDEST_ENQUEUED_AT.value(self.connection, queue=name)
         return at
 
-    def overview(self, workers: Sequence[WorkerRecord] | None = None) -> list[QueueOverview]:
+    def overview(
+        self, workers: Sequence[WorkerRecord] | None = None, *, queue: str | None = None
+    ) -> list[QueueOverview]:
         """Return depth, workers, and the deliveries of the last hour and day for every queue.
 
         Sorted by name. Workers count the deliveries: messages settled by other programs are not
         included, and the last 15 seconds may be missing. `workers` are the live workers, if the
-        caller has read them already.
+        caller has read them already. With `queue`, only that queue is counted; raises
+        QueueNotFound.
         """
         if workers is not None and not (
             isinstance(workers, Sequence)
@@ -209,7 +212,7 @@ class QueueVerbs(Verbs[M]):
         tallies = counted_deliveries(self.database)
         workers = live_workers(self.database) if workers is None else workers
         held = busy_slots(self.database, [worker.worker for worker in workers])
-        all_stats = self.stats()
+        all_stats = self.stats() if queue is None else [self.stats_of(checked_text(queue, "queue"))]
         heads = self._blocking_heads(all_stats)
         overviews = []
         for stats in all_stats:
