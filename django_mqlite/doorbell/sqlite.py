@@ -15,7 +15,7 @@ from typing import Any
 
 from ..paths import file_of
 
-SLOW_POLL = 0.1
+SLOW_POLL = 0.25
 FAST_POLL = 0.02
 """Seconds between two queries for commits that were not noticed: with and without a doorbell."""
 

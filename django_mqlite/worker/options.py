@@ -31,7 +31,7 @@ class WorkerOptions:
     using: str
     queues: tuple[str, ...]
     round_robin: bool = False
-    threads: int = 4
+    threads: int = 8
     burst: bool = False
     max_messages: int | None = None
     max_memory_mb: int | None = None

@@ -44,7 +44,7 @@ def test_workers_dispatch_each_tick_once(database, arguments):
 def test_reaper_dispatches_and_a_worker_without_reaper_does_not(database):
     options = {"MQLITE_TEST_OPTIONS": EVERY_SECOND}
     worker = database.start("--no-reaper", **options).wait_ready()
-    worker.wait_looks(30)
+    worker.wait_looks(12)
     assert not MetaEntry.objects.using(ALIAS).filter(key="schedule:s").exists()
 
     reaper = database.run("runreaper", **options)

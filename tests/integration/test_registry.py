@@ -327,8 +327,8 @@ def test_worker_that_waits_for_another_machine_can_be_stopped(database):
 
 # Idle
 
-POLLS = int(os.environ.get("MQLITE_TEST_IDLE_LOOKS", "50"))
-"""Ten a second."""
+POLLS = int(os.environ.get("MQLITE_TEST_IDLE_LOOKS", "20"))
+"""Four a second."""
 
 
 @pytest.mark.sqlite_only("counts commits by the file's version and its write-ahead log")

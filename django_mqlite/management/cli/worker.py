@@ -39,9 +39,9 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
     add(
         "--threads",
         type=partial(count, maximum=MAX_THREADS),
-        default=4,
+        default=8,
         metavar="N",
-        help=f"concurrent handlers per process, up to {MAX_THREADS:,} (4)",
+        help=f"concurrent handlers per process, up to {MAX_THREADS:,} (8)",
     )
     add(
         "--processes",

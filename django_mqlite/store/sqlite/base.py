@@ -37,8 +37,8 @@ ACQUIRE_WRITE_LOCK = Statement("UPDATE mqlite_meta SET value = value WHERE key I
 def data_version(driver: Any) -> int:
     """Return a number that changes when another connection commits to the file.
 
-    This uses the driver's connection instead of Django's cursor: an idle worker runs it ten times a
-    second, and the wrappers would double its cost and fill the query log.
+    This uses the driver's connection instead of Django's cursor: an idle worker runs it four times
+    a second, and the wrappers would double its cost and fill the query log.
     """
     ((version,),) = driver.execute("PRAGMA data_version").fetchall()
     return int(version)
