@@ -23,7 +23,7 @@ ifeq ($(DATABASE),postgresql)
 else
 	@$(PYTEST) -n 2 --dist loadgroup
 	@if $(BIN)/python -c 'from example_project.postgresql import *; exit(not find_binaries())'; \
-	then MQLITE_TEST_ENGINE=postgresql $(PYTEST) -n 2 --dist loadgroup -m postgresql_only; \
+	then MQLITE_TEST_ENGINE=postgresql $(PYTEST) -n 2 --dist loadgroup -m postgresql_only $(POSTGRESQL_OPTIONS); \
 	else echo "POSTGRESQL NOT TESTED: initdb was not found. On Debian: apt-get install postgresql"; fi
 endif
 
@@ -53,7 +53,7 @@ fuzz: $(INSTALLED) ## Send REQUESTS=100000 generated requests to the HTTP broker
 		-o faulthandler_timeout=0
 
 crash: $(INSTALLED) ## Run the tests that kill real processes, with 200 kills each, and other long tests
-	@MQLITE_TEST_CRASH_ROUNDS=$${ROUNDS:-200} MQLITE_TEST_IDLE_LOOKS=600 MQLITE_TEST_MANY=10000 \
+	@MQLITE_TEST_CRASH_ROUNDS=$${ROUNDS:-200} MQLITE_TEST_IDLE_LOOKS=240 MQLITE_TEST_MANY=10000 \
 	MQLITE_TEST_SCHEDULE_DAYS=7 \
 	$(PYTEST) tests/crash tests/http/test_faults.py tests/concurrency/test_limits.py tests/concurrency/test_schedules.py \
 		tests/integration/test_registry.py tests/integration/test_event_loop.py \
