@@ -116,7 +116,7 @@ PEERS = (
         name="simplebroker, read_generator; tuned: 64 per commit",
         script="simplebroker_generator",
         packages=("simplebroker",),
-        jobs=(5_000, 40_000, 40_000),
+        jobs=(2_000, 12_000, 12_000),
         note="separate file; no leases, no retries; at most once; tuned: at least once",
     ),
     Peer(
@@ -124,7 +124,7 @@ PEERS = (
         script="honker_batches",
         packages=("honker",),
         jobs=(40_000, 0, 0),
-        note="leases, retries; keeps dead jobs; with the system's SQLite",
+        note="leases, retries; keeps dead jobs; its default is NORMAL; with the system's SQLite",
     ),
 )
 

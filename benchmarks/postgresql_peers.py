@@ -14,7 +14,7 @@ from benchmarks.peers import ROUNDS, run_and_kill_children
 from benchmarks.processes import ROOT
 
 PEERS = ("procrastinate", "django-ox", "dj-queue")
-JOBS = 600
+JOBS = 800
 
 ENVIRONMENT = Peer(
     name="one environment for all",
