@@ -97,7 +97,7 @@ def _store_chunk(
     rows = _store_new(connection, [chunk[index] for index in new_indexes], now=now)
     stored = dict(zip(new_indexes, rows, strict=True))
     if len(stored) < len(chunk):
-        holders = _holders(connection, chunk, now=now)
+        holders |= _holders(connection, chunk, now=now)  # an earlier one may have ended since
     return [stored.get(index) or holders[str(m.unique_key)] for index, m in enumerate(chunk)]
 
 
