@@ -93,6 +93,7 @@ class Reaper:
         self._housekeeping_at = 0.0
         self._check_workers_at = 0.0
         self._found_dead: set[str] | None = None
+        self._repair_at = 0.0
         self._repaired_to = LinePosition()
 
     def poll(self) -> float:
@@ -109,6 +110,8 @@ class Reaper:
     def _sweep(self) -> float:
         if time.monotonic() >= self._check_workers_at:
             self._check_workers()
+        if time.monotonic() >= self._repair_at:
+            self._repair_at = time.monotonic() + MAX_POLL_INTERVAL
             self._repaired_to = repair_lines(self._using, self._repaired_to)
         wait = next_event_in(self._using)
         if wait == 0:
@@ -134,9 +137,7 @@ class Reaper:
 
         release_dead_workers(self._using, is_due)
         self._found_dead = found
-        self._check_workers_at = time.monotonic() + (
-            SUPERVISOR_GRACE if found else MAX_POLL_INTERVAL
-        )
+        self._check_workers_at = time.monotonic() + SUPERVISOR_GRACE
 
     def run(self, shutdown: Shutdown) -> None:
         """Reap in a separate process until shutdown is requested.
