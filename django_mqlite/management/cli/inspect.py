@@ -2,6 +2,7 @@
 
 from argparse import ArgumentParser
 from collections.abc import Iterator
+from contextlib import suppress
 
 from django_mqlite.arguments import optional_text
 from django_mqlite.formatting import state_label
@@ -149,7 +150,6 @@ def _tail(options: Options, output: Output) -> None:
     messages = Message.objects.db_manager(options["database"])
     dead = options["dead"]
     new_messages = (NewDeadLetters if dead else Arrivals)(messages, options["queue"])
-    output.note(f"Showing new {'dead letters' if dead else 'messages'} until Ctrl-C.")
 
     def show() -> None:
         for message in new_messages.take():
@@ -159,7 +159,9 @@ def _tail(options: Options, output: Output) -> None:
                 f"Only the last {PAGE} dead letters are shown; `mqlite list` shows all of them."
             )
 
-    repeat(show, every=POLL_INTERVAL)
+    with suppress(KeyboardInterrupt):  # Ctrl-C is the regular end as soon as the note says so
+        output.note(f"Showing new {'dead letters' if dead else 'messages'} until Ctrl-C.")
+        repeat(show, every=POLL_INTERVAL)
 
 
 def _tail_line(message: Message) -> str:
