@@ -89,6 +89,7 @@ def test_process_of_a_handler_that_ignores_the_discard_is_replaced(database, mes
     assert worker.ended_well()
 
 
+@pytest.mark.sqlite_only("only SQLite has one write lock")
 def test_discard_waits_for_an_atomic_handler_to_complete(database, messages):
     steps = {"started": database.file("started"), "wait_for": database.file("go-on")}
     message = database.enqueue("atomic", steps)
@@ -103,6 +104,17 @@ def test_discard_waits_for_an_atomic_handler_to_complete(database, messages):
     assert database.state(message) == "gone"
     worker.terminate()
     assert worker.ended_well()
+
+
+@pytest.mark.postgresql_only("on SQLite, the discard waits")
+def test_discard_rolls_back_an_atomic_handler(database, messages, busy):
+    worker, message = busy(queue="atomic")
+
+    assert messages.discard(message.pk)
+    database.go_on()
+    worker.stop()
+
+    assert (database.state(message), database.handled()) == ("dead_lettered", [])
 
 
 def test_discarded_head_rings_for_the_next_message_of_its_line(database, messages, files):

@@ -210,7 +210,7 @@ def test_read_only_database_enqueues_nothing(sender, queue):
     with read_only():
         page = text_of(sender.post(ENQUEUE, JSON | {"target": "queue:jobs", "body": "1"}))
 
-    assert "readonly" in page
+    assert "readonly database" in page or "read-only transaction" in page
     assert not Message.objects.exists()
 
 

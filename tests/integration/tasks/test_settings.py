@@ -154,6 +154,7 @@ def test_missing_framework_names_the_package_to_install():
         assert 'pip install "django-mqlite[django-tasks]"' in process.stderr
 
 
+@pytest.mark.sqlite_only("uses no database, and the PostgreSQL lane allows no skips")
 @pytest.mark.skipif(django.VERSION >= (6, 0), reason="Django includes the framework")
 def test_django_tasks_may_use_either_name_of_its_error():
     process = run_python(
