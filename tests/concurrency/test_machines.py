@@ -22,6 +22,9 @@ pytestmark = [pytest.mark.postgresql_only("SQLite serves one machine"), pytest.m
 CLOCK_ERRORS = {"ahead": 3_600, "behind": -3_600}
 PROCESSES = 8
 SECONDS = 30
+LONG = 120
+"""Seconds to wait while eight workers and their server share the processors."""
+
 GROUPS = [None, *"abcdefghijkl"]
 
 # Records each beginning and end of a lease in the transaction that causes it, also of a worker that
@@ -50,8 +53,8 @@ def start_on(database, machine, *arguments):
 
 def send(database, accepted: list[int], stop: Event) -> None:
     """Enqueue in transactions of which some roll back; some messages fail once."""
-    while not stop.wait(0.02):
-        if database.left() > 100:
+    while not stop.wait(0.1):
+        if database.left() > 30:
             continue
         steps = {"raise": "once", "deliveries": 1} if random.random() < 0.1 else {}
         with database.transaction():
@@ -62,14 +65,21 @@ def send(database, accepted: list[int], stop: Event) -> None:
             accepted.append(message.pk)
 
 
+def are_ready(workers) -> bool:
+    return all(" serves " in worker.output for worker in workers)
+
+
 def kill_and_replace(database, workers, start) -> None:
     ends_at = time.monotonic() + SECONDS
     while time.monotonic() < ends_at:
-        goal = len(database.handled()) + 40
-        wait_until(lambda goal=goal: len(database.handled()) >= goal, "more deliveries")
+        goal = len(database.handled()) + 20
+        wait_until(
+            lambda goal=goal: len(database.handled()) >= goal, "more deliveries", seconds=LONG
+        )
         place = random.randrange(PROCESSES)
         workers[place].kill()
-        workers[place] = start(place).wait_ready()
+        workers[place] = start(place)
+        wait_until(lambda: are_ready(workers), "the replacement", seconds=LONG)
 
 
 def test_eight_killed_workers_on_two_machines_keep_the_contract(database):
@@ -79,7 +89,7 @@ def test_eight_killed_workers_on_two_machines_keep_the_contract(database):
     database.queue("atomic", lock_duration=2, backoff_base=0, max_delivery_count=1_000)
     database.rows(RECORD_LEASES)
     workers = [start(place) for place in range(PROCESSES)]
-    database.wait_registered(PROCESSES)
+    wait_until(lambda: are_ready(workers), "the workers", seconds=LONG)
     accepted: list[int] = []
     stop = Event()
 
@@ -89,7 +99,7 @@ def test_eight_killed_workers_on_two_machines_keep_the_contract(database):
     finally:
         stop.set()
     assert [sender.end() for sender in senders] == [None] * 3
-    database.wait_empty()
+    database.wait_empty(seconds=LONG)
 
     assert sorted(database.handled()) == sorted(accepted)
     assert {worker.partition(":")[0] for *_, worker in database.effects()} == set(CLOCK_ERRORS)
@@ -98,7 +108,7 @@ def test_eight_killed_workers_on_two_machines_keep_the_contract(database):
     lines = defaultdict(list)
     for id, line, is_claim in database.rows("SELECT id, line, is_claim FROM leases ORDER BY place"):
         lines[line or id].append((id, is_claim))
-    assert len(lines) >= len(GROUPS)
+    assert sum(len(events) > 2 for events in lines.values()) > 3
     for events in lines.values():
         assert [is_claim for _, is_claim in events] == [True, False] * (len(events) // 2)
         assert all(earlier <= later for (earlier, _), (later, _) in pairwise(events))

@@ -200,7 +200,12 @@ def look_for_the_receipt_first(c, lease):
     if settle.replayed(c, [lease], "complete", "", now=now_ms()):
         return True
     settle.lock_messages(c, [lease.id], now=0)
-    parameters = {**settle.lease_arrays([lease]), "retains": [0]}
+    parameters = {
+        **settle.lease_arrays([lease]),
+        "retains": [0],
+        "results": [None],
+        "expires_at": 0,
+    }
     return bool(settle.COMPLETE.all(c, now=now_ms(), **parameters))
 
 
@@ -584,8 +589,12 @@ def test_batches_in_opposite_orders_deadlock_without_an_order(three, open_sessio
 
 @pytest.mark.parametrize("verb", BATCHES)
 def test_batches_in_opposite_orders_wait_for_each_other(three, open_session, verb):
+    def in_transaction(connection, batch):
+        with connection.connection.transaction():
+            BATCHES[verb](connection, batch)
+
     both = start_in_opposite_orders(
-        three, lambda s, batch: s.start(BATCHES[verb], batch), open_session
+        three, lambda s, batch: s.start(in_transaction, batch), open_session
     )
 
     for session in both:
