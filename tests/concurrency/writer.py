@@ -18,13 +18,16 @@ def main(queue: str) -> None:
     writes, errors = [], []
     enqueue(queue, None)
     print("ready", flush=True)
-    while not select.select([sys.stdin], [], [], 0)[0]:
+    pause = 0.0
+    while not select.select([sys.stdin], [], [], pause)[0]:
         begun = time.time()
         try:
             enqueue(queue, None)
         except Exception as error:  # noqa: BLE001 - the test asks for them
             errors.append(repr(error))
         writes.append((begun, time.time()))
+        # On Django's engine, a writer that never pauses can lock out all others for seconds.
+        pause = min(time.time() - begun, 0.01)
     print(json.dumps({"writes": writes, "errors": errors}), flush=True)
 
 
