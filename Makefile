@@ -50,7 +50,7 @@ model: $(INSTALLED) ## Run the model test with many more examples
 
 fuzz: $(INSTALLED) ## Send REQUESTS=100000 generated requests to the HTTP broker
 	@MQLITE_TEST_FUZZ_REQUESTS=$${REQUESTS:-100000} $(PYTEST) tests/http/test_generated_requests.py \
-		-o faulthandler_timeout=0
+		--capture=no -o faulthandler_timeout=0
 
 crash: $(INSTALLED) ## Run the tests that kill real processes, with 200 kills each, and other long tests
 	@MQLITE_TEST_CRASH_ROUNDS=$${ROUNDS:-200} MQLITE_TEST_IDLE_LOOKS=240 MQLITE_TEST_MANY=10000 \

@@ -9,7 +9,7 @@ from typing import Any
 
 from ..exceptions import DuplicateConflict, LockLost, QueueNotFound, TopicNotFound, stored_failures
 from ..message import Draft, MessageOptions
-from ..types import UNFINISHED, Abandonment, Lease, Outcome, Rejection, Right, State
+from ..types import UNFINISHED, Abandonment, Outcome, Rejection, Right, State
 from . import additions_wire as own
 from . import wire
 from .errors import Refusal, invalid_argument
@@ -22,6 +22,7 @@ from .verbs import (
     duration,
     future,
     last_copy,
+    lease_of,
     message_texts,
     milliseconds_of,
     peeked,
@@ -122,10 +123,7 @@ def _rejection(item: own.RejectedLease) -> Rejection:
 def _settle_batch(
     queue: str, items: Iterable[tuple[Any, Outcome, str | None]], context: Context
 ) -> wire.LeaseBatchResponse:
-    deliveries = [
-        (Lease(queue=queue, id=item.seq_number, lock_token=item.lock_token), outcome, error)
-        for item, outcome, error in items
-    ]
+    deliveries = [(lease_of(queue, item), outcome, error) for item, outcome, error in items]
     held = context.messages.settle_each(deliveries)
     return wire.LeaseBatchResponse(
         results=[
@@ -138,7 +136,7 @@ def _settle_batch(
 def extend(request: own.ExtendRequest, context: Context) -> own.ExtendResponse:
     """Extend a lease, and return its new deadline. A lease is never shortened."""
     check_not_negative(request, "lock_duration_ms")
-    lease = Lease(queue=request.queue, id=request.seq_number, lock_token=request.lock_token)
+    lease = lease_of(request.queue, request)
     lock_duration = duration(request, "lock_duration_ms") or None
     until = context.messages.renew_leases([lease], lock_duration)
     if lease not in until:

@@ -254,10 +254,20 @@ def _properties(properties: Any) -> dict[str, str]:
 # Settling
 
 
+def lease_of(queue: str, item: Any) -> Lease:
+    """Return the lease that a request or an item of a batch names.
+
+    A text with NUL matches no lease: PostgreSQL would reject it, and SQLite would cut it off.
+    """
+    if "\0" in queue + item.lock_token:
+        return Lease(queue="", id=item.seq_number, lock_token="")
+    return Lease(queue=queue, id=item.seq_number, lock_token=item.lock_token)
+
+
 def _settle(
     request: wire.SettleRequest, context: Context, verb: LeaseVerb, outcome: Outcome
 ) -> wire.OkResponse:
-    lease = Lease(queue=request.queue, id=request.seq_number, lock_token=request.lock_token)
+    lease = lease_of(request.queue, request)
     if not context.messages.settle_leases([lease], outcome)[0]:
         raise LockLost(request.queue, request.seq_number, verb)
     return wire.OkResponse(ok=True)
@@ -290,7 +300,7 @@ def defer(request: wire.SettleRequest, context: Context) -> wire.OkResponse:
 
 def renew(request: wire.SettleRequest, context: Context) -> wire.OkResponse:
     """Renew a lease for the lock duration of its queue."""
-    lease = Lease(queue=request.queue, id=request.seq_number, lock_token=request.lock_token)
+    lease = lease_of(request.queue, request)
     if not context.messages.renew_leases([lease]):
         context.queues.named(queue_of(request))
         raise LockLost(request.queue, request.seq_number, "renew")
@@ -327,10 +337,7 @@ def renew_batch(request: wire.LeaseBatchRequest, context: Context) -> wire.Lease
 
 
 def _leases(request: wire.LeaseBatchRequest) -> list[Lease]:
-    return [
-        Lease(queue=request.queue, id=item.seq_number, lock_token=item.lock_token)
-        for item in request.messages
-    ]
+    return [lease_of(request.queue, item) for item in request.messages]
 
 
 def cancel(request: wire.CancelRequest, context: Context) -> wire.OkResponse:

@@ -124,8 +124,9 @@ class KeyVerbs(Verbs[M]):
     def _read(self, digest: str) -> M | None:
         now = timing.now_ms()
         key = self.using(self.database).filter(digest=digest).first()
-        for known in [known for known, (read_at, _) in _cache.items() if not _is_fresh(read_at)]:
-            _cache.pop(known, None)
+        for known, (read_at, _) in _cache.copy().items():  # other threads change it
+            if not _is_fresh(read_at):
+                _cache.pop(known, None)
         if key is not None:
             _cache[self.database, digest] = (now, key)
         return key

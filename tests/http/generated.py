@@ -2,6 +2,7 @@
 
 import base64
 import json
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -48,7 +49,11 @@ ALWAYS = ("queue", "name", "topic", "messages", "seq_number", "lock_token")
 OFTEN = ("Send", "Receive", "CreateQueue", "Subscribe")
 """RPCs that make what the others need."""
 
-KEYS = ("all", "send", "listen", "manage", "revoked", "wrong", "none")
+EXTREMES: dict[str, tuple[Any, ...]] = {
+    "string": ("", "a\x00", "\ud800", "%s", "".join(map(chr, range(0x4E00, 0x5E00)))),
+    "integer": (-(2**63), 2**31, 2**63 - 1),
+}
+"""Values that a database may reject. The long text does not fit into an index, even compressed."""
 
 
 Fields = dict[str, Any]
@@ -81,7 +86,6 @@ class Generated:
 
     method: str
     path: str
-    key: str
     body: bytes | Fields
     place: int | None
 
@@ -117,7 +121,8 @@ def requests(document: Fields) -> st.SearchStrategy[Generated]:
     """Return the strategy for requests to every RPC of the document, to some more often."""
     paths = [path for path, item in document["paths"].items() if "post" in item]
     often = [path for path in paths if path.endswith(OFTEN)]
-    return st.sampled_from([*paths, *often * 4]).flatmap(lambda path: _request(document, path))
+    by_path = {path: _request(document, path) for path in paths}
+    return st.sampled_from([*paths, *often * 4]).flatmap(by_path.__getitem__)
 
 
 def _request(document: dict[str, Any], path: str) -> st.SearchStrategy[Generated]:
@@ -139,7 +144,6 @@ def _request(document: dict[str, Any], path: str) -> st.SearchStrategy[Generated
         Generated,
         method=st.sampled_from(["POST"] * 90 + ["GET", "PUT", "DELETE"]),
         path=st.sampled_from([path] * 90 + [f"{path}/", path.lower(), f"{path}%2f", "/nothing"]),
-        key=st.sampled_from(["all"] * 60 + list(KEYS)),
         body=st.sampled_from(["usual"] * 12 + ["odd", "wrong"]).flatmap(
             {"usual": bodies, "odd": odd_bodies, "wrong": wrong}.__getitem__
         ),
@@ -197,3 +201,22 @@ def _integers(shape: Shape, name: str) -> st.SearchStrategy[int]:
     usual = TIMES if name == "scheduled_enqueue_time_ms" else SMALL
     usual = st.integers(0, 200) if name in NUMBERS else usual
     return usual if shape.is_usual else st.one_of(usual, any_integer)
+
+
+def extreme_bodies(document: Fields, schema: Any, valid: Fields) -> Iterator[Any]:
+    """Yield bodies with one extreme value each; their other fields are those of `valid`."""
+    if "$ref" in schema:
+        schema = document["components"]["schemas"][schema["$ref"].rpartition("/")[2]]
+    for choice in schema.get("anyOf", ()):
+        yield from extreme_bodies(document, choice, valid)
+    if "items" in schema:
+        yield from ([item] for item in extreme_bodies(document, schema["items"], valid))
+    elif "properties" in schema:
+        others = {name: valid[name] for name in schema["properties"] if name in valid}
+        for name, inner in schema["properties"].items():
+            if name != "wait_time_ms":
+                yield from (others | {name: v} for v in extreme_bodies(document, inner, valid))
+    elif schema.get("type") == "object":
+        yield from ({text: text} for text in EXTREMES["string"])
+    else:
+        yield from EXTREMES.get(schema.get("type"), ())

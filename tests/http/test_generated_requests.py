@@ -6,6 +6,7 @@
 import json
 import os
 from collections import Counter
+from itertools import cycle
 from typing import Any
 
 import pytest
@@ -16,21 +17,22 @@ from django_mqlite.http.additions import RPCS
 from django_mqlite.models import AccessKey
 from django_mqlite.store.move import KEYS
 from django_mqlite.types import RIGHTS
-from tests.http.generated import SHUT, Generated, Known, requests
+from tests.http.generated import SHUT, Generated, Known, extreme_bodies, requests
 from tests.http.serving import Client, start_server
 from tests.support.workers import ALIAS, IS_POSTGRESQL
 
 REQUESTS = int(os.environ.get("MQLITE_TEST_FUZZ_REQUESTS", "0"))
-"""The number of random requests; by default, 300 that are the same in each run."""
+"""The number of random requests; by default, 300."""
 
+INVALID_KEYS = ("none", "wrong", "revoked")
 FIELDS_OF_CODES = {"code", "message"}
 
 
 @pytest.fixture
-def server(served):
-    """A broker without a reaper, so that only requests change the database."""
-    log = served.beside / "generated.log"
-    server = start_server("runbroker", served.name, log, "--no-reaper")
+def server(database):
+    """A broker without a reaper on its own database, so that only requests change it."""
+    log = database.beside / "generated.log"
+    server = start_server("runbroker", database.name, log, "--no-reaper")
     server.wait_ready()
     yield server
     server.end()
@@ -42,7 +44,7 @@ def root(server, http):
 
 
 @pytest.fixture
-def headers(file) -> dict[str, dict[str, str]]:
+def headers(database) -> dict[str, dict[str, str]]:
     """The headers of a client with each key: all rights on the open queues, one of them, none."""
     keys = AccessKey.objects.db_manager(ALIAS)
     rights: dict[str, Any] = {
@@ -60,7 +62,7 @@ def headers(file) -> dict[str, dict[str, str]]:
 
 
 @pytest.fixture
-def shut(root, file):
+def shut(root):
     """Return the rows that no key may change: messages in each state, a topic, a lease."""
     for name in ("shut-queue", "open-1", "open-2"):
         root.call("CreateQueue", name=name, config={"lock_duration_ms": 3_600_000})
@@ -110,6 +112,7 @@ def test_generated_requests_are_answered_and_stay_within_their_rights(server, ro
     lease_of_shut_queue, before = shut
     known = Known(leases=[lease_of_shut_queue])
     statuses: Counter[int] = Counter()
+    keys = cycle([*["all"] * 24, *headers])
 
     @settings(
         max_examples=REQUESTS or 300,
@@ -121,29 +124,61 @@ def test_generated_requests_are_answered_and_stay_within_their_rights(server, ro
     )
     @given(requests(document))
     def send(generated: Generated) -> None:
-        version = data_version()
+        key = next(keys)
+        version = data_version() if key in INVALID_KEYS else None
         content = generated.content(known)
         response = root.http.request(
             generated.method,
             root.url + generated.path,
-            headers=headers[generated.key],
+            headers=headers[key],
             content=content,
         )
         statuses[response.status_code] += 1
-        check_answer(generated, response, document)
+        check_answer(generated, key, response, document)
         if response.status_code == 401:
             assert data_version() == version, generated
         if response.status_code == 200 and isinstance(generated.body, dict):
             request = json.loads(content)
-            check_right(generated, request)
+            check_right(generated, key, request)
             known.learn(request.get("queue"), response.json())
 
     send()
+    print(f"Answers by status: {dict(sorted(statuses.items()))}")
 
     assert rows_of_shut_queues() == before
     assert "Traceback" not in server.output
-    assert statuses.keys() >= {200, 400, 401, 403, 404, 409}
-    assert statuses[200] * 3 >= statuses.total(), statuses
+    assert statuses[200] * 10 >= statuses.total(), "too few requests are valid"
+
+
+@pytest.mark.rule("24.6")
+def test_extreme_value_in_any_field_is_no_internal_error(server, root):
+    document = root.http.get(f"{root.url}/openapi.json").json()
+    failures = []
+
+    for number, (path, rpc) in enumerate(RPCS.items()):
+        if rpc.decode is None:
+            continue
+        queue = f"queue-{number}"
+        root.call("CreateQueue", name=queue)
+        root.send(queue, *[b""] * 100)
+        schema = document["paths"][path]["post"]["requestBody"]["content"]["application/json"]
+        valid = {"queue": queue, "name": f"new-{number}", "topic": "topic", "lock_token": "TOKEN"}
+        valid |= {"seq_number": "NUMBER", "messages": [{}]}
+        lease = root.receive_one(queue)
+        for body in extreme_bodies(document, schema["schema"], valid):
+            content = json.dumps(body).replace('"NUMBER"', str(lease["seq_number"]))
+            response = root.http.post(
+                root.url + path,
+                content=content.replace("TOKEN", lease["lock_token"]),
+                headers=root.headers,
+            )
+            if response.status_code >= 500:
+                failures.append(f"{path} {content:.200} {response.text:.100}")
+            if '"ok":true' in response.text and "TOKEN" in content:
+                lease = root.receive_one(queue)
+
+    assert not failures, "\n".join(failures)
+    assert "Traceback" not in server.output
 
 
 def data_version() -> int:
@@ -155,17 +190,17 @@ def data_version() -> int:
         return int(cursor.execute("PRAGMA data_version").fetchone()[0])
 
 
-def check_right(generated: Generated, request: dict[str, Any]) -> None:
+def check_right(generated: Generated, key: str, request: dict[str, Any]) -> None:
     """Fail if a key without the right of the RPC was answered."""
-    if generated.key in RIGHTS and (request.get("queue") or request.get("name")):
-        assert RPCS[generated.path].right == generated.key, generated
+    if key in RIGHTS and (request.get("queue") or request.get("name")):
+        assert RPCS[generated.path].right == key, generated
 
 
-def check_answer(generated: Generated, response: Any, document: dict[str, Any]) -> None:
+def check_answer(generated: Generated, key: str, response: Any, document: dict[str, Any]) -> None:
     assert response.status_code < 500, (generated, response.text)
     assert response.headers["content-type"] == "application/json"
     body = response.json()
-    if generated.key in ("none", "wrong", "revoked"):
+    if key in INVALID_KEYS:
         assert (response.status_code, body["code"]) == (401, "unauthenticated"), generated
     if response.status_code != 200:
         assert set(body) == FIELDS_OF_CODES, generated

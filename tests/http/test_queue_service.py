@@ -669,3 +669,17 @@ def test_lease_names_the_key_that_holds_it(client, file):
     client.receive_one(queue)
 
     assert Message.objects.using(ALIAS).get(pk=number).locked_by == "http:root"
+
+
+@pytest.mark.parametrize("field", ["queue", "lock_token"])
+def test_lease_with_text_after_a_nul_settles_nothing(client, field):
+    queue = client.new_name()
+    client.call("CreateQueue", name=queue)
+    client.send(queue, b"")
+    message = client.receive_one(queue)
+    lease = {"queue": queue, **{name: message[name] for name in ("seq_number", "lock_token")}}
+
+    refusal = client.refused("Complete", **lease | {field: f"{lease[field]}\0more"})
+
+    assert refusal == (409, "lock_lost")
+    assert client.call("Stats", queue=queue)["locked"] == 1
