@@ -94,6 +94,7 @@ class Server(uvicorn.Server):
             host=host,
             port=port,
             http=type("LimitedProtocol", (Protocol,), {"limits": limits}),
+            loop="asyncio",  # uvloop would take the signals away from Shutdown
             lifespan="off",
             ws="none",
             log_config=None,

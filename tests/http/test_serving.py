@@ -46,6 +46,16 @@ def start(file, tmp_path, http):
 
 
 @pytest.mark.rule("19.6")
+def test_runbroker_does_not_use_uvloop_which_would_swallow_term(start, tmp_path):
+    (tmp_path / "uvloop.py").write_text("raise SystemExit('uvloop was imported')")
+    server, _ = start("runbroker", PYTHONPATH=str(tmp_path))
+
+    server.terminate()
+
+    assert server.exit_code() == 0
+
+
+@pytest.mark.rule("19.6")
 @pytest.mark.parametrize("kind", ["runbroker", "asgi", "wsgi"])
 def test_term_ends_waiting_requests_with_an_empty_answer(start, kind):
     server, client = start(kind)
