@@ -73,7 +73,7 @@ def configure_default_logging() -> None:
     logger = logging.getLogger("django_mqlite")
     if logger.level == logging.NOTSET and not logger.hasHandlers():
         handler = logging.StreamHandler()
-        handler.setFormatter(logging.Formatter("{asctime} {levelname} {message}", style="{"))
+        handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
         logger.addHandler(handler)
         logger.setLevel(logging.INFO)
 

@@ -35,7 +35,7 @@ def _api() -> Any:
     return trace, context, tracecontext.TraceContextTextMapPropagator()
 
 
-def _has_provider() -> bool:
+def has_provider() -> bool:
     """Return whether spans are recorded: many projects have the API only as a dependency."""
     if _api() is None:
         return False
@@ -95,7 +95,7 @@ def traced(verb: Callable[P, R]) -> Callable[P, R]:
 
     @wraps(verb)
     def call(*args: P.args, **kwargs: P.kwargs) -> R:
-        if not _has_provider():
+        if not has_provider():
             return verb(*args, **kwargs)
         destination = args[1] if len(args) > 1 else kwargs.get("queue", kwargs.get("topic"))
         span = call_guarded(lambda: _start_send(verb.__name__, destination), lambda error: None)
@@ -146,7 +146,7 @@ def _inject() -> dict[str, str]:
 @contextmanager
 def delivery_span(message: Any) -> Iterator[Finish]:
     """Run the block in a span for a delivery; yield the function that records its error."""
-    span = call_guarded(lambda: _start(message), lambda error: None) if _has_provider() else None
+    span = call_guarded(lambda: _start(message), lambda error: None) if has_provider() else None
     if span is None:
         yield lambda error: None
         return

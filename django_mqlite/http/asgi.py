@@ -29,8 +29,8 @@ from .broker import (
 from .errors import invalid_argument
 from .keys import Key
 from .polls import Polls
-from .verbs import RECEIVE, Context, Rpc, wait_seconds
-from .writer import Job, Writer
+from .verbs import RECEIVE, Context, Rpc, can_send_together, send_together, wait_seconds
+from .writer import Job, Merge, Writer
 
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -57,9 +57,11 @@ class Runtime:
         self._readers = ThreadPoolExecutor(READERS, thread_name_prefix="mqlite-http-reader")
         self._waiters = ThreadPoolExecutor(READERS, thread_name_prefix="mqlite-http-waiter")
 
-    async def write(self, call: Callable[[], Any]) -> Any:
+    async def write(
+        self, call: Callable[[], Any], merge: Merge | None = None, item: Any = None
+    ) -> Any:
         """Run a short write, which may share its commit with others."""
-        job = Job(call, self.loop.create_future())
+        job = Job(call, self.loop.create_future(), merge, item)
         self._writer.submit(job)
         try:
             return await job.future
@@ -192,11 +194,17 @@ class MqliteBroker:
             {
                 "type": "http.response.start",
                 "status": reply.status,
-                "headers": _encoded_headers(reply, self.broker.headers(method)),
+                "headers": self._headers(method, reply),
             }
         )
         await send({"type": "http.response.body", "body": reply.body})
         record_request(method, path, reply.status, time.perf_counter() - started, is_quiet=is_quiet)
+
+    def _headers(self, method: str, reply: Reply) -> list[tuple[bytes, bytes]]:
+        headers = list(_encoded_headers(self.broker.headers(method), reply.content_type))
+        if reply.status != 204:
+            headers.append((b"content-length", b"%d" % len(reply.body)))
+        return headers
 
     async def _reply(
         self, scope: Scope, method: str, path: str, receive: Receive
@@ -269,8 +277,11 @@ class MqliteBroker:
 
     async def _run(self, rpc: Rpc, request: Any, context: Context) -> Any:
         runtime = self._started()
-        lane = runtime.write if rpc.lane == "write" else runtime.read
-        return await lane(partial(rpc.call, request, context))
+        call = partial(rpc.call, request, context)
+        if can_send_together(request, context):
+            merge = Merge(send_together, request.queue)
+            return await runtime.write(call, merge, (request, context)) or await runtime.write(call)
+        return await (runtime.write if rpc.lane == "write" else runtime.read)(call)
 
     async def _receive(
         self, request: wire.ReceiveRequest, context: Context, receive: Receive, authorization: bytes
@@ -292,6 +303,8 @@ class MqliteBroker:
                     await asyncio.wait(
                         (woken, disconnect), timeout=left, return_when=asyncio.FIRST_COMPLETED
                     )
+                    if not waiter.woken:
+                        break
                     await self._authenticate(authorization)  # the key may have been revoked
                     if disconnect.done() or not waiter.take_wake():
                         break
@@ -379,20 +392,13 @@ async def _disconnected(receive: Receive) -> None:
 
 async def _encoded(response: wire.Response) -> Reply:
     messages = getattr(response, "messages", ())
-    if sum(len(message.body) for message in messages) < LARGE:
+    if not messages or sum(len(message.body) for message in messages) < LARGE:
         return Reply(200, wire.encode(response))
     return Reply(200, await asyncio.to_thread(wire.encode, response))
 
 
-def _encoded_headers(reply: Reply, headers: Headers) -> list[tuple[bytes, bytes]]:
-    if reply.content_type:
-        headers = (*headers, ("content-type", reply.content_type))
-    encoded = [_encoded_header(name, value) for name, value in headers]
-    if reply.status != 204:
-        encoded.append((b"content-length", str(len(reply.body)).encode()))
-    return encoded
-
-
 @lru_cache(maxsize=32)
-def _encoded_header(name: str, value: str) -> tuple[bytes, bytes]:
-    return name.lower().encode(), value.encode("latin-1")
+def _encoded_headers(headers: Headers, content_type: str) -> Sequence[tuple[bytes, bytes]]:
+    if content_type:
+        headers = (*headers, ("content-type", content_type))
+    return [(name.lower().encode(), value.encode("latin-1")) for name, value in headers]

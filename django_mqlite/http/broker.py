@@ -3,7 +3,7 @@
 import logging
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -37,7 +37,7 @@ class Reply(NamedTuple):
     content_type: str = JSON
 
 
-Headers = Sequence[tuple[str, str]]
+Headers = tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,7 +80,7 @@ class Broker:
                 ("Access-Control-Allow-Headers", "Authorization, Content-Type"),
                 ("Access-Control-Max-Age", "86400"),
             ]
-        return headers
+        return tuple(headers)
 
     def open_reply(self, path: str) -> Reply | None:
         """Return the answer to a path that needs no authentication, None for any other."""
@@ -110,13 +110,15 @@ class Broker:
 
     def context(self, key: Key, header: Callable[[str], str | None]) -> Context:
         """Return the context of a request by this key; `header` returns a header's value."""
-        trace = {name: header(name) for name in ("traceparent", "tracestate")}
+        parent = header("traceparent")
         return Context(
             using=self.using,
             key=key,
             has_auth=not self.keyring.is_open,
             started_at=self.started_at,
-            trace={name: value for name, value in trace.items() if value},
+            trace={"traceparent": parent, "tracestate": header("tracestate") or ""}
+            if parent
+            else {},
         )
 
     def _card(self) -> wire.DiscoveryCard:

@@ -39,6 +39,9 @@ class RootKey:
         return True
 
 
+ROOT = RootKey()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keyring:
     """The root tokens, or no authentication if `is_open` is true."""
@@ -59,11 +62,11 @@ class Keyring:
         Every token is compared, so that the time does not depend on which one it is.
         """
         if self.is_open:
-            return RootKey()
+            return ROOT
         secret = secret_of(authorization)
         matches = [hmac.compare_digest(secret, token) for token in self.tokens]
         if any(matches):
-            return RootKey()
+            return ROOT
         key: Key | None = known_key(self.using, secret.decode("latin-1"))
         return key
 

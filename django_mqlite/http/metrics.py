@@ -6,6 +6,7 @@
 
 from collections import Counter as Count
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 from threading import Lock
 from typing import Any
 from wsgiref.simple_server import WSGIServer
@@ -65,6 +66,7 @@ class ProcessCounts(Collector):
             buckets=RPC_BUCKETS,
             registry=None,
         )
+        self._histogram_of = cache(self._rpcs.labels)
         self._completed: Count[str] = Count()
         self._lock = Lock()
 
@@ -76,7 +78,7 @@ class ProcessCounts(Collector):
 
     def observe_rpc(self, rpc: str, seconds: float) -> None:
         """Count an RPC, by its name such as "QueueService/Send"."""
-        self._rpcs.labels(rpc).observe(seconds)
+        self._histogram_of(rpc).observe(seconds)
 
     def count_completions(self) -> None:
         """Count the messages that clients of this broker complete. Repeating the call is safe."""

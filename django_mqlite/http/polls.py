@@ -52,6 +52,7 @@ class Polls:
         self._waiters: defaultdict[str, deque[Waiter]] = defaultdict(deque)
         self._wakeup: Wakeup | None = None
         self._thread: Thread | None = None
+        self._is_idle = True
         self.closed = False
 
     @contextmanager
@@ -125,7 +126,7 @@ class Polls:
                 target=self._run, args=(self._wakeup,), name="mqlite-http-polls", daemon=True
             )
             self._thread.start()
-        elif self._wakeup is not None:
+        elif self._wakeup is not None and self._is_idle:
             self._wakeup.notify()
 
     def _run(self, wakeup: Wakeup) -> None:
@@ -140,7 +141,9 @@ class Polls:
         version, recheck_at = -1, 0.0
         messages = Message.objects.db_manager(self._using)
         while not self.closed:
-            wakeup.wait(wakeup.poll_interval if self._waiters else IDLE_INTERVAL)
+            with self._lock:
+                self._is_idle = not self._waiters
+            wakeup.wait(IDLE_INTERVAL if self._is_idle else wakeup.poll_interval)
             if not self._waiters:
                 continue
             try:

@@ -12,12 +12,20 @@ from django.db import connections
 
 from .. import __version__, timing
 from ..arguments import optional_text
-from ..exceptions import DuplicateConflict, LeaseVerb, LockLost, QueueNotFound, TopicNotFound
+from ..exceptions import (
+    DuplicateConflict,
+    GroupRequired,
+    LeaseVerb,
+    LockLost,
+    MessageTooLarge,
+    QueueNotFound,
+    TopicNotFound,
+)
 from ..filters import FilterVariables, check_filter, evaluate, filter_variables
 from ..message import LAST_VISIBLE_AT, Draft, MessageOptions, new_message
 from ..models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from ..timing import MAX_DURATION_MS, epoch_ms
-from ..tracing import within_trace
+from ..tracing import has_provider, within_trace
 from ..types import (
     MAX_INTEGER,
     Abandonment,
@@ -30,6 +38,7 @@ from ..types import (
     Right,
     State,
 )
+from ..verbs.base import runs_foreign_code
 from ..verbs.storage import DatabaseFile, DatabaseServer, storage
 from . import wire
 from .errors import Refusal, invalid_argument, no_queue
@@ -44,11 +53,14 @@ MAX_WAIT_MS = 20_000
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
 """A response has no more messages after this size of bodies."""
 
+MAX_MERGED_BYTES = 16 * 1024
+"""A larger body gains nothing from sharing a statement with those of other requests."""
+
 RECEIVE_AND_DELETE = 1
 """The receive mode without a lease; any other value means a lease."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)  # not frozen, which is slow to create
 class Context:
     """The database, the key and the broker's state, which an RPC needs besides its request."""
 
@@ -129,6 +141,33 @@ def send(request: wire.SendRequest, context: Context) -> wire.SendResponse:
     if len(stored) == 1 and isinstance(stored[0], DuplicateConflict):
         raise stored[0]
     return wire.SendResponse(seq_numbers=[getattr(message, "pk", 0) for message in stored])
+
+
+def can_send_together(request: Any, context: Context) -> bool:
+    """Return whether the request sends one small message, without options or a trace of its own."""
+    return (
+        isinstance(request, wire.SendRequest)
+        and len(request.messages) == 1
+        and len(request.messages[0].body) <= MAX_MERGED_BYTES
+        and not (request.scheduled_enqueue_time_ms or request.ttl_ms or context.trace)
+    )
+
+
+def send_together(calls: list[tuple[wire.SendRequest, Context]]) -> list[wire.SendResponse | None]:
+    """Store the messages of requests to one queue in one statement; return their responses.
+
+    None means that the message was not stored: send() then finds the answer to its request.
+    """
+    first, context = calls[0]
+    unsent: list[wire.SendResponse | None] = [None] * len(calls)
+    if runs_foreign_code() or has_provider():  # an error after the commit, or a span for each
+        return unsent
+    messages = [request.messages[0] for request, _ in calls]
+    try:
+        numbers = send(wire.SendRequest(queue=first.queue, messages=messages), context).seq_numbers
+    except (ValueError, Refusal, QueueNotFound, GroupRequired, MessageTooLarge):
+        return unsent
+    return [wire.SendResponse(seq_numbers=[n]) if n else None for n in numbers or ()]
 
 
 def _enqueue(

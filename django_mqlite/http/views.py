@@ -109,7 +109,8 @@ def _receive(
             if response.messages or (left := ends_at - time.monotonic()) <= 0:
                 break
             polls.watch()
-            woken.wait(left)
+            if not woken.wait(left):
+                break
             authenticate()  # the key may have been revoked
             if not waiter.take_wake():
                 break

@@ -1,14 +1,17 @@
 """The writer: one thread that commits the writes of many requests together.
 
 A commit waits for the disk, so requests that arrive during one commit share the next. Each is one
-verb, which leaves nothing behind if it fails, and is answered only after the commit.
+verb, which leaves nothing behind if it fails, and is answered only after the commit. Jobs that
+follow each other and have the same `merge` also share one verb.
 """
 
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
-from queue import Empty, SimpleQueue
+from itertools import chain
+from queue import SimpleQueue
 from threading import Thread
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.db import Error, connections
 
@@ -35,25 +38,36 @@ CHECK_AFTER = 1.0
 """Idle seconds after which the connection is checked, because the server may have restarted."""
 
 
+class Merge(NamedTuple):
+    """A way to do the writes of several jobs in one call.
+
+    `run` takes their items and returns a result for each: None for one that it has not written,
+    which its owner has to submit again without a merge.
+    """
+
+    run: Callable[[list[Any]], Sequence[Any]]
+    queue: str
+
+
 class Job:
     """A write, and its result or its error once it has been committed."""
 
-    __slots__ = ("call", "canceled", "error", "future", "result")
+    __slots__ = ("call", "canceled", "error", "future", "item", "merge", "result")
 
-    def __init__(self, call: Callable[[], Any], future: Any) -> None:
+    def __init__(
+        self, call: Callable[[], Any], future: Any, merge: Merge | None = None, item: Any = None
+    ) -> None:
         self.call = call
         self.future = future
+        self.merge = merge
+        self.item = item
         self.canceled = False
         self.result: Any = None
         self.error: Exception | None = None
 
-    def run(self) -> None:
-        """Call the write, in a transaction of its own or in the open one."""
-        self.result = self.error = None
-        try:
-            self.result = self.call()
-        except Exception as error:  # noqa: BLE001 - the answer of this request only
-            self.error = error
+
+Batch = list[Job]
+"""Jobs that run in one call: a single one, or several with the same merge."""
 
 
 class Writer:
@@ -63,6 +77,7 @@ class Writer:
         self._using = using
         self._deliver = deliver
         self._jobs: SimpleQueue[Job | None] = SimpleQueue()
+        self._taken: deque[Job | None] = deque()
         self._thread = Thread(target=self._run, name="mqlite-http-writer", daemon=True)
         self._thread.start()
 
@@ -79,78 +94,86 @@ class Writer:
         try:
             with service_connection(self._using, lock_timeout=LOCK_TIMEOUT):
                 used_at = time.monotonic()
-                while (job := self._jobs.get()) is not None:
+                while batch := self._next(wait=True):
                     if time.monotonic() - used_at > CHECK_AFTER:
                         close_broken_connection(self._using)
-                    self._deliver(self._commit(job))
+                    self._deliver(list(chain.from_iterable(self._commit(batch))))
                     used_at = time.monotonic()
         finally:
             connections.close_all()
 
-    def _commit(self, first: Job) -> list[Job]:
-        """Run the first job and those that have arrived since; return them after the commit."""
-        jobs = [first]
-        if self._jobs.empty() or runs_foreign_code():
-            _run_alone(self._using, jobs)
-            return jobs
+    def _commit(self, first: Batch) -> list[Batch]:
+        """Run the first batch and those that have arrived since; return them after the commit."""
+        batches = [first]
+        if not self._taken or runs_foreign_code():
+            self._run_alone(batches)
+            return batches
         is_open = False
         try:
             with group_commit(self._using):
                 is_open = True
-                self._run_group(jobs)
+                self._run_group(batches)
         except Exception as error:  # noqa: BLE001 - the answer of every request
             # Of a commit whose connection has ended, nobody knows whether it has happened.
             is_lost = close_broken_connection(self._using)
             if is_open and not is_lost:
                 logger.warning("a group of writes is repeated one by one: %s", error)
-                _run_alone(self._using, jobs)
-            else:
-                jobs += [] if is_open else self._waiting()
-                for job in jobs:
-                    job.error = error
-        return jobs
+                self._run_alone(batches)
+                return batches
+            if not is_open:  # without the write lock, those that wait would fail as well
+                batches += iter(self._next, [])
+            for job in chain.from_iterable(batches):
+                job.error = error
+        return batches
 
-    def _run_group(self, jobs: list[Job]) -> None:
-        """Run the job in the list, and add and run those that wait."""
+    def _run_group(self, batches: list[Batch]) -> None:
+        """Run the batch in the list, and add and run those that wait.
+
+        Raises the error of a batch if the group cannot commit, or is part of a deadlock.
+        """
         ends_at = time.monotonic() + MAX_GROUP_SECONDS
-        job: Job | None = jobs[0]
-        while job is not None:
-            if not job.canceled:
-                self._run_in_group(job)
-            if len(jobs) == MAX_GROUP or time.monotonic() > ends_at:
+        while True:
+            error = _run_batch(batches[-1])
+            if error is not None and (
+                isinstance(error, TransactionConflict) or not can_commit(self._using)
+            ):
+                raise error
+            is_full = len(batches) == MAX_GROUP or time.monotonic() > ends_at
+            if is_full or not (batch := self._next()):
                 return
-            job = self._next()
-            if job is not None:
-                jobs.append(job)
+            batches.append(batch)
 
-    def _run_in_group(self, job: Job) -> None:
-        """Run the job; raise its error if the group cannot commit, or is part of a deadlock."""
-        job.run()
-        if job.error is not None and (
-            isinstance(job.error, TransactionConflict) or not can_commit(self._using)
-        ):
-            raise job.error
+    def _run_alone(self, batches: Sequence[Batch]) -> None:
+        for batch in batches:
+            if isinstance(_run_batch(batch), Error):
+                close_broken_connection(self._using)
 
-    def _waiting(self) -> list[Job]:
-        """Return the jobs that wait; without the write lock, none of them would succeed sooner."""
-        jobs = []
-        while (job := self._next()) is not None:
-            jobs.append(job)
-        return jobs
-
-    def _next(self) -> Job | None:
-        try:
-            job = self._jobs.get_nowait()
-        except Empty:
-            return None
-        if job is None:
-            self._jobs.put(None)  # the thread ends after this group
-        return job
+    def _next(self, *, wait: bool = False) -> Batch:
+        """Return the next batch; [] if there is none, or if the thread has to end."""
+        taken = self._taken
+        while (wait and not taken) or not self._jobs.empty():
+            taken.append(self._jobs.get())
+        batch: Batch = []
+        while taken and (job := taken[0]) is not None and len(batch) < MAX_GROUP:
+            if batch and (job.merge is None or job.merge != batch[0].merge):
+                break
+            batch.append(job)
+            taken.popleft()
+        return batch
 
 
-def _run_alone(using: str, jobs: Sequence[Job]) -> None:
-    for job in jobs:
-        if not job.canceled:
-            job.run()
-            if isinstance(job.error, Error):
-                close_broken_connection(using)
+def _run_batch(batch: Batch) -> Exception | None:
+    """Run the jobs, in a transaction of their own or in the open one; return their error."""
+    jobs = [job for job in batch if not job.canceled]
+    try:
+        if len(jobs) > 1 and (merge := jobs[0].merge):
+            results = merge.run([job.item for job in jobs])
+        else:
+            results = [job.call() for job in jobs]
+    except Exception as error:  # noqa: BLE001 - the answer of these requests only
+        for job in jobs:
+            job.result, job.error = None, error
+        return error
+    for job, result in zip(jobs, results, strict=True):
+        job.result, job.error = result, None
+    return None

@@ -1,5 +1,6 @@
 """Group commit: the writes of several requests in one transaction."""
 
+import asyncio
 import threading
 from concurrent.futures import Future
 from functools import partial
@@ -7,9 +8,15 @@ from functools import partial
 import pytest
 from django.db import connection, connections, transaction
 
-from django_mqlite import QueueNotFound, TransactionRefused
+from django_mqlite import DuplicateConflict, GroupRequired, QueueNotFound, TransactionRefused
+from django_mqlite.http import wire
+from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.broker import Broker
+from django_mqlite.http.keys import ROOT, Keyring
+from django_mqlite.http.verbs import RPCS
 from django_mqlite.http.writer import Job, Writer
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
+from django_mqlite.store import for_connection
 from django_mqlite.transactions import write_transaction
 from tests.support.waiting import PATIENCE
 
@@ -144,3 +151,62 @@ def test_closing_runs_what_was_submitted(group):
 
     assert len(stored()) == 300
     assert not connection.in_atomic_block
+
+
+def send_all(requests):
+    """Answer Sends that wait for the writer at the same time; return the numbers and errors."""
+
+    async def send():
+        app = MqliteBroker(broker=Broker.configured(keyring=Keyring(using="default", is_open=True)))
+        held = threading.Event()
+        context = app.broker.context(ROOT, lambda name: None)
+        calls = [app._run(RPCS["/mqlite.v1.QueueService/Send"], r, context) for r in requests]
+        first = asyncio.ensure_future(app._started().write(held.wait))
+        answers = asyncio.gather(*calls, return_exceptions=True)
+        asyncio.get_running_loop().call_soon(held.set)
+        try:
+            await first
+            return await answers
+        finally:
+            app.close()
+
+    return [getattr(answer, "seq_numbers", answer) for answer in asyncio.run(send())]
+
+
+def request(body, queue="jobs", **fields):
+    return wire.SendRequest(queue=queue, messages=[wire.Message(body=body, **fields)])
+
+
+def test_sends_that_gather_share_a_statement(queue, monkeypatch):
+    store, sizes = for_connection(connection).enqueue, []
+    enqueue_many = store.enqueue_many
+
+    def counted(connection, messages, **options):
+        sizes.append(len(messages))
+        return enqueue_many(connection, messages, **options)
+
+    monkeypatch.setattr(store, "enqueue_many", counted)
+
+    answers = send_all([request(body) for body in (b"a", b"b", b"c")])
+
+    assert [Message.objects.get(pk=number).data for (number,) in answers] == [b"a", b"b", b"c"]
+    assert sizes == [3]
+
+
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"group_id": ""}, GroupRequired),
+        ({"subject": "\0"}, ValueError),
+        ({"message_id": "first"}, DuplicateConflict),
+        ({"queue": "no-such"}, QueueNotFound),
+    ],
+)
+def test_wrong_send_among_others_fails_alone(fields, error):
+    Queue.objects.create_queue("jobs", ordering_mode="group_fifo", dedup_window=60)
+    valid = partial(request, group_id="group")
+
+    answers = send_all([valid(b"a", message_id="first"), valid(b"b", **fields), valid(b"c")])
+
+    assert [type(answer) for answer in answers] == [list, error, list]
+    assert stored() == [b"a", b"c"]
