@@ -3,10 +3,12 @@
 The unit is a step of SQLite's virtual machine, which is the same on every machine.
 """
 
+from functools import partial
+
 import pytest
 from django.db import connection
 
-from django_mqlite import enqueue
+from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, MetaEntry, Queue
 from django_mqlite.types import Completion
 from django_mqlite.verbs.sweeps import (
@@ -227,6 +229,20 @@ def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_que
     }
     assert more == {}
     assert min(among_few.values()) > 10  # the counter works
+
+
+@pytest.mark.parametrize("verb", ["claim", "claim_and_delete"])
+@pytest.mark.parametrize("options", [{}, {"max_in_flight": 5}, {"rate": "5/s"}], ids=str)
+def test_claim_from_a_paused_or_limited_queue_does_not_read_its_backlog(make_queue, verb, options):
+    steps = []
+    for name, backlog in (("short", FEW), ("long", MANY)):
+        queue = make_queue(name, **options)
+        enqueue_many(name, [b""] * backlog)
+        if not options:
+            queue.pause()
+        steps.append(steps_of(partial(getattr(Message.objects, verb), name)))
+
+    assert steps[1] < 2 * steps[0]
 
 
 def test_steps_of_a_table_scan_grow_with_the_table(clock, queue):

@@ -24,6 +24,9 @@ IS_OPEN = """(SELECT paused = 0 AND
                             FROM mqlite_queues WHERE name = %(queue)s)"""
 """The condition that messages of the queue can be claimed."""
 
+# In a WHERE clause, SQLite would test the condition for each message of the backlog.
+LIMIT_IF_OPEN = f"iif({IS_OPEN}, %(limit)s, 0)"
+
 # Served by mqlite_messages_active (queue, blocked, priority DESC, id) WHERE state = 'active'.
 # Only heads of lines are unblocked, so a batch never has two messages of a group, and a blocked
 # backlog costs nothing.
@@ -46,11 +49,10 @@ CLAIM = Statement(
      WHERE id IN (SELECT id FROM mqlite_messages
                    WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
                      AND (expires_at = 0 OR expires_at > %(now)s)
-                     AND """
-    + IS_OPEN
-    + """
                    ORDER BY priority DESC, id
-                   LIMIT %(limit)s)
+                   LIMIT """
+    + LIMIT_IF_OPEN
+    + """)
        AND state = 'active' AND blocked = 0
     RETURNING """
     + MESSAGE_COLUMNS,
@@ -167,11 +169,10 @@ CLAIM_AND_DELETE = Statement(
      WHERE id IN (SELECT id FROM mqlite_messages
                    WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
                      AND (expires_at = 0 OR expires_at > %(now)s)
-                     AND """
-    + IS_OPEN
-    + """
                    ORDER BY priority DESC, id
-                   LIMIT %(limit)s)
+                   LIMIT """
+    + LIMIT_IF_OPEN
+    + """)
        AND state = 'active' AND blocked = 0
     RETURNING """
     + DELETED_COLUMNS,
