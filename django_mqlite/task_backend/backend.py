@@ -1,7 +1,7 @@
 """The backend for TASKS: a task is stored as a message, its result in the message's row."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from inspect import iscoroutinefunction
@@ -15,9 +15,9 @@ from django.utils import timezone
 
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
-from ..guard import safe_repr
+from ..guard import run_guarded, safe_repr
 from ..handlers import Enqueue, is_generator_function
-from ..message import TASK
+from ..message import TASK, MessageOptions
 from ..message import Draft as MessageDraft
 from ..schedules import Schedule
 from ..timing import milliseconds
@@ -40,6 +40,9 @@ if TYPE_CHECKING:
     from ..models import Message, Queue
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
+
+Drafter = Callable[[Sequence[Any], Mapping[str, Any]], MessageDraft]
+"""A function from the arguments of a call to its message. Its errors name the argument."""
 
 
 class MqliteBackend(BaseTaskBackend):
@@ -107,16 +110,16 @@ class MqliteBackend(BaseTaskBackend):
         Message.objects.enqueue(), each before anything is written.
         """
         options = self.checked_options_of(task)
-        draft = self.message_draft(task, options, args, kwargs)
+        draft = self.drafter(task, options)(args, kwargs)
         manager = message_manager()
         if options.message_id is not None:
             check_dedup_window(manager, task.queue_name)
         message = manager.enqueue(task.queue_name, draft.data, **draft.options)
-        return self.stored_result(manager, task, message)
+        return self.stored_results(manager, task, [message])[0]
 
     def prepare(self, task: Any, args: Any, kwargs: Any) -> Enqueue:
         """Check one call, and return the function that enqueues it with additional properties."""
-        draft = self.message_draft(task, self.checked_options_of(task), args, kwargs)
+        draft = self.drafter(task, self.checked_options_of(task))(args, kwargs)
 
         def enqueue(using: str, properties: Mapping[str, str]) -> "Message":
             own: Any = draft.options
@@ -124,7 +127,7 @@ class MqliteBackend(BaseTaskBackend):
             manager = apps.get_model("django_mqlite", "Message").objects.db_manager(using)
             message: Message = manager.enqueue(task.queue_name, draft.data, **options)
             if not message.duplicate:
-                self._new_result(task, message)  # sends task_enqueued
+                self.stored_results(manager, task, [message])  # sends task_enqueued
             return message
 
         return enqueue
@@ -137,15 +140,12 @@ class MqliteBackend(BaseTaskBackend):
                 "enqueue_many() cannot use a message_id, because it identifies one call: "
                 "use enqueue() or enqueue_tasks()."
             )
-        manager = message_manager()
+        manager, draft_of = message_manager(), self.drafter(task, options)
         stored = manager.enqueue_many(
             task.queue_name,
-            [
-                self.message_draft(task, options, draft.args, draft.kwargs)
-                for draft in _checked_drafts(drafts)
-            ],
+            [draft_of(draft.args, draft.kwargs) for draft in _checked_drafts(drafts)],
         )
-        return [self.stored_result(manager, task, message) for message in without_conflicts(stored)]
+        return self.stored_results(manager, task, list(without_conflicts(stored)))
 
     def get_result(self, result_id: str) -> Any:
         """Return the TaskResult with this id. Raises TaskResultDoesNotExist.
@@ -167,30 +167,33 @@ class MqliteBackend(BaseTaskBackend):
         _check_importable(task)
         return options_of(task)
 
-    def message_draft(
-        self, task: Any, options: TaskOptions, args: Sequence[Any], kwargs: Mapping[str, Any]
-    ) -> MessageDraft:
-        """Return the message of one call. Raises an error that names the argument."""
-        body = encoded_call(
-            task.func,
-            args,
-            kwargs,
-            takes_context=task.takes_context,
-            max_bytes=get_settings().max_body_bytes,
-        )
-        return MessageDraft(
-            body,
-            content_type=TASK,
-            subject=task.module_path,
-            message_id=options.message_id or str(uuid4()),
-            unique_key=unique_key(task, options.unique, args, kwargs),
-            priority=int(task.priority),
-            group_id=options.group_id,
-            max_delivery_count=options.max_attempts,
-            ttl=options.ttl,
-            visible_at=None if task.run_after is None else _aware(task.run_after),
-            properties=self._properties(task, options),
-        )
+    def drafter(self, task: Any, options: TaskOptions) -> Drafter:
+        """Return the function that turns a call of the task into a message."""
+        common: MessageOptions = {
+            "content_type": TASK,
+            "subject": task.module_path,
+            "priority": int(task.priority),
+            "group_id": options.group_id,
+            "max_delivery_count": options.max_attempts,
+            "ttl": options.ttl,
+            "visible_at": None if task.run_after is None else _aware(task.run_after),
+            "properties": self._properties(task, options),
+        }
+        used: Any = {name: value for name, value in common.items() if value not in (None, 0)}
+        max_bytes = get_settings().max_body_bytes
+
+        def draft_of(args: Sequence[Any], kwargs: Mapping[str, Any]) -> MessageDraft:
+            body = encoded_call(
+                task.func, args, kwargs, takes_context=task.takes_context, max_bytes=max_bytes
+            )
+            return MessageDraft(
+                body,
+                message_id=options.message_id or str(uuid4()),
+                unique_key=unique_key(task, options.unique, args, kwargs),
+                **used,
+            )
+
+        return draft_of
 
     def _properties(self, task: Any, options: TaskOptions) -> dict[str, str]:
         """Return the facts without a column that a worker or a result needs."""
@@ -203,24 +206,25 @@ class MqliteBackend(BaseTaskBackend):
             properties["options"] = json.dumps(encoded)
         return properties
 
-    def stored_result(
-        self, manager: "MessageManager[Message]", task: Any, message: "Message"
-    ) -> Any:
-        """Return the result of the stored message, or of the first call that it repeats."""
-        if not message.duplicate:
-            return self._new_result(task, message)
-        if "state" in message.get_deferred_fields():  # only its id is known
-            return self._first_result(manager, message)
-        return readable_result(message)
+    def stored_results(
+        self, manager: "MessageManager[Message]", task: Any, messages: "Sequence[Message]"
+    ) -> list[Any]:
+        """Return the result of each stored message, or of the first call that it repeats.
 
-    def _new_result(self, task: Any, message: "Message") -> Any:
-        """Return the result of a new message, and send task_enqueued after commit."""
-        result = new_result(message, task, self.alias)
-        send = partial(signals.task_enqueued.send_robust, type(self), task_result=result)
-        after_commit(str(message._state.db), send)
-        return result
+        Sends task_enqueued for the new ones after commit.
+        """
+        new = {m.id: new_result(m, task, self.alias) for m in messages if not m.duplicate}
+        if new:
+            after_commit(str(messages[0]._state.db), partial(self._send_enqueued, new.values()))
+        return [self._first_result(manager, m) if m.duplicate else new[m.id] for m in messages]
+
+    def _send_enqueued(self, results: Iterable[Any]) -> None:
+        for result in results:
+            run_guarded(partial(signals.task_enqueued.send_robust, type(self), task_result=result))
 
     def _first_result(self, manager: "MessageManager[Message]", duplicate: "Message") -> Any:
+        if "state" not in duplicate.get_deferred_fields():  # otherwise only its id is known
+            return readable_result(duplicate)
         first = manager.filter(pk=duplicate.pk).first()
         if first is None:
             raise TaskResultDoesNotExist(

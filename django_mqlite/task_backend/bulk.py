@@ -9,12 +9,13 @@ from ..guard import safe_repr
 from ..message import Draft
 from ..transactions import retry_conflicts, write_transaction
 from .backend import (
+    Drafter,
     MqliteBackend,
     check_dedup_window,
     message_manager,
     without_conflicts,
 )
-from .options import Call, TaskOptions
+from .options import Call
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -44,18 +45,20 @@ async def aenqueue_tasks(calls: Iterable[Call]) -> list[Any]:
 def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
     manager = message_manager()
     drafts: dict[str, dict[int, Draft]] = {}
-    options: dict[int, TaskOptions] = {}
+    drafters: dict[int, Drafter] = {}
     for index, call in enumerate(calls):
-        task, backend = call.task, _backend_of(call)
-        if id(task) not in options:
-            options[id(task)] = backend.checked_options_of(task)
-            if options[id(task)].message_id is not None:
+        task = call.task
+        if id(task) not in drafters:
+            backend = _backend_of(call)
+            options = backend.checked_options_of(task)
+            if options.message_id is not None:
                 check_dedup_window(manager, task.queue_name)
-        draft = backend.message_draft(task, options[id(task)], call.args, call.kwargs)
+            drafters[id(task)] = backend.drafter(task, options)
+        draft = drafters[id(task)](call.args, call.kwargs)
         drafts.setdefault(task.queue_name, {})[index] = draft
     messages = _store(manager, drafts)
     return [
-        _backend_of(call).stored_result(manager, call.task, messages[index])
+        _backend_of(call).stored_results(manager, call.task, [messages[index]])[0]
         for index, call in enumerate(calls)
     ]
 

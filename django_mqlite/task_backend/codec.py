@@ -18,7 +18,7 @@ from .compat import InvalidTask
 MAX_DEPTH = 100
 """The deepest nesting of containers; a worker must be able to decode it on its stack."""
 
-SCALARS = (type(None), bool, int, float)
+SCALARS = (type(None), bool, int, float, str)
 CONTAINERS = (list, dict)
 
 
@@ -37,11 +37,12 @@ def encoded_call(
     is raised in the caller instead of the task.
     """
     _check_keys(kwargs, "kwargs")
-    _bind(function, args, kwargs, takes_context=takes_context)
+    _check_shape(function, len(args), tuple(kwargs), takes_context)
     arguments = {f"args[{index}]": value for index, value in enumerate(args)}
     arguments |= {f"argument {name!r}": value for name, value in kwargs.items()}
     for name, value in arguments.items():
-        _check(value, name)
+        if type(value) not in SCALARS:
+            _check(value, name)
     try:
         body = encode_json({"args": list(args), "kwargs": dict(kwargs)}, "the call").encode()
     except ValueError:  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
@@ -57,6 +58,14 @@ def encoded_call(
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
     """Return the function's own signature: one that it wraps may accept other arguments."""
     return inspect.signature(function, follow_wrapped=False)
+
+
+@lru_cache(maxsize=1_024)
+def _check_shape(
+    function: Callable[..., Any], count: int, names: tuple[str, ...], takes_context: bool
+) -> None:
+    """Raise TypeError unless the function takes this many arguments and these keywords."""
+    _bind(function, [None] * count, dict.fromkeys(names), takes_context=takes_context)
 
 
 def _bind(
