@@ -53,6 +53,8 @@ class Tally:
 
     def __init__(self) -> None:
         self._counts: dict[str, Counter[tuple[str, int, int]]] = defaultdict(Counter)
+        self._added: dict[tuple[str, str, int, int, int], list[int]] = {}
+        """The count and the sums of times of similar deliveries that are not in a series yet."""
 
     def add(self, queue: str, state: str, *, waited_ms: int, ran_ms: int, now: int) -> None:
         """Count a delivery that left its message in `state`. A deferral is only counted in total.
@@ -60,28 +62,33 @@ class Tally:
         `waited_ms` is the time from when the message was due to its claim, `ran_ms` the time from
         its claim to its end.
         """
-        for name, label, amount in (
-            ("outcomes", OUTCOMES.index(state if state in OUTCOMES else "retried"), 1),
-            ("wait_classes", duration_class(waited_ms), 1),
-            ("wait_ms", 0, max(0, waited_ms)),
-            ("run_classes", duration_class(ran_ms), 1),
-            ("run_ms", 0, max(0, ran_ms)),
-        ):
-            self._counts[name][queue, 0, label] += amount
-        if state == State.DEFERRED:
-            return
-        outcome = COMPLETED if state == State.COMPLETED else FAILED
-        labels = {
-            "minutes": outcome,
-            "half_hours": outcome,
-            "waits": duration_class(waited_ms),
-            "runs": duration_class(ran_ms),
-        }
-        for name, label in labels.items():
-            self._counts[name][queue, now // SERIES[name].period_ms, label] += 1
+        minute = now - now % SERIES["minutes"].period_ms
+        key = (queue, state, minute, duration_class(waited_ms), duration_class(ran_ms))
+        sums = self._added.setdefault(key, [0, 0, 0])
+        sums[0] += 1
+        sums[1] += max(0, waited_ms)
+        sums[2] += max(0, ran_ms)
+
+    def _add_to_series(self) -> None:
+        for (queue, state, minute, wait, run), (count, wait_ms, run_ms) in self._added.items():
+            amounts = [
+                ("outcomes", OUTCOMES.index(state if state in OUTCOMES else "retried"), count),
+                ("wait_classes", wait, count),
+                ("wait_ms", 0, wait_ms),
+                ("run_classes", run, count),
+                ("run_ms", 0, run_ms),
+            ]
+            if state != State.DEFERRED:
+                outcome = COMPLETED if state == State.COMPLETED else FAILED
+                labels = {"minutes": outcome, "half_hours": outcome, "waits": wait, "runs": run}
+                amounts += [(name, label, count) for name, label in labels.items()]
+            for name, label, amount in amounts:
+                self._counts[name][queue, minute // SERIES[name].period_ms, label] += amount
+        self._added.clear()
 
     def recent(self, *, now: int) -> Tallies:
         """Return the counts of the periods that are kept, and drop the older ones."""
+        self._add_to_series()
         for name, counts in self._counts.items():
             oldest = SERIES[name].oldest(now)
             for key in [key for key in counts if key[1] < oldest]:

@@ -214,8 +214,10 @@ def clear_frame_locals(error: BaseException | None) -> None:
     cycle would keep objects of the handler alive, for example a half-read query, until the garbage
     collector runs. Errors are ignored, because clearing a frame can run foreign code.
     """
+    if error is None:
+        return
     seen: set[int] = set()
-    errors = [error]
+    errors: list[BaseException | None] = [error]
     with contextlib.suppress(Exception):
         while errors:
             error = errors.pop()

@@ -71,6 +71,8 @@ class Pool:
         self._running: dict[int, Message] = {}
         self._given_up: set[int] = set()
         self._slots = [Slot(self._work, f"mqlite-handler-{number}") for number in range(threads)]
+        self._free = self._slots[::-1]
+        self._slots_in_use: dict[int, Slot] = {}
 
     @property
     def running(self) -> list[Message]:
@@ -93,24 +95,21 @@ class Pool:
 
     def start(self, message: Message) -> None:
         """Run the message's handler in a free thread, or as a task of the event loop."""
-        slot = next(slot for slot in self._slots if slot.message is None)
+        slot = self._slots_in_use[id(message)] = self._free.pop()
         slot.message, slot.has_begun, slot.in_loop = message, False, False
         self._running[id(message)] = message
+        slot.inbox.put(message)
         if not self.busy.is_set():
             self.busy_since = time.monotonic()
             self.busy.set()
-        slot.inbox.put(message)
 
     def cancel(self, message: Message, reason: BaseException) -> bool:
         """Cancel the message's handler if it is a coroutine, and return True; else False."""
-        slot = self._slot_of(message)
+        slot = self._slots_in_use.get(id(message))
         if self._loop is None or slot is None or not slot.in_loop:
             return False
         self._loop.cancel(message, reason)
         return True
-
-    def _slot_of(self, message: Message) -> Slot | None:
-        return next((slot for slot in self._slots if slot.message is message), None)
 
     def wait_for_all(self, seconds: float) -> bool:
         """Wait until all running handlers have ended, at most this long; return whether any has.
@@ -135,9 +134,10 @@ class Pool:
         results = []
         while self._finished:
             finished = self._finished.popleft()
-            slot = self._slot_of(finished.message)
+            slot = self._slots_in_use.pop(id(finished.message), None)
             if slot is not None:  # None if the thread died after it had finished
                 slot.message = None
+                self._free.append(slot)
                 del self._running[id(finished.message)]
                 self._given_up.discard(id(finished.message))
                 results.append(finished)
