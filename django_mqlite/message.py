@@ -2,11 +2,12 @@
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
+from functools import partial
 from typing import Any, TypedDict, Unpack
 
-from .arguments import checked_integer, checked_text, encode_text, optional_text
+from .arguments import checked_integer, checked_text, encode_text
 from .exceptions import MessageTooLarge, PriorityRefused
 from .guard import safe_repr
 from .timing import MAX_DURATION_MS, Duration, epoch_ms, milliseconds
@@ -22,6 +23,8 @@ TEXT_IN_CHARSET = re.compile(
 )
 
 
+BINARY = (bytes, bytearray, memoryview)
+
 Encoder = type[json.JSONEncoder]
 
 
@@ -36,7 +39,7 @@ def encode(
     that the charset cannot encode) or TypeError (keys that are not strings, values that JSON cannot
     represent).
     """
-    if isinstance(data, bytes | bytearray | memoryview):
+    if isinstance(data, BINARY):
         return bytes(data), None
     if isinstance(data, str):
         return _encode_text(data, charset_of(content_type)), TEXT
@@ -269,70 +272,49 @@ class Draft:
         self.options = options
 
 
-def new_message(  # noqa: PLR0913 - the arguments are the message
+def new_message(
     queue: str,
     data: Any,
     *,
     max_body_bytes: int,
     encoder: Encoder | None = None,
-    delay: Duration | None = None,
-    visible_at: datetime | None = None,
-    ttl: Duration | None = None,
-    priority: int = 0,
-    max_delivery_count: int | None = None,
-    message_id: str | None = None,
-    correlation_id: str | None = None,
-    reply_to: str | None = None,
-    group_id: str | None = None,
-    subject: str | None = None,
-    content_type: str | None = None,
-    properties: Mapping[str, str] | None = None,
-    unique_key: str | None = None,
+    **options: Unpack[MessageOptions],
 ) -> NewMessage:
     """Validate a message; raise a ValueError or TypeError that names the argument."""
-    content_type = optional_text(content_type, "content_type")
+    fields = _fields(queue, options) if options else {}
+    content_type = fields.pop("content_type", None)
     body, default_type = encode(data, content_type, encoder)
     if len(body) > max_body_bytes:
         raise MessageTooLarge(len(body), max_body_bytes)
-    if delay is not None and visible_at is not None:
+    return NewMessage(checked_text(queue, "queue"), body, content_type or default_type, **fields)
+
+
+def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a NewMessage for the options that are set."""
+    fields = {}
+    for name, value in options.items():
+        if value is not None or name == "priority":
+            field, check = _CHECKS.get(name) or (name, checked_text)
+            fields[field] = check(value, name)
+    if "delay_ms" in fields and "visible_at" in fields:
         raise ValueError("Pass either delay or visible_at, not both.")
-    if group_id is not None and priority != 0:
+    if "group_id" in fields and fields.get("priority"):
         raise PriorityRefused(queue)
-    return NewMessage(
-        queue=checked_text(queue, "queue"),
-        body=body,
-        content_type=content_type or default_type,
-        delay_ms=0 if delay is None else milliseconds(delay, "delay"),
-        visible_at=None if visible_at is None else _visible_at(visible_at),
-        ttl_ms=0 if ttl is None else milliseconds(ttl, "ttl", minimum=1),
-        priority=checked_integer(priority, "priority", minimum=-MAX_INTEGER),
-        max_delivery_count=0
-        if max_delivery_count is None
-        else checked_integer(max_delivery_count, "max_delivery_count"),
-        message_id=optional_text(message_id, "message_id"),
-        correlation_id=optional_text(correlation_id, "correlation_id"),
-        reply_to=optional_text(reply_to, "reply_to"),
-        group_id=optional_text(group_id, "group_id"),
-        subject=optional_text(subject, "subject"),
-        properties=_properties(properties),
-        unique_key=optional_text(unique_key, "unique_key"),
-    )
+    return fields
 
 
-def _visible_at(value: datetime) -> int:
+def _visible_at(value: datetime, name: str) -> int:
     if not isinstance(value, datetime):
-        raise TypeError(f"visible_at must be an aware datetime, not {safe_repr(value)}")
+        raise TypeError(f"{name} must be an aware datetime, not {safe_repr(value)}")
     at = epoch_ms(value)
     if not 0 < at <= LAST_VISIBLE_AT:
-        raise ValueError(f"visible_at must be between 1970 and the year 9000, not {value!r}")
+        raise ValueError(f"{name} must be between 1970 and the year 9000, not {value!r}")
     return at
 
 
-def _properties(value: Mapping[str, str] | None) -> str | None:
-    if value is None:
-        return None
+def _properties(value: Mapping[str, str], name: str) -> str:
     if not isinstance(value, Mapping):
-        raise TypeError(f"properties must be a mapping, not {safe_repr(value)}")
+        raise TypeError(f"{name} must be a mapping, not {safe_repr(value)}")
     for key, item in value.items():
         if not isinstance(key, str) or not isinstance(item, str):
             raise TypeError(
@@ -345,3 +327,14 @@ def _properties(value: Mapping[str, str] | None) -> str | None:
             "larger values into the message's data."
         )
     return encoded
+
+
+_CHECKS: Mapping[str, tuple[str, Callable[[Any, str], Any]]] = {
+    "delay": ("delay_ms", milliseconds),
+    "visible_at": ("visible_at", _visible_at),
+    "ttl": ("ttl_ms", partial(milliseconds, minimum=1)),
+    "priority": ("priority", partial(checked_integer, minimum=-MAX_INTEGER)),
+    "max_delivery_count": ("max_delivery_count", checked_integer),
+    "properties": ("properties", _properties),
+}
+"""The field and the validation of each option that is not a text."""

@@ -35,6 +35,7 @@ from .types import (
     Deferral,
     Explanation,
     Lease,
+    LostLease,
     OrderingMode,
     Outcome,
     Rejection,
@@ -263,12 +264,8 @@ class Message(GuardedModel):
         """
         if self.claimed_token is None:
             return None
-        return Lease(
-            queue=self.queue,
-            id=self.id,
-            lock_token=self.claimed_token,
-            lost=self.lease_lost,
-        )
+        kind = LostLease if self.lease_lost else Lease
+        return kind(self.queue, self.id, self.claimed_token)
 
     @property
     def lease_fingerprint(self) -> str | None:

@@ -1,6 +1,7 @@
 """The most common verbs as functions: enqueue, enqueue_many, publish, and their async twins."""
 
 from collections.abc import Iterable
+from functools import cache
 from typing import TYPE_CHECKING, Any, Unpack
 
 from django.apps import apps
@@ -74,6 +75,7 @@ async def apublish(
     return await _messages(using).apublish(topic, data, **options)
 
 
+@cache
 def _messages(using: str | None) -> "MessageManager[Message]":
     """Return the manager; look up the model now, because apps may not be ready at import."""
     message: type[Message] = apps.get_model("django_mqlite", "Message")

@@ -64,11 +64,12 @@ def use_clock(clock: Clock) -> Iterator[Clock]:
 
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-
+MILLISECOND = timedelta(milliseconds=1)
 
 # One day inside the range of datetime, so that both can be shown in every time zone.
 FIRST = datetime.min.replace(tzinfo=UTC) + timedelta(days=1)
 LAST = datetime.max.replace(tzinfo=UTC) - timedelta(days=1)
+_FIRST_MS, _LAST_MS = (FIRST - EPOCH) // MILLISECOND, (LAST - EPOCH) // MILLISECOND
 
 
 @lru_cache(maxsize=1024)  # the messages of a batch share most of their times
@@ -80,10 +81,9 @@ def moment(epoch_ms: int) -> datetime | None:
     """
     if not epoch_ms:
         return None
-    try:
-        return min(max(EPOCH + timedelta(milliseconds=epoch_ms), FIRST), LAST)
-    except OverflowError:
-        return LAST if epoch_ms > 0 else FIRST
+    if _FIRST_MS <= epoch_ms <= _LAST_MS:
+        return EPOCH + MILLISECOND * epoch_ms
+    return LAST if epoch_ms > 0 else FIRST
 
 
 def iso(epoch_ms: int | None) -> str | None:
@@ -106,8 +106,6 @@ Duration = timedelta | int | float
 
 MAX_DURATION_MS = 100 * 366 * 24 * 3_600_000
 """A hundred years. Longer durations are mistakes, and sums could exceed the year 9999."""
-
-MILLISECOND = timedelta(milliseconds=1)
 
 
 def milliseconds(value: Duration, name: str, *, minimum: int = 0) -> int:

@@ -7,7 +7,7 @@ and several times. Names and attributes follow the semantic conventions for mess
 
 import json
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, wraps
 from typing import Any, ParamSpec, TypeVar
 
@@ -32,16 +32,16 @@ def _api() -> Any:
         from opentelemetry.trace.propagation import tracecontext  # noqa: PLC0415
     except ImportError:
         return None
+    run_guarded(trace.get_tracer_provider)  # loads a provider that the environment names
     return trace, context, tracecontext.TraceContextTextMapPropagator()
 
 
 def has_provider() -> bool:
     """Return whether spans are recorded: many projects have the API only as a dependency."""
-    if _api() is None:
+    if (api := _api()) is None:
         return False
-    trace = _api()[0]
-    provider = call_guarded(trace.get_tracer_provider, lambda error: None)
-    return type(provider) is not trace.ProxyTracerProvider
+    # get_tracer_provider() would search the environment at each call, a twentieth of an enqueue.
+    return getattr(api[0], "_TRACER_PROVIDER", True) is not None
 
 
 def _tracer() -> Any:
@@ -49,14 +49,11 @@ def _tracer() -> Any:
     return trace.get_tracer("django_mqlite")
 
 
-def with_trace(message: NewMessage) -> NewMessage:
-    """Return the message with `traceparent` in its properties, if there is a trace.
+def with_trace(message: NewMessage, carrier: Mapping[str, str]) -> NewMessage:
+    """Return the message with the result of current_trace() in its properties.
 
     A `traceparent` that the caller has passed is kept, and nothing is added beyond the limit.
     """
-    carrier = current_trace()
-    if not carrier:
-        return message
     properties = json.loads(message.properties or "{}")
     if "traceparent" in properties:
         return message
@@ -143,15 +140,13 @@ def _inject() -> dict[str, str]:
     return carrier
 
 
-@contextmanager
-def delivery_span(message: Any) -> Iterator[Finish]:
+_NO_SPAN: AbstractContextManager[Finish] = nullcontext(lambda error: None)
+
+
+def delivery_span(message: Any) -> AbstractContextManager[Finish]:
     """Run the block in a span for a delivery; yield the function that records its error."""
     span = call_guarded(lambda: _start(message), lambda error: None) if has_provider() else None
-    if span is None:
-        yield lambda error: None
-        return
-    with _current(span) as finish:
-        yield finish
+    return _NO_SPAN if span is None else _current(span)
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Value types that cross layers: states, leases, outcomes, configuration and statistics."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 from hashlib import sha256
@@ -41,15 +41,23 @@ class OrderingMode(StrEnum):
     STRICT_FIFO = "strict_fifo"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Lease:
+class Lease(NamedTuple):
     """The right to settle one message until it expires."""
 
     queue: str
     id: int
     lock_token: str
-    lost: bool = field(default=False, compare=False)
-    """True once the worker knows that the lease is lost. Read `message.lease` again for updates."""
+
+    @property
+    def lost(self) -> bool:
+        """True once the worker knows of the loss. Read `message.lease` again for updates."""
+        return isinstance(self, LostLease)
+
+
+class LostLease(Lease):
+    """A lease that is known to be lost. It is equal to the lease that it was."""
+
+    __slots__ = ()
 
 
 class NewMessage(NamedTuple):

@@ -50,9 +50,11 @@ def _beside(name: str) -> Path | None:
 def ring(connection: Any) -> None:
     """Touch the doorbell, if there is one."""
     path = doorbell_path(connection)
-    if path is not None:
-        with contextlib.suppress(OSError):
+    try:
+        if path is not None:
             os.utime(path)
+    except OSError:
+        pass  # no process has waited yet
 
 
 IN_ATTRIB = 0x4

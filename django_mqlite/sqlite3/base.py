@@ -99,13 +99,26 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement without Django's cursor; return its rows and its row count."""
+        try:
+            result: tuple[list[Any], int] = self.connection.fetch(
+                _with_named_placeholders(sql), params
+            )
+        except Database.Error:
+            with self.wrap_database_errors:
+                raise
+        return result
+
+    def begin_directly(self) -> None:
+        """Begin a transaction that holds the write lock, without Django's cursor."""
         with self.wrap_database_errors:
-            cursor = Cursor(self.connection)
-            try:
-                cursor.execute(_with_named_placeholders(sql), params)
-                return cursor.fetchall(), cursor.rowcount
-            finally:
-                cursor.close()
+            self.connection.begin()
+
+    def _start_transaction_under_autocommit(self) -> None:
+        if self.transaction_mode == "IMMEDIATE" and self.is_unobserved:
+            self.validate_thread_sharing()
+            self.begin_directly()
+        else:
+            super()._start_transaction_under_autocommit()  # type: ignore[misc]
 
     def _set_autocommit(self, autocommit: bool) -> None:
         """Without autocommit, let the driver begin transactions in `transaction_mode`."""

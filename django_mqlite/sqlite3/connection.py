@@ -81,6 +81,21 @@ class Connection(Database.Connection):  # type: ignore[misc]
     def executescript(self, script: str) -> Any:
         return self.cursor().executescript(script)
 
+    def fetch(self, sql: str, parameters: Any) -> tuple[list[Any], int]:
+        """Execute a statement; return all its rows and its row count."""
+        cannot_wait = self.in_transaction and not self.may_wait
+        cursor = Database.Cursor(self) if cannot_wait else Cursor(self)
+        try:
+            return cursor.execute(sql, parameters).fetchall(), cursor.rowcount
+        except BaseException:
+            cursor.close()
+            self.leave_if_ended()
+            raise
+
+    def begin(self) -> None:
+        """Begin a transaction that holds the write lock."""
+        self.run_as_writer(partial(Database.Cursor(self).execute, "BEGIN IMMEDIATE"))
+
     def commit(self) -> None:
         """Commit; without WAL this may have to wait for readers."""
         try:

@@ -68,6 +68,9 @@ class Statement:
         Text that is not UTF-8 is read again by decode_text(). A statement that writes raises the
         error instead, and its verb is repeated.
         """
+        return self._rows(connection, params)
+
+    def _rows(self, connection: Connection, params: dict[str, Any]) -> list[tuple[Any, ...]]:
         try:
             return self._all(connection, params)
         except Exception as error:
@@ -88,7 +91,7 @@ class Statement:
 
     def one(self, connection: Connection, **params: Any) -> tuple[Any, ...] | None:
         """Execute the statement and return its first row, or None if there is none."""
-        rows = self.all(connection, **params)
+        rows = self._rows(connection, params)
         return rows[0] if rows else None
 
     def value(self, connection: Connection, **params: Any) -> Any:

@@ -31,9 +31,41 @@ def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
         connection.transaction_mode = mode
 
 
-@contextmanager
-def write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
+def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
     """Hold the write lock for one statement, without Django's atomic()."""
+    is_direct = connection.autocommit and getattr(connection, "is_unobserved", False)
+    if is_direct and not connection.connection.in_transaction:
+        return _DirectTransaction(connection)
+    return _write_lock(connection)
+
+
+class _DirectTransaction:
+    """A transaction on the package's engine that bypasses Django, which would only pass it on."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+
+    def __enter__(self) -> tuple[Any, int]:
+        try:
+            self._connection.begin_directly()
+            return self._connection, timing.now_ms()
+        except BaseException:
+            self._connection.rollback()
+            raise
+
+    def __exit__(self, error_class: object, *_: object) -> None:
+        connection = self._connection
+        try:
+            if error_class is None:
+                with connection.wrap_database_errors:
+                    connection.connection.commit()
+        finally:
+            if connection.connection.in_transaction:
+                connection.rollback()
+
+
+@contextmanager
+def _write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
     if not connection.get_autocommit():
         if not _holds_write_lock(connection):
             ACQUIRE_WRITE_LOCK.run(connection)

@@ -27,6 +27,7 @@ def get_model(name: str) -> Any:
 
 M = TypeVar("M", bound=models.Model)
 
+_COLUMNS = dict.fromkeys(MessageRow._fields)
 _TIMES = ("visible_at", "enqueued_at", "expires_at", "locked_at", "locked_until", "finished_at")
 _DOCUMENTS = ("properties", "errors", "result")
 
@@ -45,9 +46,10 @@ def parsed(document: str) -> Any:
 
 
 def _python_values(row: MessageRow) -> dict[str, Any]:
-    values: dict[str, Any] = dict(zip(MessageRow._fields, row, strict=True))
+    values: dict[str, Any] = _COLUMNS.copy()  # faster than a dict that has to grow
+    values.update(zip(MessageRow._fields, row, strict=True))
     for name in _TIMES:
-        values[name] = moment(values[name])
+        values[name] = moment(at) if (at := values[name]) else None
     for name in _DOCUMENTS:
         if values[name] is not None:
             values[name] = parsed(values[name])
@@ -142,8 +144,7 @@ del _DEFAULTS["blocked"]
 
 def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored) -> M:
     """Return the instance of a message that was just stored, without reading its row."""
-    values = {
-        **_DEFAULTS,
+    values = _DEFAULTS | {
         "id": stored.id,
         "queue": new.queue,
         "state": stored.state,

@@ -3,9 +3,8 @@
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import timing
 from ..arguments import checked_ids, checked_integer, checked_text, optional_text
@@ -29,8 +28,7 @@ MAX_BYTES = 64 * 1024 * 1024
 """The default size of the bodies of a claim, because other writers wait while it reads them."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Claim:
+class Claim(NamedTuple):
     """The parameters of a claim. `lock_ms` None means the queue's lock duration.
 
     `at_least_ms` is the minimum for a worker that could not renew a shorter lease in time. After
@@ -49,8 +47,7 @@ Take = Callable[..., list[MessageRow]]
 """A function that claims at most `limit` messages in one statement."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Claimed:
+class Claimed(NamedTuple):
     """Claimed rows. `in_flight_limited`: they count towards their queue's max_in_flight.
 
     `room` is the number of messages that the limits of the queue leave after them.
@@ -310,8 +307,9 @@ class ClaimVerbs(SettleVerbs[M]):
 
     def claimable_limits(self) -> dict[str, QueueLimits]:
         """Return the queues whose messages could be claimed but for their limits. Reads only."""
-        store = for_connection(self.connection)
-        return store.claim.claimable_queues(self.connection, now=timing.now_ms())
+        connection = self.connection
+        store = for_connection(connection)
+        return store.claim.claimable_queues(connection, now=timing.now_ms())
 
     @naming_references
     @retry_with_any_text

@@ -14,7 +14,7 @@ from ..message import Draft, MessageOptions, new_message
 from ..names import suggestion
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
-from ..tracing import traced, with_trace
+from ..tracing import current_trace, traced, with_trace
 from ..transactions import retry_conflicts, write_lock, write_transaction
 from ..types import NewMessage, State
 from .async_twins import async_twin, has_async_twin
@@ -167,7 +167,7 @@ class EnqueueVerbs(Verbs[M]):
         Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, DuplicateConflict, or
         a ValueError or TypeError that names the argument, each before anything is written.
         """
-        new = self._new_message(queue, data, options)
+        new = _new_message(queue, data, options, current_trace())
         stored: Stored | Duplicate | None
         begin = write_lock if new.unique_key is None else write_transaction  # a key may need a lock
         with begin(self.database) as (connection, now):
@@ -192,7 +192,7 @@ class EnqueueVerbs(Verbs[M]):
         result contains a DuplicateConflict in its place. Raises the errors of enqueue().
         """
         queue = checked_text(queue, "queue")
-        new_messages = self._new_messages(queue, items, common)
+        new_messages = _new_messages(queue, items, common)
         stored = self._store_many(queue, new_messages)
         ring_after_commit(self.connection)
         using = self.database
@@ -216,7 +216,7 @@ class EnqueueVerbs(Verbs[M]):
         topic = checked_text(topic, "topic")
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
-        message = self._new_message(topic, data, options)
+        message = _new_message(topic, data, options, current_trace())
         with write_transaction(self.database) as (connection, now):
             queues = _matching_queues(_routes(connection, topic), message, now)
             new_messages = [message._replace(queue=queue) for queue in queues]
@@ -242,7 +242,7 @@ class EnqueueVerbs(Verbs[M]):
         a DuplicateConflict in its place. Raises TopicNotFound, and the errors of enqueue().
         """
         topic = checked_text(topic, "topic")
-        return self._publish_many(topic, self._new_messages(topic, items, common))
+        return self._publish_many(topic, _new_messages(topic, items, common))
 
     apublish_many = async_twin(publish_many)
 
@@ -273,33 +273,6 @@ class EnqueueVerbs(Verbs[M]):
             for batch, results in zip(copies, stored, strict=True)
         ]
 
-    def _new_messages(
-        self, queue: str, items: Iterable[Any], common: MessageOptions
-    ) -> list[NewMessage]:
-        if isinstance(items, str | bytes | Mapping) or not isinstance(items, Iterable):
-            raise TypeError(f"items must be a sequence of messages, not {safe_repr(items)}")
-        return [
-            self._new_message(queue, item.data, {**common, **item.options})
-            if isinstance(item, Draft)
-            else self._new_message(queue, item, common)
-            for item in items
-        ]
-
-    def _new_message(self, queue: str, data: Any, options: MessageOptions) -> NewMessage:
-        for name in options:
-            if name not in OPTIONS:
-                raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
-        settings = get_settings()
-        return with_trace(
-            new_message(
-                queue,
-                data,
-                max_body_bytes=settings.max_body_bytes,
-                encoder=settings.encoder,
-                **options,
-            )
-        )
-
     def _instance_or_conflict(
         self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
     ) -> M | DuplicateConflict:
@@ -315,6 +288,31 @@ class EnqueueVerbs(Verbs[M]):
             message.duplicate = True  # type: ignore[attr-defined]
             return message
         return from_stored(self.model, using, new, stored)
+
+
+def _new_messages(queue: str, items: Iterable[Any], common: MessageOptions) -> list[NewMessage]:
+    if isinstance(items, str | bytes | Mapping) or not isinstance(items, Iterable):
+        raise TypeError(f"items must be a sequence of messages, not {safe_repr(items)}")
+    trace = current_trace()
+    return [
+        _new_message(queue, item.data, {**common, **item.options}, trace)
+        if isinstance(item, Draft)
+        else _new_message(queue, item, common, trace)
+        for item in items
+    ]
+
+
+def _new_message(
+    queue: str, data: Any, options: MessageOptions, trace: Mapping[str, str]
+) -> NewMessage:
+    for name in options:
+        if name not in OPTIONS:
+            raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
+    settings = get_settings()
+    message = new_message(
+        queue, data, max_body_bytes=settings.max_body_bytes, encoder=settings.encoder, **options
+    )
+    return with_trace(message, trace) if trace else message
 
 
 def _routes(connection: Any, topic: str) -> list[Route]:

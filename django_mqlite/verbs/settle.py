@@ -148,14 +148,13 @@ def _complete(
     completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
     store = for_connection(connection)
     results = store.settle.complete(connection, completions, now=now)
-    using = connection.alias
+    using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
     has_listeners = signals.message_completed.has_listeners()
     for lease, result in results.items():
         if result.repeated:
             continue
         message = settlements[lease].message
-        message.state = State.COMPLETED
-        message.finished_at = moment(now)
+        message.state, message.finished_at = state, finished_at
         if has_listeners:
             send_after_commit(
                 using,
