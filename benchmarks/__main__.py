@@ -31,12 +31,19 @@ NOT_SCENARIOS = {
         "settings",
         "soak",
     ),
-    *("peer_packages", "peer_scripts", "urls", "writer"),
+    *("peer_packages", "peer_scripts", "revision_process", "urls", "writer"),
 }
 
 
-BY_NAME_ONLY = {"peers", "postgresql", "postgresql_bloat", "postgresql_peers", "slow_disk"}
-"""Scenarios that need the network or PostgreSQL."""
+BY_NAME_ONLY = {
+    "peers",
+    "postgresql",
+    "postgresql_bloat",
+    "postgresql_peers",
+    "revisions",
+    "slow_disk",
+}
+"""Scenarios that need the network, PostgreSQL or Git."""
 
 MAX_LOAD = 0.5
 QUIET_TIMEOUT = 180

@@ -139,7 +139,8 @@ def drain_peer(peer: Peer, level: str) -> Drained:
             return Drained(rate=0.0)
     locked = done.stderr.count("sqlite3.OperationalError: database is locked")
     if done.returncode:
-        print(f"{peer.script} at {level} failed:\n{done.stderr[-2000:]}", file=sys.stderr)
+        if not locked:  # the table reports that reason
+            print(f"{peer.script} at {level} failed:\n{done.stderr[-2000:]}", file=sys.stderr)
         return Drained(rate=0.0, locked=locked)
     return Drained(rate=float(done.stdout.splitlines()[-1]), locked=locked)
 
