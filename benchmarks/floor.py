@@ -111,15 +111,18 @@ class Floor:
         return [(row[0], row[11], row[1]) for row in self._driver.execute(CLAIM, values).fetchall()]
 
     def _complete(self, leases: list[BareLease]) -> None:
-        now, encoded = now_ms(), json.dumps(leases)
-        receipts = {
-            "leases": encoded,
+        now = now_ms()
+        values = {
+            "tokens": json.dumps({id: token for id, token, _ in leases}),
+            "queue": leases[0][2],
+            "retain": None,
+            "now": now,
             "verb": "complete",
             "arguments": "",
             "expires_at": now + settle.RECEIPT_LIFE_MS,
         }
-        completed = self._driver.execute(COMPLETE, {"leases": encoded, "now": now}).fetchall()
-        self._driver.execute(WRITE_RECEIPTS, receipts)
+        completed = self._driver.execute(COMPLETE, values).fetchall()
+        self._driver.execute(WRITE_RECEIPTS, values)
         if len(completed) != len(leases):
             raise RuntimeError(f"completed {len(completed)} messages, expected {len(leases)}")
 

@@ -94,8 +94,8 @@ def _leased_messages(connection: Any, leases: Sequence[Lease]) -> list[LeasedMes
 def settle(connection: Any, settlements: Sequence[Settlement], *, now: int) -> list[bool]:
     """Settle each delivery by its outcome; return for each whether its lease was still held.
 
-    All completions are one statement. Nothing is written for a lost lease. Repeating a settle that
-    succeeded returns True and sends no signal.
+    The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
+    settle that succeeded returns True and sends no signal.
     """
     leases = [settlement.message.lease for settlement in settlements]
     completions = {
@@ -299,7 +299,7 @@ class SettleVerbs(Verbs[M]):
     @naming_references
     @retry_conflicts
     def complete_many(self, messages: Sequence[Any]) -> list[bool]:
-        """Complete the messages in one statement; return for each whether its lease was still held.
+        """Complete the messages in one commit; return for each whether its lease was still held.
 
         Repeating the call within 30 minutes returns True again and changes nothing. Raises
         ValueError for messages of another database.

@@ -683,3 +683,15 @@ def test_lease_with_text_after_a_nul_settles_nothing(client, field):
 
     assert refusal == (409, "lock_lost")
     assert client.call("Stats", queue=queue)["locked"] == 1
+
+
+def test_batch_with_thousands_of_tokens_for_one_message_completes_by_the_valid_one(client):
+    queue = client.queue()
+    client.send(queue, b"")
+    message = client.receive_one(queue)
+    tokens = [message["lock_token"], *map(str, range(2_000))]
+    items = [{"seq_number": message["seq_number"], "lock_token": token} for token in tokens]
+
+    results = client.call("CompleteBatch", queue=queue, messages=items)["results"]
+
+    assert [result["ok"] for result in results] == [True] + [False] * 2_000

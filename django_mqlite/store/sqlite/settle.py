@@ -1,7 +1,8 @@
 """Complete, abandon, reject, defer and renew, with the receipts that make retries safe."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 
 from ...timing import backoff_ms
 from ...types import Completion, Lease, State
@@ -14,21 +15,25 @@ WRITE_RECEIPTS = Statement(
     """
     INSERT INTO mqlite_settlement_receipts
            (message, lock_token, queue, verb, arguments, expires_at)
-    SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), json_extract(value, '$[2]'),
-           %(verb)s, %(arguments)s, %(expires_at)s
-      FROM json_each(%(leases)s)
-     WHERE true
+    SELECT CAST(key AS INTEGER), value, %(queue)s, %(verb)s, %(arguments)s, %(expires_at)s
+      FROM json_each(%(tokens)s)
     """,
 )
+
+
+def _tokens(leases: Iterable[Lease]) -> str:
+    """Return the JSON object from id to token, which SQLite reads without json_extract()."""
+    return json.dumps({lease.id: lease.lock_token for lease in leases})
 
 
 def write_receipts(
     connection: Connection, leases: Sequence[Lease], verb: str, arguments: str, *, now: int
 ) -> None:
-    """Record that `verb` settled these leases with these arguments."""
+    """Record that `verb` settled these leases of one queue with these arguments."""
     WRITE_RECEIPTS.run(
         connection,
-        leases=encode_leases(leases),
+        queue=leases[0].queue,
+        tokens=_tokens(leases),
         verb=verb,
         arguments=arguments,
         expires_at=now + RECEIPT_LIFE_MS,
@@ -109,22 +114,19 @@ def lines_in_use(connection: Connection, ids: Sequence[int]) -> set[int]:
     return set()
 
 
+RETENTION = """coalesce(%(retain)s,
+                    (SELECT retain_completed_ms FROM mqlite_queues WHERE name = %(queue)s))"""
+"""The time for which a completed message is kept: that of the completion, or of its queue."""
+
 # A single message is completed as a batch of one, so there is one statement and one query plan.
-# A completion may set how long its message is kept; otherwise the queue decides. The token, state
-# and deadline are checked on the row that is deleted, not only in the sub-select: with several
-# writers only that row is checked again after a wait.
 COMPLETE = Statement(
     """
     DELETE FROM mqlite_messages NOT INDEXED
-     WHERE (id, lock_token) IN (
-               SELECT m.id, json_extract(lease.value, '$[1]')
-                 FROM json_each(%(leases)s) AS lease
-                CROSS JOIN mqlite_messages AS m NOT INDEXED
-                   ON m.id = json_extract(lease.value, '$[0]')
-                 JOIN mqlite_queues AS q ON q.name = m.queue
-                WHERE m.queue = json_extract(lease.value, '$[2]')
-                  AND coalesce(json_extract(lease.value, '$[3]'), q.retain_completed_ms) = 0)
-       AND state = 'locked' AND locked_until > %(now)s
+     WHERE (id, lock_token) IN (SELECT CAST(key AS INTEGER), value FROM json_each(%(tokens)s))
+       AND queue = %(queue)s AND state = 'locked' AND locked_until > %(now)s
+       AND """
+    + RETENTION
+    + """ = 0
     RETURNING id
     """,
 )
@@ -135,14 +137,13 @@ RETAIN = Statement(
        SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + done.retain,
            result = done.result, lock_token = NULL, locked_until = 0
       FROM (SELECT m.id AS completed, json_extract(lease.value, '$[1]') AS token,
-                   coalesce(json_extract(lease.value, '$[3]'), q.retain_completed_ms) AS retain,
-                   json_extract(lease.value, '$[4]') AS result
+                   json_extract(lease.value, '$[2]') AS result, """
+    + RETENTION
+    + """ AS retain
               FROM json_each(%(leases)s) AS lease
              CROSS JOIN mqlite_messages AS m NOT INDEXED
-                ON m.id = json_extract(lease.value, '$[0]')
-              JOIN mqlite_queues AS q ON q.name = m.queue
-             WHERE m.queue = json_extract(lease.value, '$[2]')) AS done
-     WHERE id = done.completed AND lock_token = done.token
+                ON m.id = json_extract(lease.value, '$[0]')) AS done
+     WHERE id = done.completed AND lock_token = done.token AND queue = %(queue)s
        AND state = 'locked' AND locked_until > %(now)s AND done.retain > 0
     RETURNING id
     """,
@@ -156,27 +157,29 @@ def complete(
 
     A lost lease does not affect the others.
     """
-    # The statements return ids, so a batch contains each message only once.
-    batch = {lease.id: (lease, completion) for lease, completion in completions.items()}
-    entries = [
-        (lease.id, lease.lock_token, lease.queue, completion.retain_ms, completion.result)
-        for lease, completion in batch.values()
-    ]
-    encoded = json.dumps(entries)
-    keeps_all = all(completion.retain_ms for completion in completions.values())
-    ids = [] if keeps_all else COMPLETE.all(connection, leases=encoded, now=now)
-    if len(ids) < len(batch):
-        ids += RETAIN.all(connection, leases=encoded, now=now)
-    completed = [batch.pop(id)[0] for (id,) in ids]
-    if completed:
-        write_receipts(connection, completed, "complete", "", now=now)
-    results = dict.fromkeys(completed, SettleResult(State.COMPLETED))
-    if missed := [lease for lease, _ in batch.values()]:
+    leases = list(completions)
+    if len({lease.id for lease in leases}) < len(leases):  # the statements identify them by id
+        current = held(connection, leases)
+        leases = [lease for lease in leases if lease in current]
+    batches: defaultdict[tuple[str, int | None], dict[int, Lease]] = defaultdict(dict)
+    for lease in leases:
+        batches[lease.queue, completions[lease].retain_ms][lease.id] = lease
+    results: dict[Lease, SettleResult] = {}
+    for (queue, retain), batch in batches.items():
+        values = {"queue": queue, "retain": retain, "now": now}
+        ids = [] if retain else COMPLETE.all(connection, tokens=_tokens(batch.values()), **values)
+        if len(ids) < len(batch):
+            kept = [
+                (id, lease.lock_token, completions[lease].result) for id, lease in batch.items()
+            ]
+            ids += RETAIN.all(connection, leases=json.dumps(kept), **values)
+        if completed := [batch[id] for (id,) in ids]:
+            write_receipts(connection, completed, "complete", "", now=now)
+            results |= dict.fromkeys(completed, SettleResult(State.COMPLETED))
+    if len(results) < len(completions):
+        missed = [lease for lease in completions if lease not in results]
         repeated = replayed(connection, missed, "complete", "", now=now)
         results |= dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
-    if len(entries) < len(completions):
-        others = completions.keys() - {*completed, *missed}
-        results |= complete(connection, {lease: completions[lease] for lease in others}, now=now)
     return results
 
 
