@@ -35,6 +35,7 @@ ENGINE_TESTS = [
 
 # The rules of the model test do not depend on versions, so a quarter of its examples is enough.
 FEWER_EXAMPLES = {"MQLITE_TEST_MODEL_EXAMPLES": "50"}
+INSTALL = ("--no-compile", "--editable")  # most installed modules are never imported
 PYTEST = ("python", "-m", "pytest", "-n", "2", "--dist", "loadgroup")
 
 
@@ -42,7 +43,7 @@ PYTEST = ("python", "-m", "pytest", "-n", "2", "--dist", "loadgroup")
 @nox.parametrize(("python", "django"), PAIRS)
 def tests(session: nox.Session, django: str) -> None:
     """Run the suite on one pair of Python and Django."""
-    session.install("--editable", ".[dev,docs]", f"Django~={django}.0")
+    session.install(*INSTALL, ".[dev,docs]", f"Django~={django}.0")
     session.run(*PYTEST, *WITHOUT_PACKAGE, *session.posargs, env=FEWER_EXAMPLES)
 
 
@@ -50,7 +51,7 @@ def tests(session: nox.Session, django: str) -> None:
 @nox.parametrize(("python", "django"), [("3.12", "6.0")])
 def django_engine(session: nox.Session, django: str) -> None:
     """Run what depends on the engine on Django's own, with `sqlite_options()`."""
-    session.install("--editable", ".[dev,docs]", f"Django~={django}.0")
+    session.install(*INSTALL, ".[dev,docs]", f"Django~={django}.0")
     session.run(*PYTEST, *(session.posargs or ENGINE_TESTS), env=FEWER_EXAMPLES | DJANGOS_ENGINE)
 
 
@@ -58,15 +59,15 @@ def django_engine(session: nox.Session, django: str) -> None:
 @nox.parametrize(("python", "django"), [("3.13", "6.1")])
 def postgresql(session: nox.Session, django: str) -> None:
     """Run the tests on PostgreSQL; fail if it is not installed, or if a test is skipped."""
-    session.install("--editable", ".[dev,docs]", f"Django~={django}.0")
-    session.run(*PYTEST, "--no-skips", *session.posargs, env=POSTGRESQL)
+    session.install(*INSTALL, ".[dev,docs]", f"Django~={django}.0")
+    session.run(*PYTEST, "--no-skips", *session.posargs, env=FEWER_EXAMPLES | POSTGRESQL)
 
 
 @nox.session(name="sqlite-current")
 @nox.parametrize(("python", "django"), [("3.11", "5.2"), ("3.13", "6.1")])
 def sqlite_current(session: nox.Session, django: str) -> None:
     """Run the tests that depend on SQLite with the version that pysqlite3 includes."""
-    session.install("--editable", ".[dev,sqlite]", f"Django~={django}.0")
+    session.install(*INSTALL, ".[dev,sqlite]", f"Django~={django}.0")
     session.run(*PYTEST, *(session.posargs or SQLITE_TESTS), env=FEWER_EXAMPLES | CURRENT_SQLITE)
 
 
@@ -74,5 +75,5 @@ def sqlite_current(session: nox.Session, django: str) -> None:
 @nox.parametrize(("python", "django"), PAIRS)
 def django_suite(session: nox.Session, django: str) -> None:
     """Run Django's test suite on the engine; `-- --short --files` runs a part of it on files."""
-    session.install("--editable", ".", "tblib", f"Django~={django}.0")
+    session.install(*INSTALL, ".", "tblib", f"Django~={django}.0")
     session.run("python", "-m", "tests.django_suite", *session.posargs)

@@ -1,5 +1,6 @@
 """Fixtures and settings of every test."""
 
+import gc
 import os
 import sqlite3
 from collections.abc import Callable
@@ -51,6 +52,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Deselect the tests that are for the other kind of database."""
     config.hook.pytest_deselected(items=list(filterfalse(is_for_this_database, items)))
     items[:] = filter(is_for_this_database, items)
+
+
+def pytest_collection_finish() -> None:
+    """Keep the collected tests out of garbage collections, which would traverse all of them."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

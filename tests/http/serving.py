@@ -7,7 +7,9 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import dataclass, field
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -67,8 +69,11 @@ class Server:
         def is_ready() -> bool:
             assert self.popen.poll() is None, self.output
             try:
-                return httpx.get(f"{self.url}/healthz").text == "ok"
-            except httpx.TransportError:
+                # Not httpx.get(), which loads all certificates at each call.
+                with closing(HTTPConnection("127.0.0.1", self.port, timeout=5)) as connection:
+                    connection.request("GET", httpx.URL(f"{self.url}/healthz").path)
+                    return connection.getresponse().read() == b"ok"
+            except OSError:
                 return False
 
         wait_until(is_ready, f"the {self.kind} server to start")
