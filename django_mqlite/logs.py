@@ -54,15 +54,19 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
     if record.exc_info:
         with suppress(Exception):  # errors are foreign code; the log handler reports it
             parts = format_exception(*record.exc_info)
-            escaped = [
-                "\n".join(map(printable, part.split("\n")))
-                if part[0].isspace()  # a frame, or the sentence between two errors
-                else printable(part[:-1]) + "\n"
-                for part in parts
-            ]
-            if escaped != parts:
-                record.exc_text = "".join(escaped).rstrip()
+            if (escaped := escaped_traceback(parts)) != "".join(parts).rstrip():
+                record.exc_text = escaped
     return True
+
+
+def escaped_traceback(parts: list[str]) -> str:
+    """Join the result of format_exception(), with control characters escaped."""
+    return "".join(
+        "\n".join(map(printable, part.split("\n")))
+        if part[0].isspace()  # a frame, or the sentence between two errors
+        else printable(part[:-1]) + "\n"
+        for part in parts
+    ).rstrip()
 
 
 def configure_default_logging() -> None:

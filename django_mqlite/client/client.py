@@ -38,8 +38,9 @@ class Client(Operations):
     ) -> None:
         url = url or os.environ.get("MQLITE_ENDPOINT", "")
         if not url.startswith(("http://", "https://")):
+            address = url.rpartition("@")[2]  # mqlite's own addresses begin with a token
             raise ValueError(
-                f"Invalid address of a broker {url!r}: pass a URL such as "
+                f"Invalid address of a broker {address!r}: pass a URL such as "
                 "http://127.0.0.1:6754, or set MQLITE_ENDPOINT."
             )
         key = key or os.environ.get("MQLITE_TOKEN", "")

@@ -1,6 +1,7 @@
 """Errors on the wire: a status, a code and a sentence for each exception."""
 
 from collections.abc import Callable, Mapping
+from traceback import format_exception
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -20,6 +21,7 @@ from ..exceptions import (
     TopicNotFound,
 )
 from ..guard import get_logger
+from ..logs import escaped_traceback
 
 logger = get_logger("django_mqlite.http")
 
@@ -91,7 +93,9 @@ def refusal_of(error: Exception) -> Refusal:
         return Refusal(status, code, MESSAGES.get(type(error), str)(error))
     if isinstance(error, ValueError):
         return invalid_argument(str(error))
-    logger.error("a request failed: %s", type(error).__name__, exc_info=error)
+    # Not as exc_info: error trackers send the variables of its frames, such as keys and bodies.
+    traceback = escaped_traceback(format_exception(error))
+    logger.error("a request failed: %s\n%s", type(error).__name__, traceback)
     if isinstance(error, Error):
         return Refusal(500, "internal", f"The database failed: {str(error).rstrip('.')}.")
     if isinstance(error, MqliteError | ImproperlyConfigured):

@@ -3,7 +3,7 @@
 import hmac
 import os
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
@@ -47,7 +47,7 @@ class Keyring:
     """The root tokens, or no authentication if `is_open` is true."""
 
     using: str
-    tokens: tuple[bytes, ...] = ()
+    tokens: tuple[bytes, ...] = field(default=(), repr=False)
     is_open: bool = False
 
     @property

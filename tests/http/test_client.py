@@ -545,3 +545,8 @@ def test_client_without_its_library_says_what_to_install():
     )
 
     assert "pip install 'django-mqlite[client]'" in done.stderr
+
+
+def test_error_for_an_address_with_a_token_omits_the_token():
+    with pytest.raises(ValueError, match="of a broker 'host:6754'"):
+        Client("mqlite://secret@host:6754")

@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from django_mqlite.http.errors import refusal_of
+from django_mqlite.http.keys import Keyring
 from tests.http.serving import Client, b64, lease_of
 from tests.http.test_additions import OwnClient
 
@@ -142,3 +144,18 @@ def test_redrive_without_groups_names_the_dead_letter(client, names):
     assert response.json()["code"] == "group_required"
     assert f"#{lease_of('', received)['seq_number']}" in response.json()["message"]
     assert not PYTHON.search(response.json()["message"])
+
+
+def test_log_of_an_internal_error_has_a_traceback_but_no_variables(caplog):
+    with pytest.raises(KeyError) as raised:
+        raise KeyError("broken")
+
+    refusal_of(raised.value)
+
+    (record,) = caplog.records
+    assert "Traceback" in record.getMessage()
+    assert record.exc_info is None
+
+
+def test_representation_of_a_keyring_has_no_token():
+    assert "secret" not in repr(Keyring(using="default", tokens=(b"secret",)))
