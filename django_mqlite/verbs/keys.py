@@ -38,6 +38,9 @@ USE_INTERVAL_MS = 60_000
 _cache: dict[tuple[str, str], tuple[int, Any]] = {}
 """The keys that were read, by database and digest, with the time at which they were read."""
 
+_recorded_at: dict[tuple[str, str], int] = {}
+"""The last attempt to record the use of each key, which may have waited for a lock in vain."""
+
 
 class NewKey(NamedTuple):
     """An access key that was just created, and its secret, which cannot be read again."""
@@ -138,9 +141,10 @@ class KeyVerbs(Verbs[M]):
         """
         now = timing.now_ms()
         last = 0 if key.last_used_at is None else epoch_ms(key.last_used_at)
-        if now - last < USE_INTERVAL_MS:
+        if now - max(last, _recorded_at.get((self.database, key.digest), 0)) < USE_INTERVAL_MS:
             return
-        key.last_used_at = timing.moment(now)  # the instance in the cache: do not try again at once
+        _recorded_at[self.database, key.digest] = now
+        key.last_used_at = timing.moment(now)
         try:
             with write_transaction(self.database) as (connection, now):
                 store = for_connection(connection)

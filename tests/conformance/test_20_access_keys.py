@@ -275,11 +275,13 @@ def test_use_that_another_process_recorded_is_not_recorded_again(created, clock)
 
 
 @pytest.mark.rule("20.4")
-def test_database_that_cannot_be_written_refuses_no_key(created, caplog):
+def test_database_that_cannot_be_written_refuses_no_key(created, clock, caplog):
     with read_only():
         assert authenticated(created.secret) == created.key
+        clock.advance(59)
+        assert authenticated(created.secret) == created.key
 
-    assert "the use of access key shop was not recorded" in caplog.text
+    assert caplog.text.count("the use of access key shop was not recorded") == 1
 
 
 # 20.5
