@@ -137,6 +137,8 @@ class _Translator:
         while (operator := self._operator(precedence)) is not None:
             is_negated, name = operator
             right = self._expression(PRECEDENCE[name] + 1)
+            if self._next.kind == "operator" and self._next.text == "..":
+                unsupported(UNSUPPORTED[".."])
             left = limited(binary(name, left, right))
             if is_negated:
                 left = negated(left)

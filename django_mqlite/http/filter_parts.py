@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, NoReturn
 
+from ..filters import compiled
 from .filter_tokens import MAX_INTEGER
 
 MAX_TRANSLATION = 16_384
@@ -158,7 +159,20 @@ def _chain(name: str, terms: tuple[Part, ...]) -> str:
 def _text_operator(name: str, left: Part, right: Part) -> Part:
     require(left, ("string",), name)
     require(right, ("string",), name)
+    if name == "matches" and right.literal is not None:
+        _check_pattern(right)
     return Part(f"{left.operand}.{name}({right.cel})", "bool")
+
+
+def _check_pattern(pattern: Part) -> None:
+    """Raise ValueError for a pattern with which the filter would fail for every message."""
+    program = compiled(f'"".matches({pattern.cel})')
+    try:
+        program.execute({})
+    except Exception as error:
+        raise ValueError(
+            f"In the filter, {pattern.literal!r} is not a valid regular expression."
+        ) from error
 
 
 def _membership(left: Part, right: Part) -> Part:
@@ -175,6 +189,8 @@ def _family(kind: str) -> str:
 def _comparison(name: str, left: Part, right: Part) -> Part:
     families = {_family(left.kind), _family(right.kind)} - {"any", "nil"}
     ordered = name not in ("==", "!=")
+    if ordered and left.kind == "bool" and not left.is_operand:
+        unsupported("a chained comparison")
     if len(families) > 1 or (ordered and families - {"number", "string", "time", "duration"}):
         raise ValueError(f"A filter cannot compare {left.kind} {name} {right.kind}.")
     return Part(f"{left.operand} {name} {right.operand}", "bool", is_operand=False)

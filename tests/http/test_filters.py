@@ -58,3 +58,20 @@ def test_filter_that_cannot_be_translated_is_refused_by_name(client):
     assert response.status_code == 400
     assert response.json()["code"] == "invalid_argument"
     assert "the pipe |" in response.json()["message"]
+
+
+@pytest.mark.parametrize(
+    ("expression", "named"),
+    [
+        ('subject matches "("', "not a valid regular expression"),
+        ("body_size in 1..10", "the range operator"),
+        ("1 < body_size < 10", "a chained comparison"),
+    ],
+)
+def test_refusal_of_a_filter_names_the_cause(client, expression, named):
+    request = {"topic": client.new_name(), "name": client.new_name()}
+
+    response = client.post("Subscribe", request | {"filter": {"expr": expression}})
+
+    assert response.status_code == 400
+    assert named in response.json()["message"]
