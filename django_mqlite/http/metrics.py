@@ -4,6 +4,7 @@
 --metrics-port. The names that begin with `mqlite_` are those of mqlite.
 """
 
+import re
 from collections import Counter as Count
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
@@ -319,12 +320,18 @@ def _histogram(name: str, text: str, totals: Mapping[str, DurationTotals]) -> Me
     return family
 
 
+# mqlite's metrics are written in its notation, for clients that compare lines.
+WHOLE_VALUE = re.compile(rb"^(mqlite_\S+ \d+)\.0$", re.MULTILINE)
+RPC_BUCKET = re.compile(rb'\{le="([^"]+?)(?:\.0)?",(rpc="[^"]+")\}')
+
+
 def render(using: str) -> bytes:
     """Return the metrics in Prometheus' text format, version 0.0.4."""
     registry = CollectorRegistry()
     registry.register(DatabaseCollector(using))
     registry.register(process_counts)
-    return generate_latest(registry)
+    text = WHOLE_VALUE.sub(rb"\1", generate_latest(registry))
+    return RPC_BUCKET.sub(rb'{\2,le="\1"}', text)
 
 
 @never_cache

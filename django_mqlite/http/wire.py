@@ -355,6 +355,8 @@ def _object(pairs: _Pairs, kind: Any) -> Any:
             members[name] = _value(item, field_kind)
         elif name not in fields:
             members[name] = None  # msgspec refuses the unknown field
+        elif field_kind not in (str, int):  # Go keeps an earlier string or number
+            members.pop(name, None)
     return members
 
 
@@ -377,17 +379,19 @@ def _zero(kind: Any) -> Any:
 
 
 def _bytes_of(text: str) -> bytes:
+    text = text.replace("\r", "").replace("\n", "")
+    if len(text) % 4 or text.endswith("==="):
+        raise ValueError("Invalid base64: incorrect padding.")
     try:
-        return b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
+        return b64decode(text, validate=True)
     except ValueError as error:
         raise ValueError(f"Invalid base64: {error}.") from error
 
 
 def _bytes_of_numbers(numbers: list[Any]) -> bytes:
-    try:
-        return bytes(0 if number is None else number for number in numbers)
-    except TypeError as error:
-        raise ValueError("A body must be base64, or an array of numbers from 0 to 255.") from error
+    if not all(number is None or type(number) is int for number in numbers):
+        raise ValueError("A body must be base64, or an array of numbers from 0 to 255.")
+    return bytes(number or 0 for number in numbers)
 
 
 def _text(text: str) -> str:

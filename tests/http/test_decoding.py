@@ -18,6 +18,7 @@ ACCEPTED = [
     # the last of equal keys counts
     (b'{"queue":"a","queue":"b"}', {"queue": "b"}),
     (b'{"queue":"a","Queue":"b"}', {"queue": "b"}),
+    (b'{"messages":[{}],"messages":null}', {"bodies": []}),
     # bodies
     (b'{"messages":[{"body":"YQ\\n=\\r\\n="}]}', {"bodies": [b"a"]}),
     (b'{"messages":[{"body":[97,null,255]}]}', {"bodies": [b"a\x00\xff"]}),
@@ -92,3 +93,9 @@ def test_invalid_body_is_an_invalid_argument(client, body):
 @pytest.mark.parametrize("method", ["ListQueues", "ListSubscriptions", "Status"])
 def test_some_rpcs_do_not_read_their_body(client, method):
     assert client.post(method, b"anything").status_code == 200
+
+
+@pytest.mark.parametrize("body", [b"[true]", b'"YWJj="', b'"YWJj===="'])
+def test_body_that_only_python_would_decode_is_refused(body):
+    with pytest.raises(ValueError, match="base64"):
+        wire.Decoder(wire.SendRequest)(b'{"messages":[{"body":%s}]}' % body)

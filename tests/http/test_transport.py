@@ -148,10 +148,11 @@ def test_metrics_have_the_names_of_mqlite(client):
     response = client.http.get(client.url + "/metrics", headers=client.headers)
 
     assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
-    assert f'mqlite_queue_messages{{queue="{queue}",state="active"}} 0.0' in response.text
+    assert f'mqlite_queue_messages{{queue="{queue}",state="active"}} 0\n' in response.text
     assert 'mqlite_rpc_duration_seconds_count{rpc="QueueService/Complete"}' in response.text
     assert "_created" not in response.text
-    assert f'mqlite_messages_completed_total{{queue="{queue}"}} 1.0' in response.text
+    assert f'mqlite_messages_completed_total{{queue="{queue}"}} 1\n' in response.text
+    assert '_bucket{rpc="QueueService/Send",le="1"} ' in response.text
 
 
 def test_every_response_allows_every_origin_while_there_is_authentication(client):

@@ -245,7 +245,7 @@ def test_view_returns_prometheus_text(queue):
     response = metrics(get(authorization=f"Bearer {secret}"))
 
     assert response["Content-Type"] == "text/plain; version=0.0.4; charset=utf-8"
-    assert b'mqlite_queue_total{queue="jobs"} 0.0' in response.content
+    assert b'mqlite_queue_total{queue="jobs"} 0\n' in response.content
     assert "no-store" in response["Cache-Control"]
 
 
