@@ -279,13 +279,13 @@ def sentry_events(monkeypatch):
         def capture_envelope(self, envelope):
             events.append(envelope.get_event())
 
-    def init(dsn):
+    def init(**options):
         real_init(
-            dsn=dsn,
+            **options,
             transport=Recorder,
             default_integrations=False,
             auto_enabling_integrations=False,
-            integrations=[LoggingIntegration()],
+            integrations=[LoggingIntegration(event_level=logging.ERROR)],
         )
 
     real_init = sentry_sdk.init
@@ -317,16 +317,19 @@ def test_dead_letter_is_one_event_in_sentry(failing_task, sentry_events):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_dead_letter_is_one_mail_to_the_admins(failing_task, admins, mailoutbox):
+def test_dead_letter_is_one_mail_to_the_admins(failing_task, admins, mailoutbox, monkeypatch):
     names: dict = {}
+    exec(block("alerts", "ThreadPoolExecutor"), names)
+    monkeypatch.setitem(sys.modules, "shop", SimpleNamespace(logs=SimpleNamespace(**names)))
     exec(block("alerts", "LOGGING"), names)
-    logger = logging.getLogger("django_mqlite")
-    before = (list(logger.handlers), logger.level, logger.propagate)
+    for logger in map(logging.getLogger, names["LOGGING"]["loggers"]):
+        monkeypatch.setattr(logger, "handlers", [])
+        monkeypatch.setattr(logger, "level", logger.level)
+        monkeypatch.setattr(logger, "propagate", logger.propagate)
     logging.config.dictConfig(names["LOGGING"])
-    try:
-        failing_task(retries=True)
-    finally:
-        logger.handlers, logger.level, logger.propagate = before
+
+    failing_task(retries=True)
+    names["sender"].shutdown()
 
     (mail,) = mailoutbox
     assert mail.to == names["ADMINS"] == [admins]
