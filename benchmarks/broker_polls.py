@@ -41,12 +41,17 @@ def run() -> list[Row]:
             with waiting_polls(port, polls) as client:
                 wait_until(partial(has_connections, broker, polls), client)
                 Event().wait(1.0)
+                waiting = busy(broker, rate=0)  # before the first poll times out
                 pairs = [(measure_start(client), commit()) for _ in range(TIMES)]
                 answers, commits = map(list, zip(*pairs, strict=True))
                 rows += [
                     {"name": f"commit to answer, {polls} polls", **percentiles(answers)},
                     {"name": "a bare commit at FULL, measured alternately", **percentiles(commits)},
-                    {"name": f"{polls} idle polls", "CPU %": busy(broker, rate=0)},
+                    {"name": f"{polls} idle polls, while they wait", "CPU %": waiting},
+                    {
+                        "name": f"{polls} idle polls, each repeated after 20 s",
+                        "CPU %": busy(broker, rate=0),
+                    },
                     {
                         "name": f"{polls} idle polls, {COMMITS_PER_SECOND} other commits/s",
                         "CPU %": busy(broker, rate=COMMITS_PER_SECOND),

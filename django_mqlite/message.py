@@ -337,4 +337,4 @@ _CHECKS: Mapping[str, tuple[str, Callable[[Any, str], Any]]] = {
     "max_delivery_count": ("max_delivery_count", checked_integer),
     "properties": ("properties", _properties),
 }
-"""The field and the validation of each option that is not a text."""
+"""The field and the validation of each option that is not a string."""

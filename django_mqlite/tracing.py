@@ -40,7 +40,7 @@ def has_provider() -> bool:
     """Return whether spans are recorded: many projects have the API only as a dependency."""
     if (api := _api()) is None:
         return False
-    # get_tracer_provider() would search the environment at each call, a twentieth of an enqueue.
+    # get_tracer_provider() is slow without a provider, because it searches the environment.
     return getattr(api[0], "_TRACER_PROVIDER", True) is not None
 
 

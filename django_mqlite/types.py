@@ -55,7 +55,7 @@ class Lease(NamedTuple):
 
 
 class LostLease(Lease):
-    """A lease that is known to be lost. It is equal to the lease that it was."""
+    """A lease that is known to be lost. It compares equal to the original lease."""
 
     __slots__ = ()
 

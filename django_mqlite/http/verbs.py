@@ -60,7 +60,7 @@ RECEIVE_AND_DELETE = 1
 """The receive mode without a lease; any other value means a lease."""
 
 
-@dataclass(slots=True, kw_only=True)  # not frozen, which is slow to create
+@dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create
 class Context:
     """The database, the key and the broker's state, which an RPC needs besides its request."""
 
@@ -150,17 +150,18 @@ def can_send_together(request: Any, context: Context) -> bool:
         and len(request.messages) == 1
         and len(request.messages[0].body) <= MAX_MERGED_BYTES
         and not (request.scheduled_enqueue_time_ms or request.ttl_ms or context.trace)
+        and not has_provider()
     )
 
 
 def send_together(calls: list[tuple[wire.SendRequest, Context]]) -> list[wire.SendResponse | None]:
     """Store the messages of requests to one queue in one statement; return their responses.
 
-    None means that the message was not stored: send() then finds the answer to its request.
+    None means that the message was not stored: the caller retries it with send().
     """
     first, context = calls[0]
     unsent: list[wire.SendResponse | None] = [None] * len(calls)
-    if runs_foreign_code() or has_provider():  # an error after the commit, or a span for each
+    if runs_foreign_code():  # which could raise after the commit
         return unsent
     messages = [request.messages[0] for request, _ in calls]
     try:
@@ -296,7 +297,7 @@ def _properties(properties: Any) -> dict[str, str]:
 def lease_of(queue: str, item: Any) -> Lease:
     """Return the lease that a request or an item of a batch names.
 
-    A text with NUL matches no lease: PostgreSQL would reject it, and SQLite would cut it off.
+    A string with NUL matches no lease: PostgreSQL would reject it, and SQLite would truncate it.
     """
     if "\0" in queue + item.lock_token:
         return Lease(queue="", id=item.seq_number, lock_token="")

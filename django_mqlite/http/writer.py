@@ -1,8 +1,8 @@
 """The writer: one thread that commits the writes of many requests together.
 
 A commit waits for the disk, so requests that arrive during one commit share the next. Each is one
-verb, which leaves nothing behind if it fails, and is answered only after the commit. Jobs that
-follow each other and have the same `merge` also share one verb.
+verb, which leaves nothing behind if it fails, and is answered only after the commit. Consecutive
+jobs with the same `merge` also share one verb.
 """
 
 import time
@@ -120,14 +120,14 @@ class Writer:
                 logger.warning("a group of writes is repeated one by one: %s", error)
                 self._run_alone(batches)
                 return batches
-            if not is_open:  # without the write lock, those that wait would fail as well
+            if not is_open:  # without the write lock, the queued jobs would fail as well
                 batches += iter(self._next, [])
             for job in chain.from_iterable(batches):
                 job.error = error
         return batches
 
     def _run_group(self, batches: list[Batch]) -> None:
-        """Run the batch in the list, and add and run those that wait.
+        """Run the batch in the list, then add and run the queued ones.
 
         Raises the error of a batch if the group cannot commit, or is part of a deadlock.
         """

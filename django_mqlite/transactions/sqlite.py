@@ -40,7 +40,7 @@ def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
 
 
 class _DirectTransaction:
-    """A transaction on the package's engine that bypasses Django, which would only pass it on."""
+    """A transaction that runs directly on a connection of the package's engine."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection

@@ -26,7 +26,7 @@ from .base import M, Verbs, get_model, lock_ms
 from .references import naming_references
 
 
-@dataclass(slots=True, kw_only=True)  # not frozen, which is slow to create
+@dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create
 class Settlement:
     """A delivery and its outcome."""
 

@@ -167,7 +167,7 @@ class LeaseRenewer:
         if not (self._pool.running or self._shutdown.requested):
             woken = self._pool.busy.wait(IDLE_CHECK_INTERVAL)
             self._due = self._pool.busy_since if woken else time.monotonic()
-            if woken:  # leave the interpreter to the handler that is starting
+            if woken:  # let the new handler take the GIL first
                 self._due += MIN_CHECK_INTERVAL
                 self._shutdown.wait(MIN_CHECK_INTERVAL)
 

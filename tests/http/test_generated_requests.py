@@ -151,7 +151,7 @@ def test_generated_requests_are_answered_and_stay_within_their_rights(server, ro
 
 
 @pytest.mark.rule("24.6")
-def test_extreme_value_in_any_field_is_no_internal_error(server, root):
+def test_extreme_value_in_any_field_causes_no_internal_error(server, root):
     document = root.http.get(f"{root.url}/openapi.json").json()
     failures = []
 

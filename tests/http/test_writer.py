@@ -177,7 +177,7 @@ def request(body, queue="jobs", **fields):
     return wire.SendRequest(queue=queue, messages=[wire.Message(body=body, **fields)])
 
 
-def test_sends_that_gather_share_a_statement(queue, monkeypatch):
+def test_concurrent_sends_share_a_statement(queue, monkeypatch):
     store, sizes = for_connection(connection).enqueue, []
     enqueue_many = store.enqueue_many
 
@@ -202,7 +202,7 @@ def test_sends_that_gather_share_a_statement(queue, monkeypatch):
         ({"queue": "no-such"}, QueueNotFound),
     ],
 )
-def test_wrong_send_among_others_fails_alone(fields, error):
+def test_invalid_send_among_others_fails_alone(fields, error):
     Queue.objects.create_queue("jobs", ordering_mode="group_fifo", dedup_window=60)
     valid = partial(request, group_id="group")
 
