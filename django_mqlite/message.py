@@ -291,15 +291,15 @@ def new_message(
 
 def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields of a NewMessage for the options that are set."""
+    if options.get("delay") is not None and options.get("visible_at") is not None:
+        raise ValueError("Pass either delay or visible_at, not both.")
+    if options.get("group_id") is not None and options.get("priority", 0) != 0:
+        raise PriorityRefused(queue)
     fields = {}
     for name, value in options.items():
         if value is not None or name == "priority":
             field, check = _CHECKS.get(name) or (name, checked_text)
             fields[field] = check(value, name)
-    if "delay_ms" in fields and "visible_at" in fields:
-        raise ValueError("Pass either delay or visible_at, not both.")
-    if "group_id" in fields and fields.get("priority"):
-        raise PriorityRefused(queue)
     return fields
 
 
