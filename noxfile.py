@@ -60,7 +60,7 @@ def django_engine(session: nox.Session, django: str) -> None:
 def postgresql(session: nox.Session, django: str) -> None:
     """Run the tests on PostgreSQL; fail if it is not installed, or if a test is skipped."""
     session.install(*INSTALL, ".[dev,docs]", f"Django~={django}.0")
-    session.run(*PYTEST, "--no-skips", *session.posargs, env=FEWER_EXAMPLES | POSTGRESQL)
+    session.run(*PYTEST, "--no-skips", *session.posargs, env=POSTGRESQL)
 
 
 @nox.session(name="sqlite-current")
