@@ -291,6 +291,7 @@ def sentry_events(monkeypatch):
     real_init = sentry_sdk.init
     monkeypatch.setattr(sentry_sdk, "init", init)
     yield events
+    sentry_sdk.get_client().close()  # its threads use `random`, which Hypothesis takes for an error
     sentry_sdk.get_global_scope().set_client(None)
 
 
