@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Mapping
-from typing import NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from ..filters import compiled
 from .filter_tokens import MAX_INTEGER
@@ -166,7 +166,7 @@ def _text_operator(name: str, left: Part, right: Part) -> Part:
 
 def _check_pattern(pattern: Part) -> None:
     """Raise ValueError for a pattern with which the filter would fail for every message."""
-    program = compiled(f'"".matches({pattern.cel})')
+    program: Any = compiled(f'"".matches({pattern.cel})')
     try:
         program.execute({})
     except Exception as error:
