@@ -46,7 +46,7 @@ class Sending(Machine):
             return {m.queue: found for m, found in zip(published, stored(published), strict=True)}
 
         def expected() -> dict:
-            made_up = published[0].message_id if published else "made up"
+            made_up = next((m.message_id for m in published if not m.duplicate), "made up")
             copied = new if new.message_id else replace(new, message_id=made_up)
             return self.model.publish(topic, copied)
 
