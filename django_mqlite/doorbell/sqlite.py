@@ -54,7 +54,7 @@ def ring(connection: Any) -> None:
         if path is not None:
             os.utime(path)
     except OSError:
-        pass  # no process has waited yet
+        pass  # the file is missing or read-only; workers also poll
 
 
 IN_ATTRIB = 0x4

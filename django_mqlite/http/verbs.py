@@ -54,7 +54,7 @@ MAX_ANSWER_BYTES = 32 * 1024 * 1024
 """A response has no more messages after this size of bodies."""
 
 MAX_MERGED_BYTES = 16 * 1024
-"""A larger body gains nothing from sharing a statement with those of other requests."""
+"""The largest body that shares a statement, so that the statement stays short."""
 
 RECEIVE_AND_DELETE = 1
 """The receive mode without a lease; any other value means a lease."""

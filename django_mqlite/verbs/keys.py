@@ -39,7 +39,7 @@ _cache: dict[tuple[str, str], tuple[int, Any]] = {}
 """The keys that were read, by database and digest, with the time at which they were read."""
 
 _recorded_at: dict[tuple[str, str], int] = {}
-"""The last attempt to record the use of each key, which may have waited for a lock in vain."""
+"""The time of the last attempt to record the use of each key, even if it failed."""
 
 
 class NewKey(NamedTuple):
