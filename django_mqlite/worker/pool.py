@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from threading import Event, Thread
+from threading import Event, Thread, current_thread
 
 from django.db import connections
 
@@ -19,29 +19,31 @@ logger = get_logger("django_mqlite.worker")
 
 
 class Slot:
-    """A thread and its message, until the finished delivery is taken.
+    """A message, from its start until the finished delivery is taken."""
 
-    The consumer sets the message, not the thread, because the thread may die at any moment: an
-    exception can be raised in it by other code.
-    """
-
-    def __init__(self, work: Callable[["Slot"], None], name: str) -> None:
-        self.message: Message | None = None
-        self.has_begun = False
+    def __init__(self, message: Message) -> None:
+        self.message = message
         self.in_loop = False
-        self.inbox: SimpleQueue[Message | None] = SimpleQueue()
-        self._work = work
-        self._name = name
-        self.start_thread()
+        self._takers: list[Thread] = []
 
-    def start_thread(self) -> None:
-        """Start a thread for this slot; it begins with the message in the inbox."""
-        self.thread = Thread(target=self._work, args=(self,), name=self._name, daemon=True)
-        self.thread.start()
+    @property
+    def thread(self) -> Thread | None:
+        """The thread that has begun the delivery."""
+        return self._takers[0] if self._takers else None
+
+    def take(self, thread: Thread) -> bool:
+        """Return True for the first call only. No lock is used, because its holder could die."""
+        if self._takers:
+            return False
+        self._takers.append(thread)
+        return self._takers[0] is thread
 
 
 class Pool:
-    """A fixed number of slots, each a thread, or a task of the event loop for an async handler.
+    """A fixed number of slots and as many threads; an async handler moves on to the event loop.
+
+    Threads are woken one at a time, each by the previous one before it calls a handler. A thread
+    whose handler returns quickly takes the next message itself, which saves a switch of threads.
 
     Daemon threads, because a handler that never returns must not keep the process alive after its
     message has been given back. This rules out ThreadPoolExecutor.
@@ -68,16 +70,18 @@ class Pool:
         self.busy_since = 0.0
         """The time at which `busy` was set, on the monotonic clock."""
         # Keyed by id(): after a lost lease two deliveries of one message may run at once.
-        self._running: dict[int, Message] = {}
+        self._running: dict[int, Slot] = {}
         self._given_up: set[int] = set()
-        self._slots = [Slot(self._work, f"mqlite-handler-{number}") for number in range(threads)]
-        self._free = self._slots[::-1]
-        self._slots_in_use: dict[int, Slot] = {}
+        self._waiting: deque[Slot] = deque()
+        self._wakeups: SimpleQueue[bool] = SimpleQueue()
+        """True wakes an idle thread, and False ends one."""
+        self._is_waking = False
+        self._threads = [self._start_thread(f"mqlite-handler-{n}") for n in range(threads)]
 
     @property
     def running(self) -> list[Message]:
         """The messages in a slot, including finished ones until take_finished() returns them."""
-        return list(self._running.values())
+        return [slot.message for slot in self._running.copy().values()]
 
     @property
     def awaited(self) -> list[Message]:
@@ -91,21 +95,20 @@ class Pool:
     @property
     def free(self) -> int:
         """The number of messages that could start now."""
-        return len(self._slots) - len(self._running)
+        return len(self._threads) - len(self._running)
 
     def start(self, message: Message) -> None:
         """Run the message's handler in a free thread, or as a task of the event loop."""
-        slot = self._slots_in_use[id(message)] = self._free.pop()
-        slot.message, slot.has_begun, slot.in_loop = message, False, False
-        self._running[id(message)] = message
-        slot.inbox.put(message)
+        slot = self._running[id(message)] = Slot(message)
+        self._waiting.append(slot)
+        self._wake_thread()
         if not self.busy.is_set():
             self.busy_since = time.monotonic()
             self.busy.set()
 
     def cancel(self, message: Message, reason: BaseException) -> bool:
         """Cancel the message's handler if it is a coroutine, and return True; else False."""
-        slot = self._slots_in_use.get(id(message))
+        slot = self._running.get(id(message))
         if self._loop is None or slot is None or not slot.in_loop:
             return False
         self._loop.cancel(message, reason)
@@ -134,49 +137,78 @@ class Pool:
         results = []
         while self._finished:
             finished = self._finished.popleft()
-            slot = self._slots_in_use.pop(id(finished.message), None)
+            slot = self._running.pop(id(finished.message), None)
             if slot is not None:  # None if the thread died after it had finished
-                slot.message = None
-                self._free.append(slot)
-                del self._running[id(finished.message)]
                 self._given_up.discard(id(finished.message))
                 results.append(finished)
         return results
 
     def close(self) -> None:
         """End idle threads and close their connections; do not wait for running handlers."""
-        for slot in self._slots:
-            slot.inbox.put(None)
+        for _ in self._threads:
+            self._wakeups.put(False)
         if not self._running:
-            for slot in self._slots:
-                slot.thread.join()
+            for thread in self._threads:
+                thread.join()
         if self._loop is not None:
             self._loop.close()
 
+    def _start_thread(self, name: str) -> Thread:
+        thread = Thread(target=self._work, name=name, daemon=True)
+        thread.start()
+        return thread
+
     def _replace_dead_threads(self) -> None:
-        """Replace threads that were killed from outside; fail the deliveries they were running.
+        """Replace threads that other code has killed by raising an exception in them."""
+        for number, thread in enumerate(self._threads):
+            if not thread.is_alive():
+                self._recover_from(thread)
+                self._threads[number] = self._start_thread(thread.name)
 
-        A message that had not begun, runs in the event loop or has finished is not affected.
+    def _recover_from(self, dead: Thread) -> None:
+        """Fail the delivery that the thread was running, and offer those again that have not begun.
+
+        A message that runs in the event loop or has finished is not affected.
         """
-        for slot in self._slots:
-            if slot.thread.is_alive():
-                continue
-            message = slot.message
-            if message is not None and not slot.has_begun and slot.inbox.empty():
-                slot.inbox.put(message)
-            elif message is not None and slot.has_begun and not slot.in_loop:
-                logger.error("the handler thread of message #%s died", message.pk)
-                self._finished.append(DeliveryResult(message=message, error=HandlerThreadDied()))
-            slot.start_thread()
+        finished = {id(result.message) for result in self._finished.copy()}
+        for key, slot in self._running.items():
+            if slot.thread is None:
+                self._waiting.append(slot)
+            elif slot.thread is dead and not slot.in_loop and key not in finished:
+                logger.error("the handler thread of message #%s died", slot.message.pk)
+                error = HandlerThreadDied()
+                self._finished.append(DeliveryResult(message=slot.message, error=error))
+        self._wakeups.put(True)
 
-    def _work(self, slot: Slot) -> None:
-        while (message := slot.inbox.get()) is not None:
-            self._begin(slot, message)
+    def _wake_thread(self) -> None:
+        """Wake an idle thread if a message waits, unless one is already waking."""
+        if self._waiting and not self._is_waking:
+            self._is_waking = True
+            self._wakeups.put(True)
+
+    def _work(self) -> None:
+        try:
+            while self._wakeups.get():
+                self._is_waking = False  # before the messages are read, so that none is missed
+                self._run_waiting()
+        except BaseException:
+            self._wakeups.put(True)  # another thread has to take its place
+            raise
         connections.close_all()
+
+    def _run_waiting(self) -> None:
+        thread = current_thread()
+        while True:
+            try:
+                slot = self._waiting.popleft()
+            except IndexError:
+                return
+            self._wake_thread()
+            if slot.take(thread):
+                self._begin(slot, slot.message)
 
     def _begin(self, slot: Slot, message: Message) -> None:
         """Run the handler. is_async is called here because it may import the module of a task."""
-        slot.has_begun = True
         try:
             is_async = self._loop is not None and self._is_async(message)
         except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery
