@@ -97,6 +97,15 @@ class DatabaseWrapper(base.DatabaseWrapper):
             and _get_running_loop() is None
         )
 
+    @property
+    def can_write_directly(self) -> bool:
+        """True if a statement would bypass Django's cursor, commit, and not wait inside SQLite."""
+        return (
+            self.autocommit
+            and self.is_unobserved
+            and not (self.connection.in_transaction or self.connection.usual_busy_timeout)
+        )
+
     def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement without Django's cursor; return its rows and its row count."""
         try:
@@ -108,15 +117,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
                 raise
         return result
 
-    def begin_directly(self) -> None:
-        """Begin a transaction that holds the write lock, without Django's cursor."""
-        with self.wrap_database_errors:
-            self.connection.begin()
-
     def _start_transaction_under_autocommit(self) -> None:
         if self.transaction_mode == "IMMEDIATE" and self.is_unobserved:
             self.validate_thread_sharing()
-            self.begin_directly()
+            with self.wrap_database_errors:
+                self.connection.begin()
         else:
             super()._start_transaction_under_autocommit()  # type: ignore[misc]
 

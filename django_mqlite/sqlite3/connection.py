@@ -51,7 +51,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
         self.timeout = timeout
         self.writer_queue = writer_queue_for(database)
         self.is_waiting = False
-        self._usual_busy_timeout = 0.0
+        self.usual_busy_timeout = 0.0
         self.may_wait = False
         """True while the open transaction has neither read nor written, so it can still wait."""
         super().__init__(database, timeout=0, **options)
@@ -83,13 +83,20 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
     def fetch(self, sql: str, parameters: Any) -> tuple[list[Any], int]:
         """Execute a statement; return all its rows and its row count."""
-        cannot_wait = self.in_transaction and not self.may_wait
-        cursor = Database.Cursor(self) if cannot_wait else Cursor(self)
+        if self.in_transaction:
+            return self._fetch(Cursor if self.may_wait else Database.Cursor, sql, parameters)
+        if WRITE.match(sql):  # it commits after its last row, so it keeps the turn until then
+            return self.run_as_writer(partial(self._fetch, Database.Cursor, sql, parameters))
+        return self._fetch(Cursor, sql, parameters)
+
+    def _fetch(self, cursor_class: Any, sql: str, parameters: Any) -> tuple[list[Any], int]:
+        cursor = cursor_class(self)
         try:
             return cursor.execute(sql, parameters).fetchall(), cursor.rowcount
         except BaseException:
             cursor.close()
-            self.leave_if_ended()
+            if not self.is_waiting:
+                self.leave_if_ended()
             raise
 
     def begin(self) -> None:
@@ -160,11 +167,11 @@ class Connection(Database.Connection):  # type: ignore[misc]
         try:
             yield
         finally:
-            self.set_busy_timeout(self._usual_busy_timeout)
+            self.set_busy_timeout(self.usual_busy_timeout)
 
     def keep_busy_timeout(self) -> None:
         """Keep SQLite's own wait turned on: without WAL, some commits cannot be retried here."""
-        self._usual_busy_timeout = self.timeout
+        self.usual_busy_timeout = self.timeout
         self.set_busy_timeout(self.timeout)
 
     def set_busy_timeout(self, seconds: float) -> None:

@@ -1,7 +1,7 @@
 """Write transactions on SQLite, which has one writer at a time.
 
 The engine (`django_mqlite.sqlite3` or Django's own) decides how a writer waits for the lock. This
-module makes sure that the lock is held before the time is read.
+module makes sure that the time is read after that wait.
 """
 
 import time
@@ -31,46 +31,33 @@ def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
         connection.transaction_mode = mode
 
 
-def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
-    """Hold the write lock for one statement, without Django's atomic()."""
-    is_direct = connection.autocommit and getattr(connection, "is_unobserved", False)
-    if is_direct and not connection.connection.in_transaction:
-        return _DirectTransaction(connection)
-    return _write_lock(connection)
+def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, Any]]:
+    """Prepare for one statement, without Django's atomic(); if possible, it commits by itself."""
+    if getattr(connection, "can_write_directly", False):
+        return nullcontext((connection, _TIME_OF_ATTEMPT))
+    if connection.get_autocommit():
+        return _own_transaction(connection)
+    if not _holds_write_lock(connection):
+        ACQUIRE_WRITE_LOCK.run(connection)
+    return nullcontext((connection, timing.now_ms()))
 
 
-class _DirectTransaction:
-    """A transaction that runs directly on a connection of the package's engine."""
+class _TimeOfAttempt:
+    """A parameter whose value is the time at which the driver binds it.
 
-    def __init__(self, connection: Any) -> None:
-        self._connection = connection
+    The engine executes a statement again while the lock is held, so the time is that of the
+    attempt that gets the lock.
+    """
 
-    def __enter__(self) -> tuple[Any, int]:
-        try:
-            self._connection.begin_directly()
-            return self._connection, timing.now_ms()
-        except BaseException:
-            self._connection.rollback()
-            raise
+    def __conform__(self, protocol: object) -> int:
+        return timing.now_ms()
 
-    def __exit__(self, error_class: object, *_: object) -> None:
-        connection = self._connection
-        try:
-            if error_class is None:
-                with connection.wrap_database_errors:
-                    connection.connection.commit()
-        finally:
-            if connection.connection.in_transaction:
-                connection.rollback()
+
+_TIME_OF_ATTEMPT = _TimeOfAttempt()
 
 
 @contextmanager
-def _write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
-    if not connection.get_autocommit():
-        if not _holds_write_lock(connection):
-            ACQUIRE_WRITE_LOCK.run(connection)
-        yield connection, timing.now_ms()
-        return
+def _own_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
     if connection.connection.in_transaction:  # a TestCase's, in which drain() runs in autocommit
         with transaction.atomic(connection.alias):
             yield connection, timing.now_ms()

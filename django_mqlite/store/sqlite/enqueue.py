@@ -25,18 +25,20 @@ ENQUEUE = Statement(
     INSERT_MESSAGES
     + """
     SELECT name,
-           CASE WHEN %(visible_at)s > %(now)s THEN 'scheduled' ELSE 'active' END,
+           CASE WHEN due > %(now)s THEN 'scheduled' ELSE 'active' END,
            %(priority)s,
            CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END,
            ordering_mode = 'strict_fifo' OR %(group_id)s IS NOT NULL,
-           %(visible_at)s, %(now)s,
+           due, %(now)s,
            CASE WHEN %(ttl)s = 0 AND default_ttl_ms = 0 THEN 0
-                WHEN %(ttl)s = 0 THEN %(visible_at)s + default_ttl_ms
-                WHEN default_ttl_ms = 0 THEN %(visible_at)s + %(ttl)s
-                ELSE %(visible_at)s + min(%(ttl)s, default_ttl_ms) END,
+                WHEN %(ttl)s = 0 THEN due + default_ttl_ms
+                WHEN default_ttl_ms = 0 THEN due + %(ttl)s
+                ELSE due + min(%(ttl)s, default_ttl_ms) END,
            %(max_delivery_count)s, %(message_id)s, %(correlation_id)s, %(reply_to)s, %(group_id)s,
            %(subject)s, %(content_type)s, %(properties)s, %(unique_key)s, %(body)s
-      FROM mqlite_queues
+      FROM (SELECT name, ordering_mode, default_ttl_ms, dedup_window_ms,
+                   coalesce(%(visible_at)s, %(now)s + %(delay)s) AS due
+              FROM mqlite_queues)
      WHERE name = %(queue)s
        AND (dedup_window_ms = 0 OR %(deduplicated)s)
        AND (ordering_mode <> 'group_fifo' OR %(group_id)s IS NOT NULL)
@@ -63,7 +65,8 @@ def enqueue(
         now=now,
         deduplicated=deduplicated,
         queue=message.queue,
-        visible_at=message.visible_from(now),
+        visible_at=message.visible_at,
+        delay=message.delay_ms,
         ttl=message.ttl_ms,
         priority=message.priority,
         max_delivery_count=message.max_delivery_count,
