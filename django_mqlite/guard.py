@@ -28,13 +28,11 @@ def call_guarded(function: Callable[[], T], on_error: Callable[[BaseException], 
 
 def run_guarded(function: Callable[[], object]) -> None:
     """Call `function` and ignore its result; log any exception."""
+    call_guarded(function, _log_ignored)
 
-    def log(error: BaseException) -> None:
-        logger.error(
-            "a listener raised %s; the error is ignored", type(error).__name__, exc_info=error
-        )
 
-    call_guarded(function, log)
+def _log_ignored(error: BaseException) -> None:
+    logger.error("a listener raised %s; the error is ignored", type(error).__name__, exc_info=error)
 
 
 def safe_repr(value: object) -> str:

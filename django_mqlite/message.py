@@ -128,6 +128,14 @@ def encode_json(value: Any, name: str, encoder: Encoder | None = None) -> str:
     return text
 
 
+_DECODER = json.JSONDecoder()
+
+
+def decode_own_json(text: str) -> Any:
+    """Return the value of text from encode_json(), without the checks of json.loads()."""
+    return _DECODER.raw_decode(text)[0]
+
+
 def nested_values(value: Any, path: str) -> Iterator[tuple[str, Any]]:
     """Yield the value and all nested values with their paths; visit each container once."""
     pending, seen = [(path, value)], set()

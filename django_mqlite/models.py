@@ -265,7 +265,7 @@ class Message(GuardedModel):
         if self.claimed_token is None:
             return None
         kind = LostLease if self.lease_lost else Lease
-        return kind(self.queue, self.id, self.claimed_token)
+        return tuple.__new__(kind, (self.queue, self.id, self.claimed_token))  # a fast kind(…)
 
     @property
     def lease_fingerprint(self) -> str | None:

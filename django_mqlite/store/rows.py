@@ -1,6 +1,8 @@
 """The rows and values that the functions of every store take and return."""
 
 from collections.abc import Iterable
+from functools import partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ..types import MAX_INTEGER
@@ -40,9 +42,13 @@ class MessageRow(NamedTuple):
     dead_letter_description: str | None = None
 
 
+_as_message_row: Any = partial(tuple.__new__, MessageRow)  # _make() without a call in Python
+
+
 def in_claim_order(rows: Iterable[tuple[Any, ...]]) -> list[MessageRow]:
     """Sort the rows by priority, then id. RETURNING has no order."""
-    return sorted(map(MessageRow._make, rows), key=lambda row: (-row.priority, row.id))
+    by_id = sorted(map(_as_message_row, rows))
+    return sorted(by_id, key=attrgetter("priority"), reverse=True)
 
 
 class Stored(NamedTuple):
@@ -176,6 +182,13 @@ class Bounds(NamedTuple):
     max_age_ms: int
     max_count: int
     max_bytes: int
+
+
+class Death(NamedTuple):
+    """A position in the order in which messages died; the default is after all of them."""
+
+    at: int = MAX_INTEGER
+    id: int = MAX_INTEGER
 
 
 class FileFacts(NamedTuple):

@@ -1,7 +1,7 @@
 """The base class of the verbs, and the conversion of rows to instances."""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 from typing import Any, TypeVar
 
@@ -12,6 +12,7 @@ from django.db.models.signals import post_init, pre_init
 
 from ..exceptions import QueueNotFound
 from ..guard import call_guarded
+from ..message import decode_own_json
 from ..schema import check_schema
 from ..store import for_connection
 from ..store.rows import MessageRow, Stored
@@ -27,34 +28,41 @@ def get_model(name: str) -> Any:
 
 M = TypeVar("M", bound=models.Model)
 
-_COLUMNS = dict.fromkeys(MessageRow._fields)
-_TIMES = ("visible_at", "enqueued_at", "expires_at", "locked_at", "locked_until", "finished_at")
-_DOCUMENTS = ("properties", "errors", "result")
-
 
 def from_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]:
     """Return the rows as instances of `model`, without another query."""
-    return _instances(model, using, map(_python_values, rows))
+    return _instances(model, using, _python_values(list(rows)))
 
 
-def parsed(document: str) -> Any:
+def parsed(document: str | None) -> Any:
     """Return the document, or its text if SQLite accepted it and Python cannot parse it."""
     try:
-        return json.loads(document)
+        return None if document is None else json.loads(document)
     except (ValueError, RecursionError):
         return document
 
 
-def _python_values(row: MessageRow) -> dict[str, Any]:
-    values: dict[str, Any] = _COLUMNS.copy()  # faster than a dict that has to grow
-    values.update(zip(MessageRow._fields, row, strict=True))
-    for name in _TIMES:
-        values[name] = moment(at) if (at := values[name]) else None
-    for name in _DOCUMENTS:
-        if values[name] is not None:
-            values[name] = parsed(values[name])
-    values["blocked"] = bool(values["blocked"])
-    return values
+_TIMES = ("visible_at", "enqueued_at", "expires_at", "locked_at", "locked_until", "finished_at")
+_CONVERTERS: dict[str, Callable[[Any], Any]] = {
+    **dict.fromkeys(_TIMES, moment),
+    **dict.fromkeys(("properties", "errors", "result"), parsed),
+    "blocked": bool,
+}
+
+_EMPTY_ROW = MessageRow(id=0, queue="", state="")
+_EMPTY_VALUES = _EMPTY_ROW._asdict() | dict.fromkeys(_TIMES) | {"blocked": False}
+
+
+def _python_values(rows: Sequence[MessageRow]) -> list[dict[str, Any]]:
+    """Convert the rows column by column, because most columns are empty in all of them."""
+    converted = [_EMPTY_VALUES.copy() for _ in rows]
+    columns = zip(*rows, strict=True)
+    for name, empty, column in zip(MessageRow._fields, _EMPTY_ROW, columns, strict=False):
+        if column[0] != empty or column.count(empty) < len(rows):
+            convert = _CONVERTERS.get(name)
+            for index, value in enumerate(map(convert, column) if convert else column):
+                converted[index][name] = value
+    return converted
 
 
 def _instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> list[M]:
@@ -130,40 +138,32 @@ def from_worker_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> 
 
 
 def _with_read_error(model: type[M], using: str, row: MessageRow, error: BaseException) -> M:
-    (message,) = _plain_instances(model, using, [_python_values(row)])
+    (message,) = _plain_instances(model, using, _python_values([row]))
     message.claimed_token = row.lock_token  # type: ignore[attr-defined]
     message.read_error = error  # type: ignore[attr-defined]
     return message
 
 
-_DEFAULTS = _python_values(MessageRow(id=0, queue="", state=""))
-"""The column values of a new message before any of them is set."""
-# A trigger sets it after the row is returned, so the attribute is deferred and read when used.
-del _DEFAULTS["blocked"]
-
-
 def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored) -> M:
     """Return the instance of a message that was just stored, without reading its row."""
-    values = _DEFAULTS | {
-        "id": stored.id,
-        "queue": new.queue,
-        "state": stored.state,
-        "priority": new.priority,
-        "line": stored.line,
-        "visible_at": moment(new.visible_from(stored.enqueued_at)),
-        "enqueued_at": moment(stored.enqueued_at),
-        "expires_at": moment(stored.expires_at),
-        "max_delivery_count": new.max_delivery_count,
-        "message_id": new.message_id,
-        "correlation_id": new.correlation_id,
-        "reply_to": new.reply_to,
-        "group_id": new.group_id,
-        "subject": new.subject,
-        "content_type": new.content_type,
-        "properties": None if new.properties is None else json.loads(new.properties),
-        "body": new.body,
-        "unique_key": new.unique_key,
-    }
+    values = _EMPTY_VALUES.copy()  # assignments are faster than a second dict
+    del values["blocked"]  # a trigger sets it after the row is returned, so it is read when used
+    values["id"], values["state"], values["line"], enqueued_at, expires_at = stored
+    values["visible_at"] = moment(new.visible_from(enqueued_at))
+    values["enqueued_at"] = moment(enqueued_at)
+    values["expires_at"] = moment(expires_at)
+    values["queue"] = new.queue
+    values["priority"] = new.priority
+    values["max_delivery_count"] = new.max_delivery_count
+    values["message_id"] = new.message_id
+    values["unique_key"] = new.unique_key
+    values["correlation_id"] = new.correlation_id
+    values["reply_to"] = new.reply_to
+    values["group_id"] = new.group_id
+    values["subject"] = new.subject
+    values["content_type"] = new.content_type
+    values["properties"] = new.properties and decode_own_json(new.properties)
+    values["body"] = new.body
     return _instances(model, using, [values])[0]
 
 

@@ -26,7 +26,7 @@ from .base import M, Verbs, get_model, lock_ms
 from .references import naming_references
 
 
-@dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create
+@dataclass(slots=True)  # frozen dataclasses and keywords make it slow to create
 class Settlement:
     """A delivery and its outcome."""
 
@@ -306,7 +306,7 @@ class SettleVerbs(Verbs[M]):
         """
         self._check_messages(messages)
         completion = Completion()
-        settlements = [Settlement(message=message, outcome=completion) for message in messages]
+        settlements = [Settlement(message, completion) for message in messages]
         with restoring_states(settlements), write_transaction(self.database) as (connection, now):
             return settle(connection, settlements, now=now)
 

@@ -22,7 +22,7 @@ WRITE_RECEIPTS = Statement(
 )
 
 
-def write_receipts(
+def _write_receipts(
     connection: Connection, leases: Sequence[Lease], verb: str, arguments: str, *, now: int
 ) -> None:
     """Record that `verb` settled these leases with these arguments."""
@@ -367,7 +367,7 @@ def _result(
     if row is None:
         repeated = replayed(connection, [lease], verb, arguments, now=now)
         return SettleResult("", repeated=True) if repeated else None
-    write_receipts(connection, [lease], verb, arguments, now=now)
+    _write_receipts(connection, [lease], verb, arguments, now=now)
     return SettleResult(*row)
 
 

@@ -26,14 +26,14 @@ def _tokens(leases: Iterable[Lease]) -> str:
     return json.dumps({lease.id: lease.lock_token for lease in leases})
 
 
-def write_receipts(
-    connection: Connection, leases: Sequence[Lease], verb: str, arguments: str, *, now: int
+def _write_receipts(
+    connection: Connection, queue: str, tokens: str, *, verb: str, arguments: str = "", now: int
 ) -> None:
-    """Record that `verb` settled these leases of one queue with these arguments."""
+    """Record that `verb` settled the leases in `tokens` with these arguments."""
     WRITE_RECEIPTS.run(
         connection,
-        queue=leases[0].queue,
-        tokens=_tokens(leases),
+        queue=queue,
+        tokens=tokens,
         verb=verb,
         arguments=arguments,
         expires_at=now + RECEIPT_LIFE_MS,
@@ -157,30 +157,40 @@ def complete(
 
     A lost lease does not affect the others.
     """
-    leases = list(completions)
-    if len({lease.id for lease in leases}) < len(leases):  # the statements identify them by id
-        current = held(connection, leases)
-        leases = [lease for lease in leases if lease in current]
-    batches: defaultdict[tuple[str, int | None], dict[int, Lease]] = defaultdict(dict)
-    for lease in leases:
-        batches[lease.queue, completions[lease].retain_ms][lease.id] = lease
+    pending = completions
+    if len({lease.id for lease in pending}) < len(pending):  # the statements identify them by id
+        pending = {lease: completions[lease] for lease in held(connection, list(completions))}
+    batches: defaultdict[tuple[str, int | None], list[Lease]] = defaultdict(list)
+    for lease, completion in pending.items():
+        batches[lease.queue, completion.retain_ms].append(lease)
     results: dict[Lease, SettleResult] = {}
-    for (queue, retain), batch in batches.items():
-        values = {"queue": queue, "retain": retain, "now": now}
-        ids = [] if retain else COMPLETE.all(connection, tokens=_tokens(batch.values()), **values)
-        if len(ids) < len(batch):
-            kept = [
-                (id, lease.lock_token, completions[lease].result) for id, lease in batch.items()
-            ]
-            ids += RETAIN.all(connection, leases=json.dumps(kept), **values)
-        if completed := [batch[id] for (id,) in ids]:
-            write_receipts(connection, completed, "complete", "", now=now)
-            results |= dict.fromkeys(completed, SettleResult(State.COMPLETED))
+    for batch in batches.values():
+        completed = _complete_batch(connection, batch, completions, now=now)
+        results |= dict.fromkeys(completed, SettleResult(State.COMPLETED))
     if len(results) < len(completions):
         missed = [lease for lease in completions if lease not in results]
         repeated = replayed(connection, missed, "complete", "", now=now)
         results |= dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
     return results
+
+
+def _complete_batch(
+    connection: Connection, batch: list[Lease], completions: Mapping[Lease, Completion], *, now: int
+) -> list[Lease]:
+    """Complete leases that have the same queue and retention; return those that were held."""
+    queue, retain, tokens = batch[0].queue, completions[batch[0]].retain_ms, _tokens(batch)
+    values = {"queue": queue, "retain": retain, "now": now}
+    rows = [] if retain else COMPLETE.all(connection, tokens=tokens, **values)
+    if len(rows) < len(batch):
+        kept = [(lease.id, lease.lock_token, completions[lease].result) for lease in batch]
+        rows += RETAIN.all(connection, leases=json.dumps(kept), **values)
+    if len(rows) < len(batch):
+        ids = {id for (id,) in rows}
+        batch = [lease for lease in batch if lease.id in ids]
+        tokens = _tokens(batch)
+    if batch:
+        _write_receipts(connection, queue, tokens, verb="complete", now=now)
+    return batch
 
 
 BACKOFF = Statement(
@@ -370,7 +380,9 @@ def _result(
     if row is None:
         repeated = replayed(connection, [lease], verb, arguments, now=now)
         return SettleResult("", repeated=True) if repeated else None
-    write_receipts(connection, [lease], verb, arguments, now=now)
+    _write_receipts(
+        connection, lease.queue, _tokens([lease]), verb=verb, arguments=arguments, now=now
+    )
     return SettleResult(*row)
 
 
