@@ -61,7 +61,7 @@ class Failure:
     failed_at: datetime | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create
 class TaskFacts:
     """The facts about a message's task. `worker_ids` has one entry per attempt, in order.
 
@@ -159,10 +159,10 @@ def _options(
     message: "Message", properties: Mapping[str, str]
 ) -> tuple[datetime | None, dict[str, Any]]:
     """Return run_after and the options. `visible_at` is no substitute: a retry changes it."""
-    at, written = properties.get("run_after"), properties.get("options", "{}")
+    at, written = properties.get("run_after"), properties.get("options")
     try:
         run_after = None if at is None else datetime.fromisoformat(at)
-        options = json.loads(written)
+        options = {} if written is None else json.loads(written)
     except (ValueError, RecursionError) as error:
         raise NotATask(f"The properties of {message} are not those of a task: {error}") from error
     if not isinstance(options, dict):

@@ -6,22 +6,22 @@ from datetime import datetime
 from functools import partial
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any
-from uuid import uuid4
 
 from django.apps import apps
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
+from ..arguments import optional_text
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
 from ..guard import run_guarded, safe_repr
 from ..handlers import Enqueue, is_generator_function
-from ..message import TASK, MessageOptions
-from ..message import Draft as MessageDraft
+from ..message import TASK, encode_json, new_message
 from ..schedules import Schedule
 from ..timing import milliseconds
 from ..transactions import after_commit
+from ..types import NewMessage
 from .checks import check_backend, check_installed
 from .codec import check_unique, encoded_call, unique_key
 from .compat import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, UnknownTask, signals
@@ -33,7 +33,7 @@ from .options import (
     encode_options,
     options_of,
 )
-from .results import new_result, readable_result, registered_task
+from .results import new_result, new_result_id, readable_result, registered_task
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
-Drafter = Callable[[Sequence[Any], Mapping[str, Any]], MessageDraft]
+Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
 """A function from the arguments of a call to its message. Its errors name the argument."""
 
 
@@ -60,6 +60,11 @@ class MqliteBackend(BaseTaskBackend):
 
     _last_valid: Any = None
     """The task that was validated last. Tasks are frozen, and often used many times in a row."""
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        self._drafters: dict[Any, tuple[Any, Drafter]] = {}
+        """For each function, the task that was enqueued last and its drafter."""
 
     @property
     def result_ttl_ms(self) -> int:
@@ -109,23 +114,19 @@ class MqliteBackend(BaseTaskBackend):
         InvalidTask, a TypeError or ValueError that names the argument, or an error of
         Message.objects.enqueue(), each before anything is written.
         """
-        options = self.checked_options_of(task)
-        draft = self.drafter(task, options)(args, kwargs)
+        new = self.drafter(task)(args, kwargs)
         manager = message_manager()
-        if options.message_id is not None:
-            check_dedup_window(manager, task.queue_name)
-        message = manager.enqueue(task.queue_name, draft.data, **draft.options)
-        return self.stored_results(manager, task, [message])[0]
+        check_dedup_window(manager, task)
+        return self.stored_results(manager, task, [manager.enqueue(new.queue, new)])[0]
 
     def prepare(self, task: Any, args: Any, kwargs: Any) -> Enqueue:
         """Check one call, and return the function that enqueues it with additional properties."""
-        draft = self.drafter(task, self.checked_options_of(task))(args, kwargs)
+        new = self.drafter(task)(args, kwargs)
 
         def enqueue(using: str, properties: Mapping[str, str]) -> "Message":
-            own: Any = draft.options
-            options = {**own, "properties": {**own["properties"], **properties}}
-            manager = apps.get_model("django_mqlite", "Message").objects.db_manager(using)
-            message: Message = manager.enqueue(task.queue_name, draft.data, **options)
+            merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
+            manager = message_manager().db_manager(using)
+            message = manager.enqueue(new.queue, new._replace(properties=merged))
             if not message.duplicate:
                 self.stored_results(manager, task, [message])  # sends task_enqueued
             return message
@@ -134,13 +135,12 @@ class MqliteBackend(BaseTaskBackend):
 
     def enqueue_many(self, task: Any, drafts: Iterable[Draft]) -> list[Any]:
         """Enqueue all calls or none, in one statement, and return their TaskResults in order."""
-        options = self.checked_options_of(task)
-        if options.message_id is not None:
+        manager, draft_of = message_manager(), self.drafter(task)
+        if options_of(task).message_id is not None:
             raise InvalidTask(
                 "enqueue_many() cannot use a message_id, because it identifies one call: "
                 "use enqueue() or enqueue_tasks()."
             )
-        manager, draft_of = message_manager(), self.drafter(task, options)
         stored = manager.enqueue_many(
             task.queue_name,
             [draft_of(draft.args, draft.kwargs) for draft in _checked_drafts(drafts)],
@@ -161,39 +161,34 @@ class MqliteBackend(BaseTaskBackend):
         """Return the errors in this entry of TASKS."""
         return check_backend(self)
 
-    def checked_options_of(self, task: Any) -> TaskOptions:
-        """Return the options of a task that can be enqueued. Raises InvalidTask."""
-        self.validate_task(task)
-        _check_importable(task)
-        return options_of(task)
+    def drafter(self, task: Any) -> Drafter:
+        """Return the function that turns a call of the task into a message. Raises InvalidTask."""
+        last, drafter = self._drafters.get(task.func, (None, None))
+        if drafter is None or task is not last:
+            self.validate_task(task)
+            _check_importable(task)
+            options = options_of(task)
+            drafter = partial(_message_of_call, task, options, self._template(task, options))
+            if task.run_after is None:  # a naive time depends on the active time zone
+                self._drafters[task.func] = task, drafter
+        return drafter
 
-    def drafter(self, task: Any, options: TaskOptions) -> Drafter:
-        """Return the function that turns a call of the task into a message."""
-        common: MessageOptions = {
-            "content_type": TASK,
-            "subject": task.module_path,
-            "priority": int(task.priority),
-            "group_id": options.group_id,
-            "max_delivery_count": options.max_attempts,
-            "ttl": options.ttl,
-            "visible_at": None if task.run_after is None else _aware(task.run_after),
-            "properties": self._properties(task, options),
-        }
-        used: Any = {name: value for name, value in common.items() if value not in (None, 0)}
-        max_bytes = get_settings().max_body_bytes
-
-        def draft_of(args: Sequence[Any], kwargs: Mapping[str, Any]) -> MessageDraft:
-            body = encoded_call(
-                task.func, args, kwargs, takes_context=task.takes_context, max_bytes=max_bytes
-            )
-            return MessageDraft(
-                body,
-                message_id=options.message_id or str(uuid4()),
-                unique_key=unique_key(task, options.unique, args, kwargs),
-                **used,
-            )
-
-        return draft_of
+    def _template(self, task: Any, options: TaskOptions) -> NewMessage:
+        """Validate the values that all calls of the task share."""
+        return new_message(
+            task.queue_name,
+            b"",
+            max_body_bytes=0,
+            content_type=TASK,
+            subject=task.module_path,
+            priority=int(task.priority),
+            group_id=options.group_id,
+            message_id=options.message_id,
+            max_delivery_count=options.max_attempts,
+            ttl=options.ttl,
+            visible_at=None if task.run_after is None else _aware(task.run_after),
+            properties=self._properties(task, options),
+        )
 
     def _properties(self, task: Any, options: TaskOptions) -> dict[str, str]:
         """Return the facts without a column that a worker or a result needs."""
@@ -232,6 +227,23 @@ class MqliteBackend(BaseTaskBackend):
                 f"{duplicate.queue!r}; the task has ended and its result is no longer kept."
             )
         return readable_result(first)
+
+
+def _message_of_call(
+    task: Any,
+    options: TaskOptions,
+    template: NewMessage,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+) -> NewMessage:
+    max_bytes = get_settings().max_body_bytes
+    return template._replace(
+        body=encoded_call(
+            task.func, args, kwargs, takes_context=task.takes_context, max_bytes=max_bytes
+        ),
+        message_id=template.message_id or new_result_id(),
+        unique_key=optional_text(unique_key(task, options.unique, args, kwargs), "unique_key"),
+    )
 
 
 def message_manager() -> "MessageManager[Message]":
@@ -288,8 +300,11 @@ def _check_importable(task: Any) -> None:
         )
 
 
-def check_dedup_window(manager: "MessageManager[Message]", queue: str) -> None:
-    """Check for a deduplication window; without one, two messages could have the same id."""
+def check_dedup_window(manager: "MessageManager[Message]", task: Any) -> None:
+    """Require a deduplication window for a `message_id`, so that no two messages have the id."""
+    if getattr(task, "message_id", None) is None:
+        return
+    queue = task.queue_name
     model: type[Queue] = apps.get_model("django_mqlite", "Queue")
     stored = model.objects.using(manager.database).filter(name=queue)
     if stored.values_list("dedup_window_ms", flat=True).first() == 0:

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 from asgiref.sync import sync_to_async
 
 from ..guard import safe_repr
-from ..message import Draft
 from ..transactions import retry_conflicts, write_transaction
+from ..types import NewMessage
 from .backend import (
     Drafter,
     MqliteBackend,
@@ -44,16 +44,13 @@ async def aenqueue_tasks(calls: Iterable[Call]) -> list[Any]:
 
 def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
     manager = message_manager()
-    drafts: dict[str, dict[int, Draft]] = {}
+    drafts: dict[str, dict[int, NewMessage]] = {}
     drafters: dict[int, Drafter] = {}
     for index, call in enumerate(calls):
         task = call.task
         if id(task) not in drafters:
-            backend = _backend_of(call)
-            options = backend.checked_options_of(task)
-            if options.message_id is not None:
-                check_dedup_window(manager, task.queue_name)
-            drafters[id(task)] = backend.drafter(task, options)
+            drafters[id(task)] = _backend_of(call).drafter(task)
+            check_dedup_window(manager, task)
         draft = drafters[id(task)](call.args, call.kwargs)
         drafts.setdefault(task.queue_name, {})[index] = draft
     messages = _store(manager, drafts)
@@ -64,7 +61,7 @@ def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
 
 
 @retry_conflicts
-def _store(manager: Any, drafts: dict[str, dict[int, Draft]]) -> "dict[int, Message]":
+def _store(manager: Any, drafts: dict[str, dict[int, NewMessage]]) -> "dict[int, Message]":
     messages: dict[int, Message] = {}
     with write_transaction(manager.database):
         for queue, by_index in drafts.items():

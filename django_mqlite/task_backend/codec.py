@@ -18,7 +18,7 @@ from .compat import InvalidTask
 MAX_DEPTH = 100
 """The deepest nesting of containers; a worker must be able to decode it on its stack."""
 
-SCALARS = (type(None), bool, int, float, str)
+SCALARS = frozenset((type(None), bool, int, float, str))
 CONTAINERS = (list, dict)
 
 
@@ -38,20 +38,24 @@ def encoded_call(
     """
     _check_keys(kwargs, "kwargs")
     _check_shape(function, len(args), tuple(kwargs), takes_context)
-    arguments = {f"args[{index}]": value for index, value in enumerate(args)}
-    arguments |= {f"argument {name!r}": value for name, value in kwargs.items()}
-    for name, value in arguments.items():
-        if type(value) not in SCALARS:
+    if not SCALARS.issuperset(map(type, (*args, *kwargs.values()))):
+        for name, value in _by_name(args, kwargs).items():
             _check(value, name)
     try:
         body = encode_json({"args": list(args), "kwargs": dict(kwargs)}, "the call").encode()
     except ValueError:  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
-        for name, value in arguments.items():
+        for name, value in _by_name(args, kwargs).items():
             encode_json(value, name)
         raise
     if len(body) > max_bytes:
-        raise _too_large(len(body), max_bytes, arguments)
+        raise _too_large(len(body), max_bytes, _by_name(args, kwargs))
     return body
+
+
+def _by_name(args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the arguments by the names that errors use for them."""
+    positional = {f"args[{index}]": value for index, value in enumerate(args)}
+    return positional | {f"argument {name!r}": value for name, value in kwargs.items()}
 
 
 @lru_cache(maxsize=1_024)

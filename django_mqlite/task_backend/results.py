@@ -1,11 +1,16 @@
 """Conversion of messages to the framework's Task and TaskResult."""
 
-import json
+import os
 from dataclasses import dataclass, fields, replace
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
+from django.core.signals import setting_changed
+from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
+from .. import timing
+from ..message import decode_own_json
 from ..task_facts import TaskFacts, task_facts
 from .compat import (
     TASK_REFRESH_ATTRS,
@@ -88,7 +93,7 @@ def task_of(facts: TaskFacts) -> Any:
     task = registered_task(facts.path)
     if facts.backend not in task_backends.settings:
         raise UnknownTask(facts.path, f"its backend {facts.backend!r} is not in TASKS")
-    backend = task_backends[facts.backend]
+    backend = shared_backend(facts.backend)
     if not hasattr(backend, "result_ttl_ms"):
         raise UnknownTask(facts.path, f"its backend {facts.backend!r} is no longer MqliteBackend")
     options = _framework_options(facts)
@@ -101,6 +106,17 @@ def task_of(facts: TaskFacts) -> Any:
         return task
     except InvalidTask as error:
         raise UnknownTask(facts.path, str(error)) from error
+
+
+@cache
+def shared_backend(alias: str) -> Any:
+    """Return one backend for all threads: the framework would create one for each delivery."""
+    return task_backends[alias]
+
+
+@receiver(setting_changed)
+def _forget_backends(**kwargs: Any) -> None:
+    shared_backend.cache_clear()
 
 
 def _framework_options(facts: TaskFacts) -> dict[str, Any]:
@@ -154,9 +170,19 @@ class MqliteTaskContext(TaskContext):
         await self.message.aset_progress(fraction, text)
 
 
+def new_result_id() -> str:
+    """Return a UUID of version 7 (RFC 9562): the time in milliseconds, then 74 random bits.
+
+    Consecutive ids are neighbors in the index; random ones would each change another page.
+    """
+    time, chance = f"{timing.now_ms():012x}", os.urandom(10)
+    digits, variant = chance.hex(), "89ab"[chance[-1] % 4]
+    return f"{time[:8]}-{time[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"
+
+
 def new_result(message: "Message", task: Any, backend: str) -> Any:
     """Return the TaskResult of a message that was just stored, which has no history to read."""
-    call = json.loads(bytes(message.body).decode())
+    call = decode_own_json(bytes(message.body).decode())
     return MqliteTaskResult(
         task=task,
         id=message.message_id or "",

@@ -23,8 +23,15 @@ from ..signals import message_dead_lettered
 from ..task_facts import NotATask, task_facts
 from ..types import Completion, HandlerResult, Rejection
 from .compat import ReturnValueRefused, UnknownTask, normalize_json, signals
-from .options import options_of, stored_options
-from .results import MqliteTaskContext, registered_task, result_from, result_of, task_of
+from .options import TaskOptions, options_of, stored_options
+from .results import (
+    MqliteTaskContext,
+    registered_task,
+    result_from,
+    result_of,
+    shared_backend,
+    task_of,
+)
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -47,7 +54,7 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
     except Exception:  # other actions after this commit must still run
         logger.exception("task_finished is not sent for message #%s", message.pk)
         return
-    sender = type(result.task.get_backend())
+    sender = type(shared_backend(result.backend))
     send = partial(signals.task_finished.send_robust, sender, task_result=result)
     try:
         if exception is not None:
@@ -109,11 +116,22 @@ def handler_of(message: "Message") -> Handler:
 
 def _handler_of(message: "Message") -> Handler:
     task = registered_task(message.subject or "")
-    options = options_of(task)
     if stored := stored_options(message):
-        options = replace(options, **stored)
+        return _new_handler(task, message.queue, replace(options_of(task), **stored))
+    known, handler = _handlers.get(task.func, (None, None))
+    if handler is None or known is not task or handler.queue != message.queue:
+        handler = _new_handler(task, message.queue, options_of(task))
+        _handlers[task.func] = task, handler
+    return handler
+
+
+_handlers: dict[Any, tuple[Any, Handler]] = {}
+"""For each function, its task and the handler of calls that have no options of their own."""
+
+
+def _new_handler(task: Any, queue: str, options: TaskOptions) -> Handler:
     return Handler(
-        queue=message.queue,
+        queue=queue,
         function=run_async if iscoroutinefunction(task.func) else run,
         atomic=bool(options.atomic),
         retries=retry_policy(options.retry_on, options.give_up_on, options.backoff),
@@ -156,7 +174,7 @@ class Attempt:
         """
         facts = task_facts(message)
         task = task_of(facts)
-        backend = task.get_backend()
+        backend = shared_backend(facts.backend)
         return cls(
             message=message,
             task=task,

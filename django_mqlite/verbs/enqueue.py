@@ -305,6 +305,8 @@ def _new_messages(queue: str, items: Iterable[Any], common: MessageOptions) -> l
 def _new_message(
     queue: str, data: Any, options: MessageOptions, trace: Mapping[str, str]
 ) -> NewMessage:
+    if type(data) is NewMessage:  # a task, which its backend has validated
+        return with_trace(data, trace) if trace else data
     for name in options:
         if name not in OPTIONS:
             raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
