@@ -40,6 +40,7 @@ BY_NAME_ONLY = {
     "postgresql",
     "postgresql_bloat",
     "postgresql_peers",
+    "postgresql_retention",
     "revisions",
     "slow_disk",
 }

@@ -335,34 +335,6 @@ TRIGGERS = [
                               AND state IN ('active', 'locked', 'deferred', 'scheduled'));
     END
     """,
-    # The running totals of a queue's dead letters. Their rows exist once retention has needed them.
-    """
-    CREATE TRIGGER mqlite_dead_change AFTER UPDATE OF state ON mqlite_messages
-    WHEN (OLD.state = 'dead_lettered') <> (NEW.state = 'dead_lettered')
-    BEGIN
-        UPDATE mqlite_meta
-           SET value = value + iif(NEW.state = 'dead_lettered', 1, -1)
-                             * iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
-         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
-    END
-    """,
-    """
-    CREATE TRIGGER mqlite_dead_leave AFTER DELETE ON mqlite_messages
-    WHEN OLD.state = 'dead_lettered'
-    BEGIN
-        UPDATE mqlite_meta
-           SET value = value - iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
-         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
-    END
-    """,
-    # No verb changes these columns. If another program does, the totals are counted again.
-    """
-    CREATE TRIGGER mqlite_dead_edit AFTER UPDATE OF queue, body ON mqlite_messages
-    WHEN OLD.state = 'dead_lettered' OR NEW.state = 'dead_lettered'
-    BEGIN
-        DELETE FROM mqlite_meta WHERE key GLOB 'dead_*';
-    END
-    """,
 ]
 
 CREATE = [

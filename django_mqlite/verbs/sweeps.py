@@ -6,17 +6,17 @@ from typing import Any
 from django.db import connections
 
 from .. import timing
-from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..guard import get_logger
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
 from ..store import for_connection
-from ..store.rows import Bounds, LinePosition, Released
+from ..store.rows import LinePosition, Released
 from ..transactions import retry_conflicts, write_transaction
 from ..types import Lease
 from .any_text import retry_with_any_text
 from .base import get_model
 from .references import format_ids, referenced
+from .retention import Retention
 
 logger = get_logger("django_mqlite")
 
@@ -135,12 +135,12 @@ def prune_completed(using: str, *, limit: int) -> int:
     )
 
 
-def prune_dead_letters(using: str, *, limit: int) -> int:
+def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
     """Delete at most `limit` dead letters beyond their queue's maximum age, count or bytes.
 
-    A limit of 0 means MQLITE['DLQ_MAX_AGE'], ['DLQ_MAX_COUNT'] or ['DLQ_MAX_BYTES'].
+    Call it again while `retention.is_counting`.
     """
-    ids = _exceeding_limits(connections[using], limit=limit)
+    ids = retention.find_excess(connections[using], limit=limit)
     store = for_connection(connections[using])
     return _delete_skipping_referenced(using, ids, store.dead_letters.purge, _restart_retention)
 
@@ -172,25 +172,6 @@ def _delete_skipping_referenced(
             )
             change_referenced(connection, kept)
         return delete(connection, [id for id in ids if id not in kept])
-
-
-def _exceeding_limits(connection: Any, *, limit: int) -> list[int]:
-    now = timing.now_ms()
-    settings = get_settings()
-    ids: list[int] = []
-    store = for_connection(connection)
-    for limits in store.retention.dead_letter_bounds(connection):
-        bounds = Bounds(
-            queue=limits.queue,
-            max_age_ms=limits.max_age_ms or settings.dlq_max_age_ms,
-            max_count=limits.max_count or settings.dlq_max_count,
-            max_bytes=limits.max_bytes or settings.dlq_max_bytes,
-        )
-        if len(ids) < limit:
-            ids += store.retention.dead_letters_exceeding(
-                connection, bounds, now=now, limit=limit - len(ids)
-            )
-    return ids
 
 
 def prune_records(using: str, *, limit: int) -> int:

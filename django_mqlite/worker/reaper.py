@@ -1,14 +1,17 @@
 """The reaper: dispatches recurring schedules and runs the sweeps, when they are due."""
 
 import time
+from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 
 from django.db import Error
 
 from ..guard import get_logger
 from ..store.rows import LinePosition
 from ..transactions import service_connection, yield_to_other_writers
+from ..verbs.retention import Retention
 from ..verbs.sweeps import (
     activate_due,
     expire,
@@ -38,12 +41,14 @@ URGENT: Mapping[str, Sweep] = {
 }
 """Sweeps that messages wait for; they run as soon as they are due."""
 
-HOUSEKEEPING: Mapping[str, Sweep] = {
-    "completed messages pruned": prune_completed,
-    "dead letters pruned": prune_dead_letters,
-    "records pruned": prune_records,
-}
-"""Sweeps that free space; they run every HOUSEKEEPING_INTERVAL."""
+
+def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
+    """Return the sweeps that free space; they run every HOUSEKEEPING_INTERVAL."""
+    return {
+        "completed messages pruned": prune_completed,
+        "dead letters pruned": partial(prune_dead_letters, retention=retention),
+        "records pruned": prune_records,
+    }
 
 
 def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
@@ -53,13 +58,14 @@ def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
 
 def run_all(using: str) -> dict[str, int]:
     """Run all sweeps until nothing is due; return the row count of each."""
-    sweeps = {**URGENT, **HOUSEKEEPING}
+    retention = Retention()
+    sweeps = {**URGENT, **housekeeping(retention)}
     total = dict.fromkeys(sweeps, 0)
     while True:
         with yield_to_other_writers(using):
             counts = run_round(sweeps, using)
         total = {name: total[name] + count for name, count in counts.items()}
-        if max(counts.values()) < BATCH:
+        if max(counts.values()) < BATCH and not retention.is_counting:
             return total
 
 
@@ -72,7 +78,7 @@ SUPERVISOR_GRACE = 0.3
 """Seconds that a dead worker is left to its supervisor, which knows which deliveries count."""
 
 HOUSEKEEPING_INTERVAL = 10.0
-"""Seconds between two rounds of HOUSEKEEPING."""
+"""Seconds between two rounds of housekeeping()."""
 
 BATCH_PAUSE = 0.005
 """Seconds between two batches, about the duration of one, so that other writers get a turn."""
@@ -90,6 +96,9 @@ class Reaper:
     def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
         self._using = using
         self._dispatcher = dispatcher
+        self._retention = Retention()
+        self._urgent = deque(URGENT.values())
+        self._housekeeping = deque(housekeeping(self._retention).values())
         self._housekeeping_at = 0.0
         self._check_workers_at = 0.0
         self._found_dead: set[str] | None = None
@@ -115,17 +124,29 @@ class Reaper:
             self._repaired_to = repair_lines(self._using, self._repaired_to)
         wait = next_event_in(self._using)
         if wait == 0:
-            largest = max(run_round(URGENT, self._using).values())
-            if largest >= BATCH:
+            swept = self._run_batch(self._urgent)
+            if swept >= BATCH:
                 return BATCH_PAUSE
             wait = next_event_in(self._using)
-            if wait == 0 and largest == 0:
+            if wait == 0 and swept == 0:
                 wait = IN_USE_PAUSE
         if time.monotonic() >= self._housekeeping_at:
-            if max(run_round(HOUSEKEEPING, self._using).values()) >= BATCH:
+            if self._run_batch(self._housekeeping) >= BATCH or self._retention.is_counting:
                 return BATCH_PAUSE
             self._housekeeping_at = time.monotonic() + HOUSEKEEPING_INTERVAL
         return MAX_POLL_INTERVAL if wait is None else min(wait or BATCH_PAUSE, MAX_POLL_INTERVAL)
+
+    def _run_batch(self, sweeps: deque[Sweep]) -> int:
+        """Run the sweeps until they have changed BATCH rows together; return the number of rows.
+
+        The next batch starts with the following sweep, so that none starves.
+        """
+        swept = 0
+        for sweep in list(sweeps):
+            if swept < BATCH:
+                sweeps.rotate(-1)
+                swept += sweep(self._using, limit=BATCH - swept)
+        return swept
 
     def _check_workers(self) -> None:
         """Release the workers that were dead at the start, or at the previous check."""

@@ -9,6 +9,7 @@ from django.db import connection
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.verbs import sweeps
+from django_mqlite.verbs.retention import Retention
 from django_mqlite.worker import reaper
 from django_mqlite.worker.reaper import MAX_POLL_INTERVAL, Reaper
 from tests.support.verbs import claim_ids, state_of
@@ -44,6 +45,10 @@ def completed(make_queue, clock):
     Message.objects.complete_many(Message.objects.claim("jobs", limit=5))
     clock.advance(60)
     return messages
+
+
+def prune_dead_letters(using, *, limit):
+    return sweeps.prune_dead_letters(using, limit=limit, retention=Retention())
 
 
 def dead(make_queue, clock):
@@ -82,7 +87,7 @@ def scheduled(make_queue, clock):
         (scheduled, sweeps.activate_due),
         (expired, sweeps.expire),
         (completed, sweeps.prune_completed),
-        (dead, sweeps.prune_dead_letters),
+        (dead, prune_dead_letters),
     ],
     ids=lambda function: function.__name__,
 )

@@ -9,8 +9,9 @@ import pytest
 from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
-from django_mqlite.models import Message, MetaEntry, Queue
+from django_mqlite.models import Message, Queue
 from django_mqlite.types import Completion
+from django_mqlite.verbs.retention import Retention
 from django_mqlite.verbs.sweeps import (
     activate_due,
     expire,
@@ -20,7 +21,7 @@ from django_mqlite.verbs.sweeps import (
     prune_records,
     release_expired_leases,
 )
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim
+from tests.support.verbs import claim_one, enqueue_and_claim
 
 pytestmark = [
     pytest.mark.django_db,
@@ -157,17 +158,15 @@ def expire_one(clock):
 
 
 def bounded(option, value):
-    """Return the preparation of a sweep that deletes ten dead letters beyond this bound."""
+    """Return the preparation of the first two sweeps of dead letters with this bound."""
 
     def prepare(clock):
         Queue.objects.create_queue("jobs", **{option: value})
-        MetaEntry.objects.filter(key__startswith="dead_").delete()  # fill() bypasses the totals
-        dead_letter("jobs")
         clock.advance(1)
-        assert prune_dead_letters("default", limit=10) == 10
-        return lambda: prune_dead_letters("default", limit=10)
+        sweep = partial(prune_dead_letters, "default", limit=10, retention=Retention())
+        return lambda: (sweep(), sweep())
 
-    prepare.__name__ = option
+    prepare.__name__ = f"{option}={value}"
     return prepare
 
 
@@ -198,7 +197,11 @@ VERBS = [
     activate,
     expire_one,
     next_event,
-    *(bounded(option, 1) for option in ("dlq_max_age", "dlq_max_count", "dlq_max_bytes")),
+    *(
+        bounded(option, value)
+        for option in ("dlq_max_age", "dlq_max_count", "dlq_max_bytes")
+        for value in (1, 10**9)
+    ),
     prune_receipts,
 ]
 
@@ -211,7 +214,8 @@ def costs(clock):
     return steps
 
 
-def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_queue):
+def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_queue, monkeypatch):
+    monkeypatch.setattr("django_mqlite.verbs.retention.STEP", 50)
     for name in ("jobs", "more-jobs"):
         make_queue(name)
     fill(clock, FEW)

@@ -3,15 +3,14 @@
 from datetime import timedelta
 
 import pytest
-from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.types import Completion
 from django_mqlite.verbs import sweeps
+from django_mqlite.verbs.retention import Retention
 from django_mqlite.verbs.settle import Settlement
-from django_mqlite.verbs.sweeps import prune_dead_letters
-from tests.support.engines import execute
+from django_mqlite.worker.reaper import BATCH_PAUSE, Reaper, run_all
 from tests.support.verbs import (
     claim_ids,
     dead_letter,
@@ -26,8 +25,8 @@ pytestmark = pytest.mark.django_db
 MINUTE = timedelta(minutes=1)
 
 
-def sweep(limit=100):
-    return sweeps.prune_dead_letters("default", limit=limit)
+def sweep(limit=100, retention=None):
+    return sweeps.prune_dead_letters("default", limit=limit, retention=retention or Retention())
 
 
 def left(queue="jobs"):
@@ -246,28 +245,79 @@ def test_completions_with_and_without_a_result_are_settled_together(clock, make_
     ]
 
 
-@pytest.mark.parametrize("bound", [{"dlq_max_count": 3}, {"dlq_max_bytes": 30}])
-@pytest.mark.parametrize("verb", ["purge", "redrive"])
-def test_bound_follows_dead_letters_that_come_and_go(clock, make_queue, bound, verb):
-    make_queue("jobs", **bound)
-    ids = [dead_letter("jobs", b"x" * 10).pk for _ in range(3)]
-    assert prune_dead_letters("default", limit=10) == 0
-
-    ids += [dead_letter("jobs", b"x" * 10).pk for _ in range(2)]
-    getattr(DeadLetter.objects, verb)([ids.pop(2)])
-
-    assert [prune_dead_letters("default", limit=10) for _ in range(2)] == [1, 0]
-    assert sorted(DeadLetter.objects.values_list("pk", flat=True)) == ids[1:]
+@pytest.fixture
+def retention(monkeypatch):
+    """Count two dead letters in a step."""
+    monkeypatch.setattr("django_mqlite.verbs.retention.STEP", 2)
+    return Retention()
 
 
-@pytest.mark.parametrize("change", ["queue = 'other'", "body = substr(body, 1, 0)"])
-def test_bound_follows_a_change_by_another_program(clock, make_queue, change):
-    make_queue("other")
-    make_queue("jobs", dlq_max_bytes=10)
-    dead_letter("jobs", b"x" * 10)
-    prune_dead_letters("default", limit=10)
+def finish(retention):
+    while sweep(2, retention) or retention.is_counting:
+        pass
 
-    execute(connection, f"UPDATE mqlite_messages SET {change}")
-    dead_letter("jobs", b"x" * 10)
 
-    assert prune_dead_letters("default", limit=10) == 0
+def poll_until_idle(using):
+    reaper = Reaper(using)
+    while reaper.poll() == BATCH_PAUSE:
+        pass
+
+
+@pytest.mark.rule("7.4")
+@pytest.mark.usefixtures("retention")
+@pytest.mark.parametrize("reap", [run_all, poll_until_idle])
+@pytest.mark.parametrize("option", ["dlq_max_count", "dlq_max_bytes"])
+@pytest.mark.parametrize("bound", [1, 4, 5, 7])
+def test_bounds_of_all_queues_are_reached_in_steps(clock, make_queue, reap, option, bound):
+    for name in ("jobs", "mails"):
+        make_queue(name, **{option: bound})
+        for number in range(7):
+            dead_letter(name, number)
+            clock.advance(int(number == 3))  # the others share their times
+
+    reap("default")
+
+    assert left("jobs") == left("mails") == list(range(7))[-bound:]
+
+
+CHANGES = {
+    "another reaper": (lambda: finish(Retention()), [2, 3, 4]),
+    "a higher limit": (lambda: Queue.objects.create_queue("jobs", dlq_max_count=4), [1, 2, 3, 4]),
+    "no limit": (lambda: Queue.objects.create_queue("jobs", dlq_max_count=None), [0, 1, 2, 3, 4]),
+    "a purge": (
+        lambda: DeadLetter.objects.purge([DeadLetter.objects.get(body=b"2").pk]),
+        [1, 3, 4],
+    ),
+    "a death": (lambda: dead_letter("jobs", 5), [3, 4, 5]),
+}
+
+
+@pytest.mark.rule("7.4")
+@pytest.mark.parametrize(("change", "kept"), CHANGES.values(), ids=CHANGES)
+def test_change_during_a_count_does_not_delete_too_many(clock, make_queue, retention, change, kept):
+    make_queue("jobs", dlq_max_count=3)
+    dead_letter_each_minute(clock)
+    assert sweep(2, retention) == 0
+
+    change()
+    finish(retention)
+    finish(retention)
+
+    assert left() == kept
+
+
+@pytest.mark.rule("7.4")
+def test_long_count_is_repeated_after_a_pause(clock, make_queue, retention, monkeypatch):
+    monkeypatch.setattr("django_mqlite.verbs.retention.LETTERS_PER_PAUSE", 2)
+    make_queue("jobs", dlq_max_count=5)
+    dead_letter_each_minute(clock)
+    finish(retention)
+    dead_letter("jobs", 5)
+
+    counts = []
+    for seconds in (19, 1):
+        clock.advance(seconds)
+        finish(retention)
+        counts.append(len(left()))
+
+    assert counts == [6, 5]

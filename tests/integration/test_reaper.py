@@ -9,6 +9,7 @@ from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message
+from django_mqlite.verbs.retention import Retention
 from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker import reaper as reaper_module
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
@@ -16,12 +17,12 @@ from django_mqlite.worker.identity import ProcessIdentity
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.reaper import (
     BATCH_PAUSE,
-    HOUSEKEEPING,
     MAX_POLL_INTERVAL,
     STANDALONE_POLL_INTERVAL,
     SUPERVISOR_GRACE,
     URGENT,
     Reaper,
+    housekeeping,
     run_all,
     run_round,
 )
@@ -98,6 +99,19 @@ def test_full_batch_is_followed_by_another_after_a_pause_for_writers(reaper, que
 
 
 @pytest.mark.usefixtures("small_batches")
+def test_sweeps_share_a_batch_and_take_turns(reaper, queue, clock):
+    scheduled = schedule(queue, 1, count=3)
+    expired = expire(queue, clock, 3)
+
+    active = []
+    for _ in range(3):
+        reaper.poll()
+        active.append((states(expired).count("active"), states(scheduled).count("active")))
+
+    assert active == [(2, 0), (2, 2), (3, 3)]
+
+
+@pytest.mark.usefixtures("small_batches")
 def test_each_batch_is_a_transaction_of_its_own(queue, clock):
     expire(queue, clock, 3)
     sweeps = {"leases released": URGENT["leases released"]}
@@ -114,7 +128,7 @@ def test_each_batch_is_a_transaction_of_its_own(queue, clock):
 def test_run_all_sweeps_and_counts_everything_due(queue, clock):
     schedule(queue, 1, count=3)
     expire(queue, clock, 5)
-    nothing = dict.fromkeys([*URGENT, *HOUSEKEEPING], 0)
+    nothing = dict.fromkeys([*URGENT, *housekeeping(Retention())], 0)
 
     swept = run_all("default")
 

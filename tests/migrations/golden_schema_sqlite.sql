@@ -199,29 +199,6 @@ CREATE INDEX mqlite_receipts_expiry ON mqlite_settlement_receipts (expires_at);
 
 CREATE INDEX mqlite_subscriptions_topic ON mqlite_subscriptions (topic, subscription);
 
-CREATE TRIGGER mqlite_dead_change AFTER UPDATE OF state ON mqlite_messages
-    WHEN (OLD.state = 'dead_lettered') <> (NEW.state = 'dead_lettered')
-    BEGIN
-        UPDATE mqlite_meta
-           SET value = value + iif(NEW.state = 'dead_lettered', 1, -1)
-                             * iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
-         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
-    END;
-
-CREATE TRIGGER mqlite_dead_edit AFTER UPDATE OF queue, body ON mqlite_messages
-    WHEN OLD.state = 'dead_lettered' OR NEW.state = 'dead_lettered'
-    BEGIN
-        DELETE FROM mqlite_meta WHERE key GLOB 'dead_*';
-    END;
-
-CREATE TRIGGER mqlite_dead_leave AFTER DELETE ON mqlite_messages
-    WHEN OLD.state = 'dead_lettered'
-    BEGIN
-        UPDATE mqlite_meta
-           SET value = value - iif(key = 'dead_count:' || OLD.queue, 1, length(OLD.body))
-         WHERE key = 'dead_count:' || OLD.queue OR key = 'dead_bytes:' || OLD.queue;
-    END;
-
 CREATE TRIGGER mqlite_line_finish AFTER UPDATE OF state ON mqlite_messages
     WHEN OLD.line IS NOT NULL AND OLD.blocked = 0
          AND OLD.state IN ('active', 'locked', 'deferred', 'scheduled')

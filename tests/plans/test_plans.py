@@ -28,6 +28,7 @@ HEADS = "INDEX mqlite_messages_active (queue=? AND blocked=?)"
 LIVE_LEASES = "INDEX mqlite_messages_locked (queue=? AND locked_until>?)"
 DEAD = "INDEX mqlite_messages_dead (queue=?)"
 DEAD_SINCE = "INDEX mqlite_messages_dead (queue=? AND finished_at<?)"
+DEAD_AT = "INDEX mqlite_messages_dead (queue=? AND finished_at=? AND id<?)"
 DEAD_BETWEEN = "INDEX mqlite_messages_dead (queue=? AND finished_at>? AND finished_at<?)"
 KEPT_LONG_ENOUGH = "INDEX mqlite_messages_kept (kept_until<?)"
 UNIQUE_KEY = "INDEX mqlite_messages_unique_key (queue=? AND unique_key=?)"
@@ -100,11 +101,9 @@ EXPECTED = {
     "retention.COMPLETED_TO_PRUNE": {KEPT_LONG_ENOUGH},
     "retention.DEAD_LETTER_BOUNDS": {DEAD},
     "retention.PRUNE_COMPLETED": {BY_ID},
-    "retention.COUNT_TOTALS": {DEAD},
     "find.NEWEST_TASK": {"INDEX mqlite_messages_message_id (message_id=?)"},
-    "retention.TOO_LARGE": {DEAD},
-    "retention.TOO_MANY": {DEAD},
-    "retention.TOO_OLD": {DEAD_SINCE},
+    "retention.DEAD_UNTIL": {DEAD_SINCE, DEAD_AT},
+    "retention.SIZES_BEFORE": {DEAD_SINCE, DEAD_AT},
     "queues.ORDERED_MESSAGES": EACH_STATE - {"INDEX mqlite_messages_completed (queue=?)"},
     "queues.QUEUE_STATS": STATS,
     "queues.STATS_OF_QUEUE": STATS,

@@ -2,24 +2,22 @@
 
 from collections.abc import Sequence
 
-from ..rows import Bounds
-from ..sqlite.retention import DEAD_LETTER_BOUNDS, RECORDS_TO_PRUNE, TOO_OLD, dead_letter_bounds
+from ..rows import Death
+from ..sqlite.retention import DEAD_LETTER_BOUNDS, RECORDS_TO_PRUNE, dead_letter_bounds
 from ..statement import Connection, Statement
 from .base import lock_rows
 
 __all__ = [
     "COMPLETED_TO_PRUNE",
     "DEAD_LETTER_BOUNDS",
-    "FREE_DEAD_LETTERS",
+    "DEAD_UNTIL",
     "KEEP_LONGER",
     "PRUNE_COMPLETED",
     "RECORDS_TO_PRUNE",
-    "TOO_LARGE",
-    "TOO_MANY",
-    "TOO_OLD",
+    "SIZES_BEFORE",
     "completed_to_prune",
     "dead_letter_bounds",
-    "dead_letters_exceeding",
+    "dead_letters_until",
     "prune_completed",
 ]
 
@@ -61,59 +59,31 @@ KEEP_LONGER = Statement(
 )
 
 
-TOO_MANY = Statement(
+# The next two are served by mqlite_messages_dead (queue, finished_at, id). With an unknown LIMIT,
+# the planner walks the index even if outdated statistics suggest sorting all dead letters.
+SIZES_BEFORE = Statement(
     """
-    SELECT id FROM mqlite_messages
-     WHERE queue = %(queue)s AND state = 'dead_lettered'
-     ORDER BY finished_at, id
-     LIMIT least(%(limit)s, greatest(0, (SELECT count(*) FROM mqlite_messages
-                                          WHERE queue = %(queue)s AND state = 'dead_lettered')
-                                        - %(max_count)s))
-    """,
-)
-
-# The oldest dead letters are deleted until the bodies of the others are within the limit. There is
-# no running total as on SQLite, because all transactions that change it would wait for each other.
-TOO_LARGE = Statement(
-    """
-    SELECT id
-      FROM (SELECT id, sum(size) OVER (ORDER BY finished_at, id) - size AS freed_before
-              FROM (SELECT id, finished_at, length(body) AS size FROM mqlite_messages
-                     WHERE queue = %(queue)s AND state = 'dead_lettered'
-                     ORDER BY finished_at, id
-                     LIMIT %(limit)s) AS oldest) AS summed
-     WHERE freed_before < (SELECT sum(length(body)) - %(max_bytes)s FROM mqlite_messages
-                            WHERE queue = %(queue)s AND state = 'dead_lettered')
+    SELECT finished_at, id, CASE WHEN %(with_sizes)s THEN length(body) ELSE 0 END
+      FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = 'dead_lettered' AND (finished_at, id) < (%(at)s, %(id)s)
+     ORDER BY finished_at DESC, id DESC
+     LIMIT (SELECT %(limit)s)
     """,
 )
 
 # Messages that another transaction uses are left out, so that the sweep does not wait for it.
-FREE_DEAD_LETTERS = Statement(
+DEAD_UNTIL = Statement(
     """
     SELECT id FROM mqlite_messages
-     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+     WHERE queue = %(queue)s AND state = 'dead_lettered' AND (finished_at, id) <= (%(at)s, %(id)s)
+     ORDER BY finished_at, id
+     LIMIT (SELECT %(limit)s)
        FOR UPDATE SKIP LOCKED
     """,
 )
 
 
-def dead_letters_exceeding(
-    connection: Connection, bounds: Bounds, *, now: int, limit: int
-) -> list[int]:
-    """Return the ids of at most `limit` dead letters beyond the bounds; 0 or less is no bound.
-
-    Those beyond the maximum age come first, then those beyond the count and the bytes.
-    """
-    queue, max_age, max_count, max_bytes = bounds
-    rows: list[tuple[int]] = []
-    if max_age > 0:
-        rows += TOO_OLD.all(connection, queue=queue, max_age=max_age, now=now, limit=limit)
-    if max_count > 0:
-        rows += TOO_MANY.all(connection, queue=queue, max_count=max_count, limit=limit)
-    if max_bytes > 0:
-        rows += TOO_LARGE.all(connection, queue=queue, max_bytes=max_bytes, limit=limit)
-    ids = list(dict.fromkeys(id for (id,) in rows))[:limit]
-    if not ids:
-        return []
-    free = {id for (id,) in FREE_DEAD_LETTERS.all(connection, ids=ids)}
-    return [id for id in ids if id in free]
+def dead_letters_until(connection: Connection, queue: str, last: Death, *, limit: int) -> list[int]:
+    """Return the ids of at most `limit` dead letters up to and including `last`, oldest first."""
+    rows = DEAD_UNTIL.all(connection, queue=queue, at=last.at, id=last.id, limit=limit)
+    return [id for (id,) in rows]

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 
-from ..rows import Bounds
+from ..rows import Bounds, Death
 from ..statement import Connection, Statement
 
 # Served by mqlite_messages_kept (kept_until) WHERE state = 'completed'.
@@ -60,85 +60,37 @@ def dead_letter_bounds(connection: Connection) -> list[Bounds]:
     return [Bounds._make(row) for row in DEAD_LETTER_BOUNDS.all(connection)]
 
 
-# The next three are served by mqlite_messages_dead (queue, finished_at) and find the oldest first.
-TOO_OLD = Statement(
+# The next two are served by mqlite_messages_dead (queue, finished_at, id). They have two parts,
+# because SQLite would use only the time of a row value (finished_at, id) to search the index.
+SIZES_BEFORE = Statement(
     """
-    SELECT id FROM mqlite_messages
-     WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(now)s - %(max_age)s
+    SELECT finished_at, id, iif(%(with_sizes)s, length(body), 0) FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at = %(at)s AND id < %(id)s
+     UNION ALL
+    SELECT finished_at, id, iif(%(with_sizes)s, length(body), 0) FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at < %(at)s
+     ORDER BY finished_at DESC, id DESC
+     LIMIT %(limit)s
+    """,
+)
+
+DEAD_UNTIL = Statement(
+    """
+    SELECT finished_at, id FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at < %(at)s
+     UNION ALL
+    SELECT finished_at, id FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at = %(at)s AND id <= %(id)s
      ORDER BY finished_at, id
      LIMIT %(limit)s
     """,
 )
 
-# The totals and the rows are read in one statement: another reaper may delete some at any moment.
-TOO_MANY = Statement(
-    """
-    SELECT id FROM mqlite_messages
-     WHERE queue = %(queue)s AND state = 'dead_lettered'
-     ORDER BY finished_at, id
-     LIMIT (SELECT min(%(limit)s, max(0, CAST(total(value) AS INTEGER) - %(max_count)s))
-              FROM mqlite_meta WHERE key = 'dead_count:' || %(queue)s)
-    """,
-)
 
-EXCESS_BYTES = """(SELECT value - %(max_bytes)s FROM mqlite_meta
-                    WHERE key = 'dead_bytes:' || %(queue)s)"""
-
-# The oldest dead letters are deleted until the bodies of the others are within the limit.
-TOO_LARGE = Statement(
-    """
-    SELECT id
-      FROM (SELECT id, sum(size) OVER (ORDER BY finished_at, id) - size AS freed_before
-              FROM (SELECT id, finished_at, length(body) AS size FROM mqlite_messages
-                     WHERE queue = %(queue)s AND state = 'dead_lettered'
-                     ORDER BY finished_at, id
-                     LIMIT iif("""
-    + EXCESS_BYTES
-    + """ > 0, %(limit)s, 0)))
-     WHERE freed_before < """
-    + EXCESS_BYTES,
-)
-
-# Triggers keep the totals exact for the verbs. A daily count includes rows of other programs.
-HAS_TOTALS = Statement(
-    """
-    SELECT count(*) = 2 FROM mqlite_meta
-     WHERE key IN ('dead_count:' || %(queue)s, 'dead_bytes:' || %(queue)s)
-       AND updated_at BETWEEN %(now)s - 86400000 AND %(now)s + 86400000
-    """,
-)
-
-COUNT_TOTALS = Statement(
-    """
-    WITH totals AS MATERIALIZED (
-        SELECT count(*) AS letters, coalesce(sum(length(body)), 0) AS bytes FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered')
-    REPLACE INTO mqlite_meta (key, value, updated_at)
-    SELECT 'dead_count:' || %(queue)s, letters, %(now)s FROM totals
-     UNION ALL
-    SELECT 'dead_bytes:' || %(queue)s, bytes, %(now)s FROM totals
-    """,
-)
-
-
-def dead_letters_exceeding(
-    connection: Connection, bounds: Bounds, *, now: int, limit: int
-) -> list[int]:
-    """Return the ids of at most `limit` dead letters beyond the bounds; 0 or less is no bound.
-
-    Those beyond the maximum age come first, then those beyond the count and the bytes.
-    """
-    queue, max_age, max_count, max_bytes = bounds
-    if max(max_count, max_bytes) > 0 and not HAS_TOTALS.value(connection, queue=queue, now=now):
-        COUNT_TOTALS.run(connection, queue=queue, now=now)
-    rows: list[tuple[int]] = []
-    if max_age > 0:
-        rows += TOO_OLD.all(connection, queue=queue, max_age=max_age, now=now, limit=limit)
-    if max_count > 0:
-        rows += TOO_MANY.all(connection, queue=queue, max_count=max_count, limit=limit)
-    if max_bytes > 0:
-        rows += TOO_LARGE.all(connection, queue=queue, max_bytes=max_bytes, limit=limit)
-    return list(dict.fromkeys(id for (id,) in rows))[:limit]
+def dead_letters_until(connection: Connection, queue: str, last: Death, *, limit: int) -> list[int]:
+    """Return the ids of at most `limit` dead letters up to and including `last`, oldest first."""
+    rows = DEAD_UNTIL.all(connection, queue=queue, at=last.at, id=last.id, limit=limit)
+    return [id for _, id in rows]
 
 
 # Served by the indexes on expires_at of the three tables. A read, so that a sweep that has nothing

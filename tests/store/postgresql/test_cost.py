@@ -1,12 +1,15 @@
 """The rows that the verbs read do not depend on the backlog, whatever the planner knows."""
 
+from functools import partial
+
 import pytest
 from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
 from django_mqlite.transactions import group_commit
-from django_mqlite.verbs.sweeps import next_event_in
+from django_mqlite.verbs.retention import STEP, Retention
+from django_mqlite.verbs.sweeps import next_event_in, prune_dead_letters
 from django_mqlite.worker.reaper import run_all
 from tests.support.engines import execute
 
@@ -68,3 +71,19 @@ def test_claim_does_not_probe_blocked_messages_for_a_head(queue):
 
     assert rows_read(lambda: execute(connection, PROBE_FOR_HEADS)) > BACKLOG
     assert rows_read(handle_eight) < 300
+
+
+@pytest.mark.parametrize("analyzed", ["never", "without dead letters", "with them"])
+@pytest.mark.parametrize("option", ["dlq_max_count", "dlq_max_bytes"])
+@pytest.mark.parametrize("bound", [1, 10**9])
+def test_retention_reads_one_step_of_the_dead_letters(make_queue, analyzed, option, bound):
+    make_queue("jobs", **{option: bound})
+    enqueue_many("jobs", range(BACKLOG))
+    if analyzed == "without dead letters":
+        execute(connection, "ANALYZE")
+    execute(connection, "UPDATE mqlite_messages SET state = 'dead_lettered', finished_at = 1")
+    if analyzed == "with them":
+        execute(connection, "ANALYZE")
+    sweep = partial(prune_dead_letters, "default", limit=10, retention=Retention())
+
+    assert max(rows_read(sweep) for _ in range(3)) < STEP + 100

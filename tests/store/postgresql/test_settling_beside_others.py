@@ -22,7 +22,7 @@ from django_mqlite.store.postgresql import (
     sweeps,
 )
 from django_mqlite.store.postgresql.base import UNIQUE_KEYS, lock_names
-from django_mqlite.store.rows import LinePosition, Redelivery, SettleResult
+from django_mqlite.store.rows import Death, LinePosition, Redelivery, SettleResult
 from django_mqlite.types import Completion, Lease
 from django_mqlite.verbs.sweeps import repair_lines
 from django_mqlite.worker.reaper import IN_USE_PAUSE, Reaper
@@ -496,12 +496,11 @@ def test_retention_finds_only_what_no_other_transaction_uses(first, second):
     completed.complete()
     dead = dead_letter("jobs")
     overwrite(Message.objects.all(), kept_until=1, finished_at=1)
-    bounds = retention.Bounds("jobs", 1, 0, 0)
 
     def found():
         return (
             retention.completed_to_prune(second.connection, now=now_ms(), limit=10),
-            retention.dead_letters_exceeding(second.connection, bounds, now=now_ms(), limit=10),
+            retention.dead_letters_until(second.connection, "jobs", Death(), limit=10),
         )
 
     first.begin()
