@@ -99,7 +99,7 @@ EXPECTED = {
     "find.SUBJECT_IDS": {"INDEX mqlite_messages_subject (subject>? AND subject<?)"},
     "explain.MESSAGE_STATUS": {BY_ID},
     "retention.COMPLETED_TO_PRUNE": {KEPT_LONG_ENOUGH},
-    "retention.DEAD_LETTER_BOUNDS": {DEAD},
+    "retention.DEAD_LETTER_BOUNDS": {"INDEX mqlite_messages_dead (queue>?)"},
     "retention.PRUNE_COMPLETED": {BY_ID},
     "find.NEWEST_TASK": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "retention.DEAD_UNTIL": {DEAD_SINCE, DEAD_AT},

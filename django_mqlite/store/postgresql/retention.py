@@ -60,13 +60,15 @@ KEEP_LONGER = Statement(
 
 
 # The next two are served by mqlite_messages_dead (queue, finished_at, id). With an unknown LIMIT,
-# the planner walks the index even if outdated statistics suggest sorting all dead letters.
+# the planner walks the index even if outdated statistics suggest sorting all dead letters. With
+# `queue = …`, it might walk mqlite_messages_died instead, past the dead letters of other queues.
 SIZES_BEFORE = Statement(
     """
     SELECT finished_at, id, CASE WHEN %(with_sizes)s THEN length(body) ELSE 0 END
       FROM mqlite_messages
-     WHERE queue = %(queue)s AND state = 'dead_lettered' AND (finished_at, id) < (%(at)s, %(id)s)
-     ORDER BY finished_at DESC, id DESC
+     WHERE queue >= %(queue)s AND state = 'dead_lettered'
+       AND (queue, finished_at, id) < (%(queue)s, %(at)s, %(id)s)
+     ORDER BY queue DESC, finished_at DESC, id DESC
      LIMIT (SELECT %(limit)s)
     """,
 )
@@ -75,8 +77,9 @@ SIZES_BEFORE = Statement(
 DEAD_UNTIL = Statement(
     """
     SELECT id FROM mqlite_messages
-     WHERE queue = %(queue)s AND state = 'dead_lettered' AND (finished_at, id) <= (%(at)s, %(id)s)
-     ORDER BY finished_at, id
+     WHERE queue >= %(queue)s AND state = 'dead_lettered'
+       AND (queue, finished_at, id) <= (%(queue)s, %(at)s, %(id)s)
+     ORDER BY queue, finished_at, id
      LIMIT (SELECT %(limit)s)
        FOR UPDATE SKIP LOCKED
     """,

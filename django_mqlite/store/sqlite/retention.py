@@ -44,13 +44,14 @@ KEEP_LONGER = Statement(
 )
 
 
+# With `queue = name`, PostgreSQL might search the dead letters of all queues for each queue.
 DEAD_LETTER_BOUNDS = Statement(
     """
     SELECT name, dlq_max_age_ms, dlq_max_count, dlq_max_bytes
       FROM mqlite_queues
-     WHERE (SELECT true FROM mqlite_messages
-             WHERE queue = name AND state = 'dead_lettered'
-             ORDER BY finished_at LIMIT 1)
+     WHERE name = (SELECT queue FROM mqlite_messages
+                    WHERE queue >= name AND state = 'dead_lettered'
+                    ORDER BY queue LIMIT 1)
     """,
 )
 

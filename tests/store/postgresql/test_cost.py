@@ -77,11 +77,12 @@ def test_claim_does_not_probe_blocked_messages_for_a_head(queue):
 @pytest.mark.parametrize("option", ["dlq_max_count", "dlq_max_bytes"])
 @pytest.mark.parametrize("bound", [1, 10**9])
 def test_retention_reads_one_step_of_the_dead_letters(make_queue, analyzed, option, bound):
-    make_queue("jobs", **{option: bound})
-    enqueue_many("jobs", range(BACKLOG))
+    for name, count in (("empty", 0), ("jobs", BACKLOG), ("mails", BACKLOG)):
+        make_queue(name, **{option: bound})
+        enqueue_many(name, range(count))
     if analyzed == "without dead letters":
         execute(connection, "ANALYZE")
-    execute(connection, "UPDATE mqlite_messages SET state = 'dead_lettered', finished_at = 1")
+    execute(connection, "UPDATE mqlite_messages SET state = 'dead_lettered', finished_at = id")
     if analyzed == "with them":
         execute(connection, "ANALYZE")
     sweep = partial(prune_dead_letters, "default", limit=10, retention=Retention())
