@@ -97,15 +97,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
             and _get_running_loop() is None
         )
 
-    @property
-    def can_write_directly(self) -> bool:
-        """True if a statement would bypass Django's cursor, commit, and not wait inside SQLite."""
-        return (
-            self.autocommit
-            and self.is_unobserved
-            and not (self.connection.in_transaction or self.connection.usual_busy_timeout)
-        )
-
     def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement without Django's cursor; return its rows and its row count."""
         try:

@@ -51,7 +51,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
         self.timeout = timeout
         self.writer_queue = writer_queue_for(database)
         self.is_waiting = False
-        self.usual_busy_timeout = 0.0
+        self._usual_busy_timeout = 0.0
         self.may_wait = False
         """True while the open transaction has neither read nor written, so it can still wait."""
         super().__init__(database, timeout=0, **options)
@@ -167,11 +167,11 @@ class Connection(Database.Connection):  # type: ignore[misc]
         try:
             yield
         finally:
-            self.set_busy_timeout(self.usual_busy_timeout)
+            self.set_busy_timeout(self._usual_busy_timeout)
 
     def keep_busy_timeout(self) -> None:
         """Keep SQLite's own wait turned on: without WAL, some commits cannot be retried here."""
-        self.usual_busy_timeout = self.timeout
+        self._usual_busy_timeout = self.timeout
         self.set_busy_timeout(self.timeout)
 
     def set_busy_timeout(self, seconds: float) -> None:

@@ -82,8 +82,8 @@ def write_lock(using: str) -> Transaction:
     """Prepare for one statement, which is atomic and needs no savepoint.
 
     Yields the same as write_transaction(), without the cost of Django's atomic(), for the one verb
-    where that cost is measurable. The time may be a placeholder, so use it only as a parameter of
-    the statement. Do not use on_commit() in the block.
+    where that cost is measurable. The time is 0 if the statement has to read it itself. Do not use
+    on_commit() in the block.
     """
     connection: Any = connections[using]
     check_schema(connection)

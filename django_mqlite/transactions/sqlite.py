@@ -1,7 +1,7 @@
 """Write transactions on SQLite, which has one writer at a time.
 
 The engine (`django_mqlite.sqlite3` or Django's own) decides how a writer waits for the lock. This
-module makes sure that the time is read after that wait.
+module makes sure that the lock is held before the time is read.
 """
 
 import time
@@ -12,7 +12,7 @@ from typing import Any
 from django.db import transaction
 
 from .. import timing
-from ..store.sqlite.base import ACQUIRE_WRITE_LOCK, BEGIN
+from ..store.sqlite.base import ACQUIRE_WRITE_LOCK
 
 
 @contextmanager
@@ -31,44 +31,36 @@ def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
         connection.transaction_mode = mode
 
 
-def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, Any]]:
-    """Prepare for one statement, without Django's atomic(); if possible, it commits by itself."""
-    if getattr(connection, "can_write_directly", False):
-        return nullcontext((connection, _TIME_OF_ATTEMPT))
-    if connection.get_autocommit():
-        return _own_transaction(connection)
-    if not _holds_write_lock(connection):
-        ACQUIRE_WRITE_LOCK.run(connection)
-    return nullcontext((connection, timing.now_ms()))
+def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
+    """Prepare for one statement. Outside a transaction, it reads the time and commits itself."""
+    if connection.connection is None:
+        connection.ensure_connection()
+    if not connection.autocommit:
+        if not _holds_write_lock(connection):
+            ACQUIRE_WRITE_LOCK.run(connection)
+        return nullcontext((connection, timing.now_ms()))
+    if _provide_clock(connection):
+        return nullcontext((connection, 0))
+    return write_transaction(connection)
 
 
-class _TimeOfAttempt:
-    """A parameter whose value is the time at which the driver binds it.
+def _provide_clock(connection: Any) -> bool:
+    """Define the SQL function mqlite_now(); return False if it is not safe to call.
 
-    The engine executes a statement again while the lock is held, so the time is that of the
-    attempt that gets the lock.
+    It waits for the GIL while SQLite holds a mutex. That can deadlock threads which share the
+    connection or a database in memory, as they do in tests.
     """
-
-    def __conform__(self, protocol: object) -> int:
-        return timing.now_ms()
-
-
-_TIME_OF_ATTEMPT = _TimeOfAttempt()
-
-
-@contextmanager
-def _own_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
-    if connection.connection.in_transaction:  # a TestCase's, in which drain() runs in autocommit
-        with transaction.atomic(connection.alias):
-            yield connection, timing.now_ms()
-        return
-    try:
-        BEGIN.run(connection)
-        yield connection, timing.now_ms()
-        connection.commit()
-    except BaseException:
-        connection.rollback()
-        raise
+    if connection.allow_thread_sharing:
+        return False
+    if getattr(connection, "driver_with_clock", None) is not connection.connection:
+        if connection.is_in_memory_db():
+            return False
+        try:
+            connection.connection.create_function("mqlite_now", 0, timing.now_ms)
+        except connection.Database.Error:  # another wrapper has defined it, and a query is open
+            return False
+        connection.driver_with_clock = connection.connection
+    return True
 
 
 def _holds_write_lock(connection: Any) -> bool:
