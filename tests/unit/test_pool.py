@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.worker.executor import DeliveryResult
-from django_mqlite.worker.pool import Pool
+from django_mqlite.worker.pool import Pool, Slot
 from tests.support.waiting import wait_until
 
 
@@ -173,3 +173,41 @@ def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, se
     handlers.finish(2 - ending)  # later ends are reported again
     pool.take_finished()
     pool.close()
+
+
+def test_no_message_waits_behind_a_handler_that_blocks():
+    together = threading.Barrier(4)
+
+    def run(message):
+        if message.pk % 2:
+            together.wait(30)
+        return DeliveryResult(message=message, error=None)
+
+    pool = Pool(run, threads=8, on_finished=lambda: None)
+
+    for _ in range(200):
+        for id in range(8):
+            pool.start(Message(id=id))
+        wait_until(lambda: pool.wait_for_all(30) and pool._have_all_finished, "the handlers")
+        assert sorted(result.message.pk for result in pool.take_finished()) == list(range(8))
+    pool.close()
+
+
+def test_message_runs_once_if_its_thread_dies_before_it_begins(handlers, monkeypatch):
+    take, deaths = Slot.take, [SystemExit]
+
+    def take_or_die(slot, thread):
+        if deaths:
+            raise deaths.pop()
+        return take(slot, thread)
+
+    monkeypatch.setattr(Slot, "take", take_or_die)
+    monkeypatch.setattr(threading, "excepthook", lambda arguments: None)
+    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    handlers.end.release(2)
+
+    pool.start(Message(id=1))
+    (finished,) = wait_until(pool.take_finished, "the delivery")
+    pool.close()
+
+    assert (finished.error, handlers.started.qsize()) == (None, 1)

@@ -3,6 +3,7 @@
 import pickle
 from contextlib import suppress
 from datetime import timedelta
+from uuid import UUID
 
 import django
 import pytest
@@ -385,3 +386,18 @@ def test_refused_return_value_fails_the_task_without_a_retry(
     assert issubclass(error.exception_class, TypeError)
     assert reason in error.traceback
     assert message_of(result).dead_letter_reason == "ReturnValueRefused"
+
+
+def test_result_ids_are_distinct_uuids_that_begin_with_the_time(clock, tasks_queue):
+    ids = {calls.note.enqueue(number).id for number in range(20)}
+
+    assert len(ids) == 20
+    assert {str(UUID(id)) for id in ids} == ids
+    assert {(UUID(id).version, UUID(id).int >> 80) for id in ids} == {(7, clock.now_ms())}
+
+
+def test_variants_of_a_task_keep_their_own_options(tasks_queue):
+    for task in (calls.note, calls.note.using(priority=5), calls.note):
+        task.enqueue(1)
+
+    assert [message.priority for message in Message.objects.order_by("pk")] == [0, 5, 0]
