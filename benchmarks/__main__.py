@@ -23,6 +23,7 @@ NOT_SCENARIOS = {
     *(
         "__main__",
         "bare_asgi",
+        "bare_worker",
         "floor",
         "handlers",
         "http_load",

@@ -1,33 +1,49 @@
 """How soon after a commit does an idle worker start the handler, and how long is a commit?"""
 
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from subprocess import Popen
+from subprocess import PIPE, Popen
 from threading import Event
 
 from django.db import connection, transaction
 
 from benchmarks.measure import Row, percentiles, timed
-from benchmarks.processes import running_worker, wait_until
+from benchmarks.processes import ROOT, count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.workers import registered_workers
 
 TIMES = 500
 
 
 def run() -> list[Row]:
     Queue.objects.create_queue("stamp")
-    with running_worker("--queues=stamp", quiet=False) as worker:
-        wait_until(lambda: bool(registered_workers("default")), worker)
-        with bare_commits() as commit:
-            pairs = [(measure_start(worker), commit()) for _ in range(TIMES)]
-    starts, commits = zip(*pairs, strict=True)
+    starts, commits = measure_worker(TIMES)
     return [
-        {"name": f"commit to handler start, {TIMES} times", **percentiles(list(starts))},
-        {"name": "a bare commit at FULL, measured alternately", **percentiles(list(commits))},
+        {"name": f"commit to handler start, {TIMES} times", **percentiles(starts)},
+        {"name": "a bare commit at FULL, measured alternately", **percentiles(commits)},
+        {"name": "the floor: commit to the end of a bare claim", **percentiles(measure_floor())},
     ]
+
+
+def measure_worker(times: int) -> tuple[list[float], list[float]]:
+    """Return the milliseconds until each start, and those of the bare commits between them."""
+    with running_worker("--queues=stamp", quiet=False) as worker:
+        wait_until(count_workers, worker)
+        with bare_commits() as commit:
+            pairs = [(measure_start(worker), commit()) for _ in range(times)]
+    return [start for start, _ in pairs], [commit for _, commit in pairs]
+
+
+def measure_floor() -> list[float]:
+    command = [sys.executable, "-m", "benchmarks.bare_worker"]
+    with Popen(command, cwd=ROOT, stdout=PIPE, text=True) as worker:
+        try:
+            worker.stdout.readline()
+            return [measure_start(worker) for _ in range(TIMES)]
+        finally:
+            worker.terminate()
 
 
 @contextmanager
@@ -37,7 +53,7 @@ def bare_commits() -> Iterator[Callable[[], float]]:
     with closing(connection.Database.connect(name, isolation_level=None)) as bare:
         bare.execute("PRAGMA journal_mode = WAL")
         bare.execute("PRAGMA synchronous = FULL")
-        bare.execute("CREATE TABLE commits (value)")
+        bare.execute("CREATE TABLE IF NOT EXISTS commits (value)")
 
         def commit() -> float:
             Event().wait(0.05)

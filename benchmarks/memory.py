@@ -3,9 +3,8 @@
 import psutil
 
 from benchmarks.measure import Row
-from benchmarks.processes import running_worker, wait_until
+from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.workers import registered_workers
 
 MARKS = (1_000, 100_000)
 
@@ -14,7 +13,7 @@ def run() -> list[Row]:
     queue = Queue.objects.create_queue("noop")
     rows, done = [], 0
     with running_worker("--queues=noop", "--threads=8") as worker:
-        wait_until(lambda: bool(registered_workers("default")), worker)
+        wait_until(count_workers, worker)
         process = psutil.Process(worker.pid)
         for mark in MARKS:
             for start in range(done, mark, 1_000):

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 from django.db import connection
 
 from benchmarks.claim_complete import claim_and_complete, fill
+from benchmarks.floor import Floor
 from benchmarks.measure import Row, spread
 from benchmarks.peer_packages import PEERS, SCRIPTS, Peer, prepare, versions
 from benchmarks.worker import drain
@@ -26,7 +27,7 @@ LEVELS = ("default", "FULL", "NORMAL")
 """The package's own settings, then tuned settings at a level of `synchronous`, if possible."""
 TIMEOUT = 120.0
 """Seconds that a peer has to drain its jobs."""
-LOOP = 25_600
+LOOP = 12_800
 """Messages drained by the loop of claim and complete."""
 
 
@@ -91,6 +92,7 @@ def own_contenders() -> list[Contender]:
         "runworker, 8 threads": partial(worker, 8),
         "runworker, 64 threads": partial(worker, 64),
         "a loop of claim(limit=64) and complete_many()": loop,
+        "the floor of that loop": bare_loop,
     }
     version = versions(sys.executable, "django-mqlite")
     return [
@@ -124,6 +126,16 @@ def loop(level: str) -> Drained:
         spent = time.perf_counter() - started
         cursor.execute("PRAGMA synchronous = FULL")
     return Drained(rate=done / spent)
+
+
+def bare_loop(level: str) -> Drained:
+    fill(LOOP)
+    with closing(Floor()) as floor:
+        floor.synchronous("FULL" if level == "default" else level)
+        started = time.perf_counter()
+        while leases := floor.claim("claim", 64):
+            floor.complete(leases)
+        return Drained(rate=LOOP / (time.perf_counter() - started))
 
 
 def drain_peer(peer: Peer, level: str) -> Drained:

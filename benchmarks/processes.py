@@ -13,6 +13,8 @@ from subprocess import Popen
 from threading import Event
 from typing import Any, TypeVar
 
+from django.db import connection
+
 T = TypeVar("T")
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -58,6 +60,13 @@ def running_server(module: str, *arguments: str, **environment: str) -> Iterator
         finally:
             server.terminate()
             server.wait(60)
+
+
+def count_workers() -> int:
+    """Return the number of registered workers, with SQL that suits every revision."""
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT count(*) FROM mqlite_meta WHERE key LIKE 'worker:%'")
+        return int(cursor.fetchall()[0][0])
 
 
 def free_port() -> int:

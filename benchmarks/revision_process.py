@@ -1,58 +1,66 @@
-"""One side of `revisions`: lists its operations, then prints the rate of each requested one."""
+"""One side of `revisions`: lists its operations, then prints the microseconds of requested ones."""
 
+import statistics
 import sys
+import time
 from collections.abc import Callable
 from functools import partial
 from tempfile import TemporaryDirectory
 
 from benchmarks.__main__ import prepare
-from benchmarks.measure import timed
 
 BODY = b"x" * 256
+BACKLOG = 2_000
 
 
-def per_second(operation: Callable[[], object], times: int, each: int = 1) -> float:
-    return times * each * 1e6 / sum(timed(operation)[0] for _ in range(times))
+def mean_us(
+    operation: Callable[[], object], times: int, clock: Callable[[], float] = time.perf_counter
+) -> float:
+    started = clock()
+    for _ in range(times):
+        operation()
+    return (clock() - started) * 1e6 / times
 
 
 def operations() -> dict[str, Callable[[], float]]:
     from benchmarks.handlers import nothing
-    from benchmarks.worker import drain
-    from django_mqlite import enqueue, enqueue_many
+    from benchmarks.latency import measure_worker
+    from benchmarks.worker import drain, drain_queue
+    from django_mqlite import enqueue, enqueue_many, task_backend
     from django_mqlite.models import Message, Queue
-    from django_mqlite.task_backend import Draft
 
-    for queue in ("default", "loop", "noop", "send"):
+    for queue in ("default", "enqueue", "loop", "noop", "stamp"):
         Queue.objects.create_queue(queue)
     messages, result = Message.objects, nothing.enqueue()
+    draft = getattr(task_backend, "Draft", task_backend.Call)()  # early revisions have only Call
+    enqueue_one = partial(enqueue, "enqueue", BODY)
 
     def loop() -> float:
         enqueue_many("loop", [BODY] * 64 * 40)
-        return per_second(lambda: messages.complete_many(messages.claim("loop", limit=64)), 40, 64)
+        return mean_us(lambda: messages.complete_many(messages.claim("loop", limit=64)), 40) / 64
+
+    def drain_tasks() -> float:
+        nothing.enqueue_many([draft] * BACKLOG)
+        return drain_queue("default", 1, 8, "FULL")[0] * 1e6 / BACKLOG
+
+    def latency() -> float:
+        starts, commits = measure_worker(25)
+        return (statistics.median(starts) - statistics.median(commits)) * 1e3
 
     return {
-        "enqueue a message": lambda: per_second(partial(enqueue, "default", BODY), 300),
-        "enqueue a task": lambda: per_second(nothing.enqueue, 200),
-        "enqueue tasks by 64": lambda: per_second(
-            partial(nothing.enqueue_many, [Draft()] * 64), 10, 64
+        "a worker of 8 threads, FULL": lambda: 1e6 / drain(1, 8, "FULL", backlog=BACKLOG)[0],
+        "a worker of 8 threads, NORMAL": lambda: 1e6 / drain(1, 8, "NORMAL", backlog=BACKLOG)[0],
+        "a worker of 8 threads, tasks": drain_tasks,  # before other operations fill its queue
+        "commit to handler start, beyond a bare commit": latency,
+        "enqueue a message": partial(mean_us, enqueue_one, 300),
+        "enqueue a message, processor time": partial(mean_us, enqueue_one, 300, time.process_time),
+        "enqueue a task": partial(mean_us, nothing.enqueue, 200),
+        "enqueue tasks by 64": lambda: (
+            mean_us(partial(nothing.enqueue_many, [draft] * 64), 10) / 64
         ),
-        "get_result()": lambda: per_second(partial(nothing.get_result, result.id), 200),
+        "get_result()": partial(mean_us, partial(nothing.get_result, result.id), 200),
         "claim and complete by 64": loop,
-        "a worker of 8 threads": lambda: drain(1, 8, "FULL", backlog=2_000)[0],
-        "the same at NORMAL": lambda: drain(1, 8, "NORMAL", backlog=2_000)[0],
-        "the broker's Send, 8 connections": partial(send, 8),
-        "the broker's Send, 64 connections": partial(send, 64),
     }
-
-
-def send(connections: int) -> float:
-    from benchmarks.broker import TOKEN, Load, run_load, running_server
-
-    with running_server("django", "runbroker", "--skip-checks", MQLITE_TOKENS=TOKEN) as (port, _):
-        result = run_load(
-            Load(port=port, kind="send", queue="send", batch=1, connections=connections, seconds=1)
-        )
-    return result.requests / result.seconds
 
 
 if __name__ == "__main__":

@@ -25,17 +25,18 @@ def run() -> list[Row]:
     with checkout(BEFORE) as before, started(before) as old, started(ROOT) as new:
         names = [process.stdout.readline().strip().split("|") for process in (old, new)][-1]
         return [
-            row(name, [(rate(old, name), rate(new, name)) for _ in range(ROUNDS)]) for name in names
+            row(name, [(measure(old, name), measure(new, name)) for _ in range(ROUNDS)])
+            for name in names
         ]
 
 
 def row(name: str, pairs: list[tuple[float, float]]) -> Row:
-    ratios = [new / old for old, new in pairs]
+    ratios = [old / new for old, new in pairs]
     return {
         "name": name,
-        f"{BEFORE}, per second": round(statistics.median(old for old, _ in pairs)),
-        "now, per second": round(statistics.median(new for _, new in pairs)),
-        "ratio": round(statistics.median(ratios), 2),
+        f"{BEFORE}, µs": round(statistics.median(old for old, _ in pairs)),
+        "now, µs": round(statistics.median(new for _, new in pairs)),
+        "times as fast": round(statistics.median(ratios), 2),
         "spread": f"{min(ratios):.2f}–{max(ratios):.2f}",
     }
 
@@ -51,6 +52,7 @@ def checkout(revision: str) -> Iterator[Path]:
         shutil.unpack_archive(archive, directory)
         for package in ("benchmarks", "example_project"):
             shutil.copytree(ROOT / package, directory / package)
+        (directory / "benchmarks" / "tasks.py").unlink()  # a worker would import it
         yield directory
 
 
@@ -59,6 +61,6 @@ def started(root: Path) -> Popen[str]:
     return Popen(command, cwd=root, stdin=PIPE, stdout=PIPE, text=True)
 
 
-def rate(process: Popen[str], name: str) -> float:
+def measure(process: Popen[str], name: str) -> float:
     print(name, file=process.stdin, flush=True)
     return float(process.stdout.readline())

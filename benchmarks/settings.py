@@ -64,7 +64,8 @@ ROOT_URLCONF = "benchmarks.urls"
 ALLOWED_HOSTS = ["testserver"]
 STATIC_URL = "static/"
 TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
-MQLITE = {"SCHEDULES": json.loads(os.environ.get("MQLITE_BENCHMARK_SCHEDULES", "{}"))}
+if "MQLITE_BENCHMARK_SCHEDULES" in os.environ:
+    MQLITE = {"SCHEDULES": json.loads(os.environ["MQLITE_BENCHMARK_SCHEDULES"])}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 SECRET_KEY = "not a secret"
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001"]

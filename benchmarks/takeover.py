@@ -16,9 +16,8 @@ from threading import Event
 import psutil
 from django.conf import settings
 
-from benchmarks.processes import running_worker, wait_until
+from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.workers import registered_workers
 
 ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "5"))
 TIMES = 20 * ROUNDS
@@ -64,9 +63,9 @@ def takeover_time(end: Callable[[Popen[str]], None], *options: str) -> float:
     with running_worker("--queues=starts", "--threads=1", *options) as first:
         message = Message.objects.enqueue("starts", {"seconds": 60})
         wait_for_start(message.pk, number=1)
-        before = len(registered_workers("default"))
+        before = count_workers()
         with running_worker("--queues=starts", "--threads=1"):
-            wait_until(lambda: len(registered_workers("default")) > before)
+            wait_until(lambda: count_workers() > before)
             ended = time.time_ns()
             end(first)
             spent = wait_for_start(message.pk, number=2) - ended
@@ -84,7 +83,7 @@ def foreign_commits() -> list[float]:
     spent = []
     path = settings.DATABASES["default"]["NAME"]
     with running_worker("--queues=starts"), closing(sqlite3.connect(path)) as program:
-        wait_until(lambda: bool(registered_workers("default")))
+        wait_until(count_workers)
         for number in range(TIMES):
             Event().wait(
                 0.2 + 0.007 * (number % 15)
@@ -99,7 +98,7 @@ def foreign_commits() -> list[float]:
 def schedules() -> list[float]:
     spent = []
     with running_worker("--queues=starts"):
-        wait_until(lambda: bool(registered_workers("default")))
+        wait_until(count_workers)
         for number in range(TIMES):
             message = Message.objects.enqueue("starts", b"", delay=0.3 + 0.007 * (number % 15))
             due = message.visible_at.timestamp() * 1000

@@ -43,12 +43,16 @@ def enqueues() -> list[Figure]:
     messages = partial(Message.objects.enqueue_many, "default", [data] * MANY)
     ones = [(timed(message)[0], timed(nothing.enqueue)[0]) for _ in range(ROUNDS)]
     many = [(timed(messages)[0], timed(partial(nothing.enqueue_many, drafts))[0]) for _ in range(5)]
+    stored = list(Message.objects.filter(content_type=TASK)[:MANY])
+    results = partial(nothing.get_backend().stored_results, Message.objects, nothing, stored)
+    framework = [timed(results)[0] / MANY for _ in range(5)]
     Message.objects.all().delete()
     return [
         figure("enqueue a message", [spent for spent, _ in ones]),
         figure("enqueue a task", [spent for _, spent in ones]),
         figure(f"enqueue_many() of {MANY:,} messages: each", [spent / MANY for spent, _ in many]),
         figure(f"enqueue_many() of {MANY:,} tasks: each", [spent / MANY for _, spent in many]),
+        figure("of that, the TaskResult and task_enqueued", framework),
     ]
 
 

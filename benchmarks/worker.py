@@ -10,9 +10,8 @@ import time
 from django.db import connection
 
 from benchmarks.measure import Row, spread
-from benchmarks.processes import running_worker, wait_until
+from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.workers import registered_workers
 
 BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "5000"))
 ROUNDS = 3
@@ -21,9 +20,9 @@ SETUPS = ((1, 1), (1, 8), (1, 64), (2, 8))
 
 # Not through the ORM, which would take processor time from the worker.
 LEFT = """
-    SELECT 1 FROM mqlite_messages WHERE queue = 'noop' AND state = 'active'
+    SELECT 1 FROM mqlite_messages WHERE queue = :queue AND state = 'active'
      UNION ALL
-    SELECT 1 FROM mqlite_messages WHERE queue = 'noop' AND state = 'locked'
+    SELECT 1 FROM mqlite_messages WHERE queue = :queue AND state = 'locked'
      LIMIT 1
 """
 
@@ -56,23 +55,31 @@ def drain(
     processes: int, threads: int, synchronous: str, *, backlog: int = BACKLOG, sleep_ms: int = 0
 ) -> tuple[float, float]:
     """Drain a backlog; return messages per second and commits per 1,000 messages."""
-    os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = synchronous
-    queue = Queue.objects.get(name="noop")
-    queue.pause()
     Message.objects.enqueue_many(
         "noop", [b"x" * 256] * backlog, subject=str(sleep_ms) if sleep_ms else None
     )
-    options = (f"--threads={threads}", f"--processes={processes}", "--queues=noop")
+    spent, committed = drain_queue("noop", processes, threads, synchronous)
+    return backlog / spent, committed * 1000 / backlog
+
+
+def drain_queue(name: str, processes: int, threads: int, synchronous: str) -> tuple[float, int]:
+    """Return the seconds and the commits that a running worker needs to empty the queue."""
+    os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = synchronous
+    queue = Queue.objects.get(name=name)
+    queue.pause()
+    options = (f"--threads={threads}", f"--processes={processes}", f"--queues={name}")
     with running_worker(*options) as worker:
-        wait_until(lambda: len(registered_workers("default")) == processes, worker)
+        wait_until(lambda: count_workers() == processes, worker)
         before = commits()
         started = time.perf_counter()
         queue.resume()
-        wait_until(lambda: not connection.connection.execute(LEFT).fetchall(), worker)
+        wait_until(
+            lambda: not connection.connection.execute(LEFT, {"queue": name}).fetchall(), worker
+        )
         spent = time.perf_counter() - started
         committed = commits() - before - 1  # without the commit of resume()
     os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = "FULL"
-    return backlog / spent, committed * 1000 / backlog
+    return spent, committed
 
 
 def commits() -> int:
