@@ -21,7 +21,7 @@ class CurrentMessage(NamedTuple):
     @classmethod
     def of(cls, message: Any) -> Self:
         """Return the identifiers of the message, with control characters escaped."""
-        return cls(message.queue, message.pk, message.message_id and printable(message.message_id))
+        return cls(message.queue, message.id, message.message_id and printable(message.message_id))
 
 
 current_message: ContextVar[CurrentMessage | None] = ContextVar("current_message", default=None)

@@ -7,6 +7,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from ..types import DeliveryTimes, PeriodTally, State, Tallies
@@ -233,6 +234,7 @@ def _percentile(counts: Counter[int], fraction: float) -> int:
     raise AssertionError("the rank is at most the number of deliveries")
 
 
+@lru_cache(maxsize=1_024)
 def duration_class(ms: int) -> int:
     """Return the class of a duration: 0 below 1 ms, then four classes for each doubling."""
     return 0 if ms < 1 else 1 + math.floor(CLASSES_PER_DOUBLING * math.log2(ms))

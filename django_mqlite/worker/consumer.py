@@ -40,6 +40,9 @@ POSTPONE_FOR = 1.0
 MAX_GATHER = 0.01
 """Maximum seconds that a busy worker waits for handlers, so that one commit settles all of them."""
 
+DRAIN_INTERVAL = 0.05
+"""Seconds between two reads of the doorbell by a worker that has no time to wait for it."""
+
 
 class Consumer:
     """Claim only as many messages as there are free threads, so that none waits under a lease."""
@@ -78,6 +81,7 @@ class Consumer:
         self._idle = False
         self._has_backlog = False
         self._gather_seconds = 0.0
+        self._drain_at = 0.0
         self._rotation = 0
         self._deadline = 0.0
         self._messages = Message.objects.db_manager(options.using)
@@ -91,7 +95,7 @@ class Consumer:
         queries_log = connections[self._options.using].queries_log
         while not self._done:
             seconds = self.poll()
-            self._wakeup.wait(0 if self._gather() else seconds)
+            self._wait(seconds)
             queries_log.clear()  # with DEBUG, Django keeps all queries
         if awaited := len(self._pool.awaited):
             logger.info("no more claims; waiting for %d running handlers", awaited)
@@ -100,13 +104,17 @@ class Consumer:
         if self._has_unfinished:
             self._release_running()
 
-    def _gather(self) -> bool:
-        """Wait for handlers that fill all threads, at most as long as their claim took.
+    def _wait(self, seconds: float) -> None:
+        """Wait for an event; first for handlers that fill all threads, as long as their claim took.
 
-        Returns True if any has ended. Quick handlers would otherwise get a commit each.
+        Quick handlers would otherwise get a commit each.
         """
-        seconds, self._gather_seconds = self._gather_seconds, 0.0
-        return seconds > 0 and self._pool.wait_for_all(seconds)
+        gather, self._gather_seconds = self._gather_seconds, 0.0
+        if not (gather > 0 and self._pool.wait_for_all(gather)):
+            self._wakeup.wait(seconds)
+        elif time.monotonic() >= self._drain_at:  # unread notifications pile up on PostgreSQL
+            self._drain_at = time.monotonic() + DRAIN_INTERVAL
+            self._wakeup.wait(0)
 
     @property
     def _has_unfinished(self) -> bool:
@@ -368,12 +376,7 @@ class Consumer:
 
 
 def _settlement(finished: DeliveryResult) -> Settlement:
-    return Settlement(
-        message=finished.message,
-        outcome=finished.outcome,
-        error=finished.error,
-        details=finished.details,
-    )
+    return Settlement(finished.message, finished.outcome, finished.error, finished.details)
 
 
 def _log_lost_lease(message: Message) -> None:

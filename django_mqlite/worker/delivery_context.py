@@ -12,7 +12,7 @@ from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from queue import SimpleQueue
-from threading import Lock, Thread
+from threading import Lock, Thread, local
 from typing import Any, TypeVar
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
@@ -34,22 +34,28 @@ class DeliveryContexts:
         self._context = copy_context()
         self._language = translation.get_language()
         self._time_zone = timezone.get_current_timezone()
+        self._of_thread = local()
         self._threads = SyncThreads()
 
     def new_context(self) -> Context:
-        """Return a copy of the worker's context for one delivery to run in."""
-        return self._context.copy()
+        """Return a copy of the worker's context for one delivery to run in, in this thread."""
+        context: Context | None = getattr(self._of_thread, "context", None)
+        if context is None:
+            context = self._context.copy()
+            context.run(self._activate_locale)
+            self._of_thread.context = context
+        return context.copy()
 
-    def enter(self, message: Message) -> "DeliveryThread":
-        """Prepare the current context for a delivery; return the thread for its synchronous calls.
-
-        The language and the time zone are set again because asgiref hides those of another thread.
-        """
+    def _activate_locale(self) -> None:
+        """Set the language and the time zone again: asgiref hides those of another thread."""
         if self._language:
             translation.activate(self._language)
         else:
             translation.deactivate_all()
         timezone.activate(self._time_zone)
+
+    def enter(self, message: Message) -> "DeliveryThread":
+        """Prepare the current context for a delivery; return the thread for synchronous calls."""
         current_message.set(CurrentMessage.of(message))
         own_thread = DeliveryThread(self._threads)
         context = ThreadSensitiveContext()

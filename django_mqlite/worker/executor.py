@@ -19,7 +19,7 @@ from .. import timing
 from ..exceptions import ErrorDetails, LockLost, TransactionLeftOpen, describe_error
 from ..guard import get_logger
 from ..handlers import Handler, check_has_run, handler_of
-from ..message import timeout_ms_of
+from ..message import TASK, timeout_ms_of
 from ..models import Message
 from ..outcomes import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ..tracing import delivery_span
@@ -33,7 +33,10 @@ logger = get_logger("django_mqlite.worker")
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+COMPLETION = Completion()
+
+
+@dataclass(slots=True)  # frozen dataclasses and keywords make it slow to create
 class DeliveryResult:
     """The result of a delivery. `returned` is set only if the handler returned a HandlerResult."""
 
@@ -48,11 +51,12 @@ class DeliveryResult:
     handler, never by the consumer."""
 
     def __post_init__(self) -> None:
+        if self.error is None:
+            self.outcome = self.returned or COMPLETION
+            return
         attempt = self.message.delivery_count
-        outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)
-        object.__setattr__(self, "outcome", outcome)
-        if self.error is not None:
-            object.__setattr__(self, "details", describe_error(self.error))
+        self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)
+        self.details = describe_error(self.error)
 
     @property
     def settled(self) -> bool:
@@ -70,6 +74,8 @@ class Executor:
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
+        if message.content_type != TASK:  # only a task may import code of the project
+            return handler_of(message, self.handlers).is_async
         context = self.contexts.new_context()
         return context.run(handler_of, message, self.handlers).is_async
 
@@ -250,7 +256,7 @@ def delivery_result(message: Message, returned: object) -> DeliveryResult:
     """Return the result of a delivery whose handler returned `returned`."""
     if isinstance(returned, HandlerResult):
         return DeliveryResult(message=message, error=returned.error, returned=returned.outcome)
-    return DeliveryResult(message=message, error=None)
+    return DeliveryResult(message, None)
 
 
 def run_handler(handler: Handler, message: Message, using: str) -> object:
@@ -278,7 +284,7 @@ def _run_atomic(handler: Handler, message: Message, using: str) -> object:
 
 def _settle_as(message: Message, returned: object) -> None:
     """Complete the message in the handler's transaction; raise the error of a failed task."""
-    outcome: Outcome = Completion()
+    outcome: Outcome = COMPLETION
     if isinstance(returned, HandlerResult):
         if returned.error is not None:
             raise returned.error

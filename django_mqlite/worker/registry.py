@@ -5,12 +5,13 @@ Registrations are for monitoring and faster recovery; correctness depends on lea
 
 import time
 from collections.abc import Callable
+from datetime import datetime
 
 from .. import timing
 from ..doorbell import database_path
 from ..models import Message
-from ..timing import epoch_ms
-from ..types import WorkerRecord
+from ..timing import MILLISECOND, epoch_ms
+from ..types import Tallies, WorkerRecord
 from ..verbs.base import BATCH
 from ..verbs.sweeps import release_worker
 from ..verbs.tallies import Tally
@@ -20,6 +21,9 @@ from .options import WorkerOptions
 
 WRITE_INTERVAL = 15.0
 """Seconds between two writes of a worker's registration."""
+
+TALLY_BATCH = 128
+"""Deliveries that are added to the counts together, which is faster than one by one."""
 
 
 class WorkerEntry:
@@ -31,18 +35,26 @@ class WorkerEntry:
         self._started_at = timing.now_ms()
         self._next_write = 0.0
         self._tally = Tally()
+        self._ended: list[tuple[str, str, datetime | None, datetime, int]] = []
 
     def count(self, message: Message) -> None:
         """Count a finished delivery by the state of its message, and the times that it took."""
-        now, claimed_at = timing.now_ms(), epoch_ms(message.locked_at)
-        due_at = epoch_ms(message.visible_at) if message.visible_at else claimed_at
-        self._tally.add(
-            message.queue,
-            message.state,
-            waited_ms=claimed_at - due_at,
-            ran_ms=now - claimed_at,
-            now=now,
+        self._ended.append(
+            (message.queue, message.state, message.visible_at, message.locked_at, timing.now_ms())
         )
+        if len(self._ended) >= TALLY_BATCH:
+            self._add_ended()
+
+    def _add_ended(self) -> None:
+        for queue, state, due_at, claimed_at, now in self._ended:
+            waited_ms = (claimed_at - due_at) // MILLISECOND if due_at else 0
+            ran_ms = now - epoch_ms(claimed_at)
+            self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
+        self._ended.clear()
+
+    def _recent(self) -> Tallies:
+        self._add_ended()
+        return self._tally.recent(now=timing.now_ms())
 
     def refresh(self, *, in_flight: int) -> None:
         """Write the registration if WRITE_INTERVAL has passed since the last write."""
@@ -67,12 +79,12 @@ class WorkerEntry:
                 started_at=self._started_at,
                 reaps=self._options.reaper,
             ),
-            self._tally.recent(now=timing.now_ms()),
+            self._recent(),
         )
 
     def remove(self) -> None:
         """Write the final counts, then delete the registration."""
-        if self._tally.recent(now=timing.now_ms()):
+        if self._recent():
             self._write(in_flight=0)
         unregister(self._options.using, self._options.name)
 
