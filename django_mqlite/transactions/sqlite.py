@@ -18,14 +18,15 @@ from ..store.sqlite.base import ACQUIRE_WRITE_LOCK
 @contextmanager
 def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
     """Hold the write lock from the first line of the block, under which the time is read."""
-    is_outermost = connection.get_autocommit()  # connects, which sets the mode
+    direct = connection.direct_atomic() if hasattr(connection, "direct_atomic") else None
+    is_outermost = direct or connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
     if is_outermost:
         connection.transaction_mode = "IMMEDIATE"  # whatever the project has configured
     elif not _holds_write_lock(connection):
         ACQUIRE_WRITE_LOCK.run(connection)
     try:
-        with transaction.atomic(connection.alias):
+        with direct or transaction.atomic(connection.alias):
             yield connection, timing.now_ms()
     finally:
         connection.transaction_mode = mode
