@@ -143,12 +143,15 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
     A statement claims at most `step` messages, and no more than may fit into `max_bytes`. The room
     of the first one is that of all: a message that is deleted takes no lease from it.
     """
+    largest = get_settings().max_body_bytes
+    if claim.limit <= min(step, claim.max_bytes // largest + 1):
+        return take(limit=claim.limit)
     rows: list[MessageRow] = []
     size = 0
     room = NO_LIMIT
     in_flight_limited = False
     while min(claim.limit - len(rows), room) > 0 and size <= claim.max_bytes:
-        fitting = (claim.max_bytes - size) // get_settings().max_body_bytes + 1
+        fitting = (claim.max_bytes - size) // largest + 1
         limit = min(claim.limit - len(rows), step, room, fitting)
         batch = take(limit=limit)
         in_flight_limited = in_flight_limited or batch.in_flight_limited
@@ -219,7 +222,7 @@ class ClaimVerbs(SettleVerbs[M]):
         while True:
             with self._claiming() as (connection, now):
                 claimed = claim_rows(connection, queue, claim, now=now)
-            messages = self._readable(claimed)
+            messages = self._readable(connection, claimed)
             if messages or not claimed.rows:
                 return messages
 
@@ -260,7 +263,7 @@ class ClaimVerbs(SettleVerbs[M]):
             claimed = claim_within_limits(
                 connection, queue, claim, limit=len(requested_ids), now=now
             )
-        return self._readable(claimed)
+        return self._readable(connection, claimed)
 
     aclaim_deferred = async_twin(claim_deferred)
 
@@ -338,27 +341,29 @@ class ClaimVerbs(SettleVerbs[M]):
                     claim = Claim(limit=left, worker=worker, at_least_ms=at_least_ms)
                     claims.append(claim_rows(connection, queue, claim, now=now))
                     left -= len(claims[-1].rows)
-        return held, self._readable(*claims)
+        return held, self._readable(connection, *claims)
 
-    def _readable(self, *claims: Claimed) -> list[M]:
+    def _readable(self, connection: Any, *claims: Claimed) -> list[M]:
         """Return the claimed messages, and dead-letter those that another program has damaged.
 
         A handler must not receive text where it expects `properties`, and one damaged row must not
         block the other messages.
         """
-        messages = [message for claimed in claims for message in self._instances(claimed)]
-        any_text = is_reading_any_text(self.connection)
+        messages = [
+            message for claimed in claims for message in self._instances(connection.alias, claimed)
+        ]
+        any_text = is_reading_any_text(connection)
         unreadable = [m for m in messages if _is_unreadable(m) or (any_text and _is_not_utf8(m))]
         if not unreadable:
             return messages
         for message in unreadable:
             self.settle(message, UNREADABLE)
         # The messages behind them can be claimed at once.
-        ring_after_commit(self.connection)
+        ring_after_commit(connection)
         return [message for message in messages if message not in unreadable]
 
-    def _instances(self, claimed: Claimed) -> list[M]:
-        messages: list[Any] = from_worker_rows(self.model, self.database, claimed.rows)
+    def _instances(self, using: str, claimed: Claimed) -> list[M]:
+        messages: list[Any] = from_worker_rows(self.model, using, claimed.rows)
         if claimed.in_flight_limited:
             for message in messages:
                 message.in_flight_limited = True

@@ -97,20 +97,24 @@ def settle(connection: Any, settlements: Sequence[Settlement], *, now: int) -> l
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
     settle that succeeded returns True and sends no signal.
     """
-    leases = [settlement.message.lease for settlement in settlements]
-    completions = {
-        lease: settlement
-        for settlement, lease in zip(settlements, leases, strict=True)
-        if lease is not None and isinstance(settlement.outcome, Completion)
-    }
+    leases, completions, makes_room = [], {}, False
+    for settlement in settlements:
+        message = settlement.message
+        leases.append(lease := message.lease)
+        if lease is not None and isinstance(settlement.outcome, Completion):
+            completions[lease] = settlement
+        makes_room = makes_room or message.line is not None or message.in_flight_limited
     completed = _complete(connection, completions, now=now) if completions else {}
-    held = [
-        lease in completed
-        if isinstance(settlement.outcome, Completion)
-        else lease is not None and _settle_one(connection, settlement, lease, now=now)
-        for settlement, lease in zip(settlements, leases, strict=True)
-    ]
-    if any(_makes_room(settlement.message) for settlement in settlements):
+    if len(completed) == len(settlements):
+        held = [True] * len(settlements)
+    else:
+        held = [
+            lease in completed
+            if isinstance(settlement.outcome, Completion)
+            else lease is not None and _settle_one(connection, settlement, lease, now=now)
+            for settlement, lease in zip(settlements, leases, strict=True)
+        ]
+    if makes_room:  # another message may have become claimable
         ring_after_commit(connection)
     return held
 
@@ -137,11 +141,6 @@ def settle_or_postpone(
     return [None if s.message.id in in_use else next(held) for s in settlements]
 
 
-def _makes_room(message: Any) -> bool:
-    """Return whether another message may become claimable when the message is settled."""
-    return message.line is not None or message.in_flight_limited
-
-
 def _complete(
     connection: Any, settlements: Mapping[Lease, Settlement], *, now: int
 ) -> dict[Lease, SettleResult]:
@@ -149,7 +148,7 @@ def _complete(
     store = for_connection(connection)
     results = store.settle.complete(connection, completions, now=now)
     using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
-    has_listeners = signals.message_completed.has_listeners()
+    has_listeners = bool(signals.message_completed.receivers)
     for lease, result in results.items():
         if result.repeated:
             continue

@@ -3,7 +3,6 @@
 import math
 import time
 from collections.abc import Callable, Sequence
-from datetime import timedelta
 
 from django.db import Error, connections
 
@@ -298,17 +297,18 @@ class Consumer:
             self._postponed_until = min(self._postponed_until, time.monotonic() + POSTPONE_FOR)
         elif not is_held:
             _log_lost_lease(settlement.message)
+        elif isinstance(settlement.outcome, Completion):
+            self._count(settlement.message)
         else:
             if settlement.counts:
                 self._count(settlement.message)
-            if not isinstance(settlement.outcome, Completion):
-                self._reap_soon()  # the retry may be due before the next sweep
+            self._reap_soon()  # the retry may be due before the next sweep
 
     def _log_stall(self, messages: Sequence[Message], at_least_ms: int) -> None:
         """Log once that and why leases are longer than the lock_duration of their queue."""
-        extended = timedelta(milliseconds=at_least_ms)
-        if self._stall_is_logged or self._renewer is None or not extended:
+        if self._stall_is_logged or self._renewer is None or not at_least_ms:
             return
+        extended = timing.MILLISECOND * at_least_ms
         if any(message.locked_until - message.locked_at == extended for message in messages):
             self._stall_is_logged = True
             logger.warning(

@@ -17,6 +17,9 @@ from .executor import DeliveryResult
 
 logger = get_logger("django_mqlite.worker")
 
+CHECK_INTERVAL = 0.05
+"""Minimum seconds between two checks for dead threads."""
+
 
 class Slot:
     """A message, from its start until the finished delivery is taken."""
@@ -76,6 +79,7 @@ class Pool:
         self._wakeups: SimpleQueue[bool] = SimpleQueue()
         """True wakes an idle thread, and False ends one."""
         self._is_waking = False
+        self._check_at = 0.0
         self._threads = [self._start_thread(f"mqlite-handler-{n}") for n in range(threads)]
 
     @property
@@ -133,7 +137,9 @@ class Pool:
 
     def take_finished(self) -> list[DeliveryResult]:
         """Return the deliveries that ended since the last call, and free their slots."""
-        self._replace_dead_threads()
+        if time.monotonic() >= self._check_at:
+            self._check_at = time.monotonic() + CHECK_INTERVAL
+            self._replace_dead_threads()
         results = []
         while self._finished:
             finished = self._finished.popleft()

@@ -24,12 +24,9 @@ class Wakeup:
         self._notified = False
         self._doorbell: doorbell.Doorbell | None = None
         self._reopen_at = 0.0
-        self._open_doorbell()
-
-    @property
-    def poll_interval(self) -> float:
+        self.poll_interval = doorbell.poll_interval(using, None)
         """Maximum seconds until a commit is noticed."""
-        return doorbell.poll_interval(self._using, self._doorbell)
+        self._open_doorbell()
 
     def notify(self) -> None:
         """Wake the worker, from any thread. Publish the change before calling this."""
@@ -63,6 +60,7 @@ class Wakeup:
         self._doorbell = doorbell.open_doorbell(self._using)
         if self._doorbell is not None:
             self._selector.register(self._doorbell, selectors.EVENT_READ)
+            self.poll_interval = doorbell.poll_interval(self._using, self._doorbell)
 
     def _drain_doorbell(self) -> None:
         if self._doorbell is not None:
@@ -70,6 +68,7 @@ class Wakeup:
                 self._doorbell.drain()
             except OSError:  # the database server has closed the connection
                 self._close_doorbell()
+                self.poll_interval = doorbell.poll_interval(self._using, None)
 
     def _close_doorbell(self) -> None:
         if self._doorbell is not None:
