@@ -1,5 +1,6 @@
-"""Find the dead letters beyond their queue's limits, in steps of bounded cost."""
+"""Delete the dead letters beyond their queue's limits, in steps of bounded cost."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,7 +13,10 @@ STEP = 1_000
 """Maximum dead letters that are counted in one step."""
 
 PAUSE_MS, LETTERS_PER_PAUSE = 10_000, 10_000
-"""A queue is counted again after 10 s for every 10,000 dead letters, so that counts stay cheap."""
+"""The next count waits 10 s per 10,000 dead letters, so that counts stay cheap."""
+
+BATCH_BYTES = 512 * 1024
+"""A batch ends with the body that reaches this size, because large rows are slow to delete."""
 
 
 @dataclass(slots=True)
@@ -24,13 +28,15 @@ class _Count:
     letters: int = 0
     size: int = 0
     ended_at: int | None = None
-    has_excess: bool = False
-    """True while dead letters up to `position` remain to be deleted."""
+    batches_left: int = 0
+    """Batches of dead letters up to `position` that may be deleted without a new count."""
 
     def advance(self, connection: Any, *, now: int, limit: int) -> int:
         """Count at most `limit` more dead letters; return the number that were read."""
         queue, _, max_count, max_bytes = self.bounds
         at, id = self.position
+        if max_count > 0:
+            limit = min(limit, max_count - self.letters + 1)
         rows = for_connection(connection).retention.SIZES_BEFORE.all(
             connection, queue=queue, at=at, id=id, with_sizes=max_bytes > 0, limit=limit
         )
@@ -38,15 +44,15 @@ class _Count:
             self.letters += 1
             self.size += size
             if 0 < max_count < self.letters or 0 < max_bytes < self.size:
-                self.has_excess = True
+                self.batches_left = max(1, self.letters // STEP)
                 break
         self.position = Death(at, id)
-        if self.has_excess or len(rows) < limit:
+        if self.batches_left or len(rows) < limit:
             self.ended_at = now
         return len(rows)
 
     def is_outdated(self, now: int) -> bool:
-        if self.ended_at is None or self.has_excess:
+        if self.ended_at is None or self.batches_left:
             return False
         return abs(now - self.ended_at) >= self.letters // LETTERS_PER_PAUSE * PAUSE_MS
 
@@ -54,36 +60,50 @@ class _Count:
 class Retention:
     """The progress of one reaper in counting the dead letters of queues that limit them.
 
-    A count moves towards older deaths, so it includes only dead letters that existed at its start.
-    The excess that it finds was therefore an excess then, whatever other reapers have deleted.
+    A count moves towards older deaths, so anything it selects exceeded the limit when it began.
+    A redrive or a purge may make room after that, so a long deletion alternates with new counts.
     """
 
     def __init__(self) -> None:
         self._counts: dict[Bounds, _Count] = {}
+        self.is_unfinished = False
+        """True if the next step should follow soon."""
 
     @property
-    def is_counting(self) -> bool:
-        """True if a count needs another step."""
+    def _is_counting(self) -> bool:
         return any(count.ended_at is None for count in self._counts.values())
 
-    def find_excess(self, connection: Any, *, limit: int) -> list[int]:
-        """Count one step further; return at most `limit` ids of dead letters to delete."""
+    def step(self, connection: Any, delete: Callable[[list[int]], int], *, limit: int) -> int:
+        """Count further, and call `delete` with at most `limit` ids; return its result."""
         now, all_bounds = timing.now_ms(), _bounds_of_queues(connection)
         self._start_counts(all_bounds, now)
+        try:
+            self._advance_counts(connection, now)
+            ids, interrupted = self._next_batch(connection, all_bounds, now=now, limit=limit)
+            deleted = delete(ids)
+        except BaseException:
+            self._counts.clear()  # they may be outdated when the database works again
+            raise
+        if deleted and interrupted in self._counts and not self._counts[interrupted].batches_left:
+            self._counts[interrupted] = _Count(interrupted)
+        self.is_unfinished = self._is_counting or bool(deleted and interrupted)
+        if not self.is_unfinished:
+            for count in self._counts.values():
+                count.batches_left = 0
+        return deleted
+
+    def _advance_counts(self, connection: Any, now: int) -> None:
         left = STEP
         for count in self._counts.values():
             if count.ended_at is None and left > 0:
                 left -= count.advance(connection, now=now, limit=left)
-        ids: list[int] = []
-        for bounds in all_bounds:
-            if len(ids) < limit:
-                ids += self._excess_of(connection, bounds, now=now, limit=limit - len(ids))
-        return ids
+            if count.batches_left:  # its excess is deleted first, so that no result waits long
+                return
 
     def _start_counts(self, all_bounds: list[Bounds], now: int) -> None:
         """Start counts for new limits. Repeat others once all have ended, so that none starves."""
         known = self._counts
-        if not self.is_counting:
+        if not self._is_counting:
             known = {bounds: count for bounds, count in known.items() if not count.is_outdated(now)}
         self._counts = {
             bounds: known.get(bounds) or _Count(bounds)
@@ -91,19 +111,30 @@ class Retention:
             if bounds.max_count > 0 or bounds.max_bytes > 0
         }
 
-    def _excess_of(self, connection: Any, bounds: Bounds, *, now: int, limit: int) -> list[int]:
-        count = self._counts.get(bounds)
-        cutoffs = [count.position] if count and count.has_excess else []
-        if bounds.max_age_ms > 0:
-            cutoffs.append(Death(at=now - bounds.max_age_ms))
-        if not cutoffs:
-            return []
-        ids: list[int] = for_connection(connection).retention.dead_letters_until(
-            connection, bounds.queue, max(cutoffs), limit=limit
-        )
-        if count and len(ids) < limit:
-            count.has_excess = False
-        return ids
+    def _next_batch(
+        self, connection: Any, all_bounds: list[Bounds], *, now: int, limit: int
+    ) -> tuple[list[int], Bounds | None]:
+        """Return the ids to delete, and the limits of the queue that filled the batch, if any."""
+        ids: list[int] = []
+        size = 0
+        for bounds in all_bounds:
+            count = self._counts.get(bounds)
+            cutoffs = [Death(at=now - bounds.max_age_ms)] if bounds.max_age_ms > 0 else []
+            if count and count.batches_left:
+                count.batches_left -= 1
+                cutoffs.append(count.position)
+            if not cutoffs:
+                continue
+            for id, body_size in for_connection(connection).retention.dead_letters_until(
+                connection, bounds.queue, max(cutoffs), limit=limit - len(ids)
+            ):
+                ids.append(id)
+                size += body_size
+                if len(ids) == limit or size >= BATCH_BYTES:
+                    return ids, bounds
+            if count:
+                count.batches_left = 0
+        return ids, None
 
 
 def _bounds_of_queues(connection: Any) -> list[Bounds]:

@@ -138,11 +138,14 @@ def prune_completed(using: str, *, limit: int) -> int:
 def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
     """Delete at most `limit` dead letters beyond their queue's maximum age, count or bytes.
 
-    Call it again while `retention.is_counting`.
+    Call it again while `retention.is_unfinished`.
     """
-    ids = retention.find_excess(connections[using], limit=limit)
-    store = for_connection(connections[using])
-    return _delete_skipping_referenced(using, ids, store.dead_letters.purge, _restart_retention)
+    purge = for_connection(connections[using]).dead_letters.purge
+    return retention.step(
+        connections[using],
+        lambda ids: _delete_skipping_referenced(using, ids, purge, _restart_retention),
+        limit=limit,
+    )
 
 
 def _restart_retention(connection: Any, ids: Sequence[int]) -> int:

@@ -65,7 +65,7 @@ def run_all(using: str) -> dict[str, int]:
         with yield_to_other_writers(using):
             counts = run_round(sweeps, using)
         total = {name: total[name] + count for name, count in counts.items()}
-        if max(counts.values()) < BATCH and not retention.is_counting:
+        if max(counts.values()) < BATCH and not retention.is_unfinished:
             return total
 
 
@@ -131,7 +131,7 @@ class Reaper:
             if wait == 0 and swept == 0:
                 wait = IN_USE_PAUSE
         if time.monotonic() >= self._housekeeping_at:
-            if self._run_batch(self._housekeeping) >= BATCH or self._retention.is_counting:
+            if self._run_batch(self._housekeeping) >= BATCH or self._retention.is_unfinished:
                 return BATCH_PAUSE
             self._housekeeping_at = time.monotonic() + HOUSEKEEPING_INTERVAL
         return MAX_POLL_INTERVAL if wait is None else min(wait or BATCH_PAUSE, MAX_POLL_INTERVAL)

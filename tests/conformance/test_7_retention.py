@@ -8,7 +8,7 @@ from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.types import Completion
 from django_mqlite.verbs import sweeps
-from django_mqlite.verbs.retention import Retention
+from django_mqlite.verbs.retention import BATCH_BYTES, Retention
 from django_mqlite.verbs.settle import Settlement
 from django_mqlite.worker.reaper import BATCH_PAUSE, Reaper, run_all
 from tests.support.verbs import (
@@ -253,7 +253,7 @@ def retention(monkeypatch):
 
 
 def finish(retention):
-    while sweep(2, retention) or retention.is_counting:
+    while sweep(2, retention) or retention.is_unfinished:
         pass
 
 
@@ -321,3 +321,32 @@ def test_long_count_is_repeated_after_a_pause(clock, make_queue, retention, monk
         counts.append(len(left()))
 
     assert counts == [6, 5]
+
+
+@pytest.mark.rule("7.4")
+@pytest.mark.parametrize("verb", ["purge", "redrive"])
+def test_deletion_stops_when_an_operator_makes_room(clock, make_queue, retention, verb):
+    make_queue("jobs", dlq_max_count=2)
+    ids = [dead_letter("jobs", number).pk for number in range(7)]
+    assert [sweep(2, retention) for _ in range(2)] == [0, 2]
+
+    getattr(DeadLetter.objects, verb)(ids[4:])
+    finish(retention)
+
+    assert left() == [2, 3]
+
+
+@pytest.mark.rule("7.4")
+@pytest.mark.parametrize("reap", [run_all, poll_until_idle])
+@pytest.mark.parametrize("option", ["dlq_max_age", "dlq_max_bytes"])
+def test_large_dead_letters_are_deleted_in_small_batches(clock, make_queue, reap, option):
+    for name in ("jobs", "mails"):
+        make_queue(name, **{option: 1})
+        for _ in range(5):
+            dead_letter(name, b"x" * (BATCH_BYTES // 2))
+    clock.advance(1)
+
+    assert sweep() == 2
+    reap("default")
+
+    assert not DeadLetter.objects.exists()

@@ -76,7 +76,7 @@ SIZES_BEFORE = Statement(
 # Messages that another transaction uses are left out, so that the sweep does not wait for it.
 DEAD_UNTIL = Statement(
     """
-    SELECT id FROM mqlite_messages
+    SELECT id, length(body) FROM mqlite_messages
      WHERE queue >= %(queue)s AND state = 'dead_lettered'
        AND (queue, finished_at, id) <= (%(queue)s, %(at)s, %(id)s)
      ORDER BY queue, finished_at, id
@@ -86,7 +86,9 @@ DEAD_UNTIL = Statement(
 )
 
 
-def dead_letters_until(connection: Connection, queue: str, last: Death, *, limit: int) -> list[int]:
-    """Return the ids of at most `limit` dead letters up to and including `last`, oldest first."""
+def dead_letters_until(
+    connection: Connection, queue: str, last: Death, *, limit: int
+) -> list[tuple[int, int]]:
+    """Return the id and the size of the oldest `limit` dead letters up to and including `last`."""
     rows = DEAD_UNTIL.all(connection, queue=queue, at=last.at, id=last.id, limit=limit)
-    return [id for (id,) in rows]
+    return [(id, size) for id, size in rows]

@@ -77,10 +77,10 @@ SIZES_BEFORE = Statement(
 
 DEAD_UNTIL = Statement(
     """
-    SELECT finished_at, id FROM mqlite_messages
+    SELECT finished_at, id, length(body) FROM mqlite_messages
      WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at < %(at)s
      UNION ALL
-    SELECT finished_at, id FROM mqlite_messages
+    SELECT finished_at, id, length(body) FROM mqlite_messages
      WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at = %(at)s AND id <= %(id)s
      ORDER BY finished_at, id
      LIMIT %(limit)s
@@ -88,10 +88,12 @@ DEAD_UNTIL = Statement(
 )
 
 
-def dead_letters_until(connection: Connection, queue: str, last: Death, *, limit: int) -> list[int]:
-    """Return the ids of at most `limit` dead letters up to and including `last`, oldest first."""
+def dead_letters_until(
+    connection: Connection, queue: str, last: Death, *, limit: int
+) -> list[tuple[int, int]]:
+    """Return the id and the size of the oldest `limit` dead letters up to and including `last`."""
     rows = DEAD_UNTIL.all(connection, queue=queue, at=last.at, id=last.id, limit=limit)
-    return [id for _, id in rows]
+    return [(id, size) for _, id, size in rows]
 
 
 # Served by the indexes on expires_at of the three tables. A read, so that a sweep that has nothing

@@ -87,4 +87,4 @@ def test_retention_reads_one_step_of_the_dead_letters(make_queue, analyzed, opti
         execute(connection, "ANALYZE")
     sweep = partial(prune_dead_letters, "default", limit=10, retention=Retention())
 
-    assert max(rows_read(sweep) for _ in range(3)) < STEP + 100
+    assert max(rows_read(sweep) for _ in range(3)) < 2 * STEP

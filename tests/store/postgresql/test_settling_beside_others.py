@@ -500,7 +500,7 @@ def test_retention_finds_only_what_no_other_transaction_uses(first, second):
     def found():
         return (
             retention.completed_to_prune(second.connection, now=now_ms(), limit=10),
-            retention.dead_letters_until(second.connection, "jobs", Death(), limit=10),
+            list(dict(retention.dead_letters_until(second.connection, "jobs", Death(), limit=10))),
         )
 
     first.begin()
