@@ -104,7 +104,7 @@ class Consumer:
             self._release_running()
 
     def _wait(self, seconds: float) -> None:
-        """Wait for an event; first for handlers that fill all threads, as long as their claim took.
+        """Wait for an event. If all threads are busy, first wait briefly for their handlers.
 
         Quick handlers would otherwise get a commit each.
         """

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import gc
 import inspect
-import threading
 import traceback
 from collections.abc import Awaitable, Mapping
 from concurrent.futures import Future
@@ -15,8 +14,6 @@ from typing import Any, TypeVar, cast
 
 from asgiref.sync import async_to_sync
 from django.db import Error, connections, transaction
-from django.db.backends.signals import connection_created
-from django.dispatch import receiver
 
 from .. import timing
 from ..exceptions import ErrorDetails, LockLost, TransactionLeftOpen, describe_error
@@ -331,19 +328,6 @@ def sync_state_from_database(message: Message) -> None:
             message.state = State.LOCKED
 
 
-class _ThisThread(threading.local):
-    may_have_connections = True
-    """False while the thread is known to have none; Django is slow to report that."""
-
-
-_this_thread = _ThisThread()
-
-
-@receiver(connection_created)
-def _note_connection(**kwargs: Any) -> None:
-    _this_thread.may_have_connections = True
-
-
 def clean_up_connections() -> list[str]:
     """Prepare the connections for the next message; return aliases with a rolled-back transaction.
 
@@ -351,11 +335,8 @@ def clean_up_connections() -> list[str]:
     closed only after an error. Other connections follow Django's rule. Errors are logged and never
     raised, because they would end the thread while the lease of its message is renewed forever.
     """
-    if not _this_thread.may_have_connections:
-        return []
-    rolled_back, initialized = [], connections.all(initialized_only=True)
-    _this_thread.may_have_connections = bool(initialized)
-    for connection in initialized:
+    rolled_back = []
+    for connection in connections.all(initialized_only=True):
         try:
             if is_in_transaction(connection):
                 rolled_back.append(connection.alias)

@@ -172,7 +172,7 @@ class Pool:
                 self._threads[number] = self._start_thread(thread.name)
 
     def _recover_from(self, dead: Thread) -> None:
-        """Fail the delivery that the thread was running, and offer those again that have not begun.
+        """Fail the delivery that the thread was running, and requeue those that have not started.
 
         A message that runs in the event loop or has finished is not affected.
         """

@@ -7,7 +7,6 @@ that a handler leaves open: test_delivery_context.py.
 
 import logging
 import sqlite3
-from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
@@ -15,7 +14,6 @@ from django.contrib.auth.models import Group
 from django.db import OperationalError, connection, connections
 
 from django_mqlite import Reject
-from django_mqlite.exceptions import TransactionLeftOpen
 from django_mqlite.handlers import Handler
 from django_mqlite.worker import executor
 from django_mqlite.worker.executor import Executor
@@ -193,14 +191,3 @@ def test_query_log_of_a_message_does_not_reach_the_next(message):
     run(lambda message: lengths.append(len(connection.queries_log)), message)
 
     assert lengths == [0]
-
-
-def test_first_connection_of_a_thread_is_cleaned_up_in_a_later_delivery(message):
-    def leave_open(message):
-        connection.cursor().execute("BEGIN")
-
-    with ThreadPoolExecutor(1) as thread:
-        errors = [thread.submit(run, act, message).result().error for act in (str, leave_open)]
-        thread.submit(connections.close_all)
-
-    assert [type(error) for error in errors] == [type(None), TransactionLeftOpen]
