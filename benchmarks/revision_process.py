@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from benchmarks.__main__ import prepare
 
 BODY = b"x" * 256
-BACKLOG = 2_000
+BACKLOG = 5_000
 
 
 def mean_us(
