@@ -265,7 +265,8 @@ class Message(GuardedModel):
         if self.claimed_token is None:
             return None
         kind = LostLease if self.lease_lost else Lease
-        return tuple.__new__(kind, (self.queue, self.id, self.claimed_token))  # a fast kind(…)
+        # This is faster than calling the class.
+        return tuple.__new__(kind, (self.queue, self.id, self.claimed_token))
 
     @property
     def lease_fingerprint(self) -> str | None:

@@ -11,7 +11,6 @@ from typing import Any
 from django.db.backends.sqlite3 import base
 from django.db.backends.utils import CursorWrapper
 
-from .atomic import DirectAtomic
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
@@ -109,11 +108,15 @@ class DatabaseWrapper(base.DatabaseWrapper):
                 raise
         return result
 
-    def direct_atomic(self) -> DirectAtomic | None:
-        """Return a fast block with the write lock; None in a transaction or if it is observed."""
-        if self.autocommit and self.is_unobserved and not self.connection.in_transaction:
-            return DirectAtomic(self)
-        return None
+    @property
+    def can_begin_directly(self) -> bool:
+        """True if no transaction is open, and the next would be IMMEDIATE and unobserved."""
+        return (
+            self.autocommit
+            and self.is_unobserved
+            and self.transaction_mode == "IMMEDIATE"
+            and not self.connection.in_transaction
+        )
 
     def _start_transaction_under_autocommit(self) -> None:
         if self.transaction_mode == "IMMEDIATE" and self.is_unobserved:

@@ -83,20 +83,13 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
     def fetch(self, sql: str, parameters: Any) -> tuple[list[Any], int]:
         """Execute a statement; return all its rows and its row count."""
-        if self.in_transaction:
-            return self._fetch(Cursor if self.may_wait else Database.Cursor, sql, parameters)
-        if WRITE.match(sql):  # it commits after its last row, so it keeps the turn until then
-            return self.run_as_writer(partial(self._fetch, Database.Cursor, sql, parameters))
-        return self._fetch(Cursor, sql, parameters)
-
-    def _fetch(self, cursor_class: Any, sql: str, parameters: Any) -> tuple[list[Any], int]:
-        cursor = cursor_class(self)
+        cannot_wait = self.in_transaction and not self.may_wait
+        cursor = Database.Cursor(self) if cannot_wait else Cursor(self)
         try:
             return cursor.execute(sql, parameters).fetchall(), cursor.rowcount
         except BaseException:
             cursor.close()
-            if not self.is_waiting:
-                self.leave_if_ended()
+            self.leave_if_ended()
             raise
 
     def begin(self) -> None:

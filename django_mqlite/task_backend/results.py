@@ -171,7 +171,7 @@ class MqliteTaskContext(TaskContext):
 
 
 def new_result_id() -> str:
-    """Return a UUID of version 7 (RFC 9562): the time in milliseconds, then 74 random bits.
+    """Return a version 7 UUID (RFC 9562): the time in milliseconds, then 74 random bits.
 
     Consecutive ids are neighbors in the index; random ones would each change another page.
     """

@@ -7,61 +7,140 @@ module makes sure that the lock is held before the time is read.
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from types import TracebackType
 from typing import Any
 
 from django.db import transaction
 
 from .. import timing
-from ..store.sqlite.base import ACQUIRE_WRITE_LOCK
+from ..store.sqlite.base import ACQUIRE_WRITE_LOCK, BEGIN
+
+
+def write_transaction(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
+    """Hold the write lock from the first line of the block, under which the time is read."""
+    if getattr(connection, "can_begin_directly", False):
+        return _DirectAtomic(connection)
+    return _atomic(connection)
+
+
+class _DirectAtomic(transaction.Atomic):
+    """A faster outermost atomic block for an unobserved connection of the package's engine.
+
+    It begins and commits on the driver, and leaves the connection in the same states as Django's
+    block. Anything but a successful commit is left to Django.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        super().__init__(connection.alias, True, False)
+        self._connection = connection
+
+    def __enter__(self) -> Any:
+        connection = self._connection
+        try:
+            connection.connection.begin()
+            now = timing.now_ms()
+        except BaseException:
+            with connection.wrap_database_errors:
+                connection.connection.rollback()
+                raise
+        connection.autocommit = False
+        connection.in_atomic_block = connection.commit_on_exit = True
+        connection.atomic_blocks += [self]  # after a call, a signal handler could raise
+        return connection, now
+
+    def __exit__(
+        self,
+        error_class: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        connection = self._connection
+        if error_class or connection.needs_rollback or connection.savepoint_ids:
+            super().__exit__(error_class, error, traceback)
+            return
+        try:
+            with connection.wrap_database_errors:
+                connection.connection.commit()
+        except BaseException as failure:
+            super().__exit__(type(failure), failure, failure.__traceback__)
+            raise
+        connection.in_atomic_block = connection.errors_occurred = False
+        connection.autocommit = True
+        connection.atomic_blocks.pop()
+        if connection.run_on_commit:
+            connection.run_and_clear_commit_hooks()
 
 
 @contextmanager
-def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
-    """Hold the write lock from the first line of the block, under which the time is read."""
-    direct = connection.direct_atomic() if hasattr(connection, "direct_atomic") else None
-    is_outermost = direct or connection.get_autocommit()  # connects, which sets the mode
+def _atomic(connection: Any) -> Iterator[tuple[Any, int]]:
+    is_outermost = connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
     if is_outermost:
         connection.transaction_mode = "IMMEDIATE"  # whatever the project has configured
     elif not _holds_write_lock(connection):
         ACQUIRE_WRITE_LOCK.run(connection)
     try:
-        with direct or transaction.atomic(connection.alias):
+        with transaction.atomic(connection.alias):
             yield connection, timing.now_ms()
     finally:
         connection.transaction_mode = mode
 
 
 def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
-    """Prepare for one statement. Outside a transaction, it reads the time and commits itself."""
-    if connection.connection is None:
-        connection.ensure_connection()
-    if not connection.autocommit:
+    """Hold the write lock for one statement, without Django's atomic()."""
+    if getattr(connection, "can_begin_directly", False):
+        return _DirectTransaction(connection)
+    if connection.in_atomic_block and _holds_write_lock(connection):
+        return nullcontext((connection, timing.now_ms()))
+    return _write_lock(connection)
+
+
+class _DirectTransaction:
+    """A transaction on the driver for one statement, which needs no hooks and no savepoints."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+
+    def __enter__(self) -> tuple[Any, int]:
+        try:
+            self._connection.connection.begin()
+            return self._connection, timing.now_ms()
+        except BaseException:
+            self._connection.rollback()
+            with self._connection.wrap_database_errors:
+                raise
+
+    def __exit__(self, error_class: object, *_: object) -> None:
+        connection = self._connection
+        try:
+            if error_class is None:
+                connection.connection.commit()
+        except Exception:
+            with connection.wrap_database_errors:
+                raise
+        finally:
+            if connection.connection.in_transaction:
+                connection.rollback()
+
+
+@contextmanager
+def _write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
+    if not connection.get_autocommit():
         if not _holds_write_lock(connection):
             ACQUIRE_WRITE_LOCK.run(connection)
-        return nullcontext((connection, timing.now_ms()))
-    if _provide_clock(connection):
-        return nullcontext((connection, 0))
-    return write_transaction(connection)
-
-
-def _provide_clock(connection: Any) -> bool:
-    """Define the SQL function mqlite_now(); return False if it is not safe to call.
-
-    It waits for the GIL while SQLite holds a mutex. That can deadlock threads which share the
-    connection or a database in memory, as they do in tests.
-    """
-    if connection.allow_thread_sharing:
-        return False
-    if getattr(connection, "driver_with_clock", None) is not connection.connection:
-        if connection.is_in_memory_db():
-            return False
-        try:
-            connection.connection.create_function("mqlite_now", 0, timing.now_ms)
-        except connection.Database.Error:  # another wrapper has defined it, and a query is open
-            return False
-        connection.driver_with_clock = connection.connection
-    return True
+        yield connection, timing.now_ms()
+        return
+    if connection.connection.in_transaction:  # a TestCase's, in which drain() runs in autocommit
+        with transaction.atomic(connection.alias):
+            yield connection, timing.now_ms()
+        return
+    try:
+        BEGIN.run(connection)
+        yield connection, timing.now_ms()
+        connection.commit()
+    except BaseException:
+        connection.rollback()
+        raise
 
 
 def _holds_write_lock(connection: Any) -> bool:

@@ -1,15 +1,13 @@
 """No verb leaves a transaction open, and each reads the time with the write lock held."""
 
-from contextlib import nullcontext
+import sys
+from types import SimpleNamespace
 
 import pytest
 from django.db import OperationalError, connection, connections, transaction
-from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import QueueNotFound, TopicNotFound, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
-from django_mqlite.sqlite3.connection import WRITE
-from django_mqlite.testing.connections import worker_connections
 from django_mqlite.timing import moment, use_clock
 from django_mqlite.transactions import write_transaction
 from tests.support.transactions import another_connection, another_writer_gets_in
@@ -162,45 +160,12 @@ def test_time_in_atomic_is_read_with_the_lock_held(timed, clock, monkeypatch, ve
     assert all(watchful.lock_held)
 
 
-def test_enqueue_reads_the_time_once_also_after_reconnecting(clock, queue):
-    with use_clock(WatchfulClock(clock)) as watchful:
-        for _ in range(2):
-            enqueue("jobs", None, delay=1, ttl=1)
-            connection.close()
-
-    assert watchful.lock_held == [True, True]
-
-
-@pytest.mark.parametrize("sharing", ["_thread_sharing_count", "is_in_memory_db"])
-def test_sqlite_does_not_call_python_where_threads_share_its_mutex(queue, monkeypatch, sharing):
-    connection.close()
-
-    with CaptureQueriesContext(connection) as captured, monkeypatch.context() as patch:
-        patch.setattr(connections["default"], sharing, 1 if "count" in sharing else lambda: True)
-        enqueue("jobs", None)
-
-    assert Message.objects.count() == 1
-    assert not any("mqlite_now" in query["sql"] for query in captured)
-
-
-@pytest.mark.parametrize("wrappers", [nullcontext, worker_connections])
-def test_enqueue_commits_beside_a_half_read_query(clock, queue, wrappers):
-    for _ in range(3):
-        enqueue("jobs", None)
-
-    with wrappers(), connection.cursor() as cursor, another_connection() as other:
-        cursor.execute("SELECT id FROM mqlite_messages").fetchone()
-        enqueue("jobs", None)
-
-        assert other.execute("SELECT count(*) FROM mqlite_messages").fetchall() == [(4,)]
-
-
 def just_before_the_lock(*statements):
     """Let another connection commit while this one waits for the write lock."""
     pending = list(statements)
 
     def wrapper(execute, sql, *arguments):
-        while WRITE.match(sql) and pending:
+        while sql.startswith("BEGIN") and pending:
             with another_connection() as other:
                 other.execute(pending.pop(0))
         return execute(sql, *arguments)
@@ -237,7 +202,7 @@ def test_enqueued_at_never_decreases_from_id_to_id(clock, queue):
     with just_before_the_lock(stored_meanwhile % at):
         wait = connection.execute_wrapper(
             lambda execute, sql, *rest: (
-                (WRITE.match(sql) and clock.advance(1.6)) or execute(sql, *rest)
+                (sql.startswith("BEGIN") and clock.advance(1.6)) or execute(sql, *rest)
             )
         )
         with wait:
@@ -291,3 +256,25 @@ def refuse(execute, sql, *arguments):
     if sql.startswith("BEGIN"):
         raise OperationalError("database is locked")
     return execute(sql, *arguments)
+
+
+@pytest.mark.parametrize("verb", [enqueue, enqueue_many])
+@pytest.mark.parametrize("sql", ["BEGIN", "UPDATE mqlite_messages SET subject = 'a' RETURNING id"])
+def test_enqueue_that_cannot_commit_raises(busy, verb, sql):
+    """A single statement in autocommit would join the unfinished write and report success."""
+    with connection.cursor() as cursor:
+        cursor.execute(sql)
+        with pytest.raises(OperationalError):
+            verb("empty", [1])
+    connection.rollback()
+
+    assert not Message.objects.filter(queue="empty").exists()
+
+
+@pytest.mark.parametrize("verb", ["enqueue", "claim one"])
+def test_exit_at_the_start_of_a_transaction_releases_the_lock(busy, verb):
+    with use_clock(SimpleNamespace(now_ms=sys.exit)), pytest.raises(SystemExit):
+        VERBS[verb]()
+
+    assert another_writer_gets_in()
+    assert connection.get_autocommit()

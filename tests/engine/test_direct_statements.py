@@ -11,6 +11,7 @@ from django.db.backends.utils import CursorWrapper
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.store.statement import Statement
+from django_mqlite.transactions.sqlite import write_transaction
 from tests.support.engines import database
 
 ECHO = Statement("SELECT %(value)s || '%%'")
@@ -112,6 +113,7 @@ def history_of(path, block, ending):
     history = []
     with database("direct", str(path)) as connection:
         connection.cursor().execute(ITEMS)
+        assert connection.can_begin_directly
         try:
             with block(connection):
                 connection.cursor().execute("INSERT INTO items VALUES (1, NULL)")
@@ -128,7 +130,7 @@ def history_of(path, block, ending):
 @pytest.mark.parametrize("ending", ENDINGS.values(), ids=ENDINGS)
 def test_direct_atomic_behaves_like_atomic(django_db_blocker, tmp_path, ending):
     with django_db_blocker.unblock():
-        direct = history_of(tmp_path / "a", lambda connection: connection.direct_atomic(), ending)
+        direct = history_of(tmp_path / "a", write_transaction, ending)
         usual = history_of(tmp_path / "b", lambda connection: transaction.atomic("direct"), ending)
 
     assert direct == usual

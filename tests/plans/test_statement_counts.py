@@ -42,7 +42,7 @@ def _known(queue):
 @pytest.mark.parametrize(
     ("verb", "expected"),
     [
-        (lambda: Message.objects.enqueue("jobs", b"x"), 1),
+        (lambda: Message.objects.enqueue("jobs", b"x"), 3),
         (lambda: Message.objects.enqueue_many("jobs", BODIES), 4),
         (lambda: Message.objects.claim("jobs"), 3),
         (lambda: Message.objects.claim("jobs", limit=64), 3),

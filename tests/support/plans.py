@@ -28,7 +28,6 @@ POPULATIONS = {
 def empty_database() -> sqlite3.Connection:
     """Return a database in memory with the schema of the golden file."""
     connection = sqlite3.connect(":memory:", isolation_level=None)
-    connection.create_function("mqlite_now", 0, int)
     connection.executescript(GOLDEN.read_text(encoding="utf-8"))
     return connection
 

@@ -26,6 +26,8 @@ ERRORS = """CASE WHEN errors IS NULL THEN '[]'
 """The column `errors` as an array."""
 
 
+BEGIN = Statement("BEGIN IMMEDIATE")
+
 # Changes nothing, but waits for the write lock in a transaction that may have started as DEFERRED.
 # It fails immediately if that transaction has read and another writer has committed since: only the
 # owner of the transaction can retry it.

@@ -21,22 +21,22 @@ INSERT_MESSAGES = """
 # its unique key.
 #
 # `blocked` starts at 1 in a line; the trigger mqlite_line_join clears it for the head.
-NEW_ROW = (
-    """
+ENQUEUE = Statement(
+    INSERT_MESSAGES
+    + """
     SELECT name,
-           CASE WHEN due > now THEN 'scheduled' ELSE 'active' END,
+           CASE WHEN %(visible_at)s > %(now)s THEN 'scheduled' ELSE 'active' END,
            %(priority)s,
            CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END,
            ordering_mode = 'strict_fifo' OR %(group_id)s IS NOT NULL,
-           due, now,
+           %(visible_at)s, %(now)s,
            CASE WHEN %(ttl)s = 0 AND default_ttl_ms = 0 THEN 0
-                WHEN %(ttl)s = 0 THEN due + default_ttl_ms
-                WHEN default_ttl_ms = 0 THEN due + %(ttl)s
-                ELSE due + min(%(ttl)s, default_ttl_ms) END,
+                WHEN %(ttl)s = 0 THEN %(visible_at)s + default_ttl_ms
+                WHEN default_ttl_ms = 0 THEN %(visible_at)s + %(ttl)s
+                ELSE %(visible_at)s + min(%(ttl)s, default_ttl_ms) END,
            %(max_delivery_count)s, %(message_id)s, %(correlation_id)s, %(reply_to)s, %(group_id)s,
            %(subject)s, %(content_type)s, %(properties)s, %(unique_key)s, %(body)s
-      FROM (SELECT now, coalesce(%(visible_at)s, now + %(delay)s) AS due FROM clock)
-     CROSS JOIN mqlite_queues
+      FROM mqlite_queues
      WHERE name = %(queue)s
        AND (dedup_window_ms = 0 OR %(deduplicated)s)
        AND (ordering_mode <> 'group_fifo' OR %(group_id)s IS NOT NULL)
@@ -47,14 +47,8 @@ NEW_ROW = (
     + UNFINISHED
     + """))
     RETURNING id, state, line, enqueued_at, expires_at
-    """
+    """,
 )
-
-ENQUEUE = Statement(INSERT_MESSAGES + " WITH clock (now) AS (SELECT %(now)s)" + NEW_ROW)
-
-# For use without a transaction. write_lock() provides the function, which SQLite calls once, with
-# the lock held.
-ENQUEUE_NOW = Statement(INSERT_MESSAGES + " WITH clock (now) AS (SELECT mqlite_now())" + NEW_ROW)
 
 
 def enqueue(
@@ -62,16 +56,14 @@ def enqueue(
 ) -> Stored | None:
     """Store the message, or return None if it is rejected (see check_rules()) or a duplicate.
 
-    `deduplicated` is True if the deduplication window has been checked. `now` 0 means that the
-    statement reads the time.
+    `deduplicated` is True if the deduplication window has been checked.
     """
-    row = (ENQUEUE if now else ENQUEUE_NOW).one(
+    row = ENQUEUE.one(
         connection,
         now=now,
         deduplicated=deduplicated,
         queue=message.queue,
-        visible_at=message.visible_at,
-        delay=message.delay_ms,
+        visible_at=message.visible_from(now),
         ttl=message.ttl_ms,
         priority=message.priority,
         max_delivery_count=message.max_delivery_count,
