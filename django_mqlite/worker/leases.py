@@ -14,7 +14,7 @@ from ..guard import get_logger
 from ..handlers import Handler
 from ..logs import CurrentMessage
 from ..message import timeout_ms_of
-from ..models import Message
+from ..models import Message, Queue
 from ..timing import EPOCH, epoch_ms
 from ..transactions import close_broken_connection, service_connection
 from ..types import Lease, State
@@ -34,10 +34,11 @@ class SupervisedLeases:
     A child renews a lease when a third of it has passed; the supervisor, when a third is left.
     """
 
-    def __init__(self, using: str, handlers: Mapping[str, Handler]) -> None:
+    def __init__(self, using: str, handlers: Mapping[str, Handler], queues: Sequence[str]) -> None:
         self.check_interval = MAX_SUPERVISED_INTERVAL
         self._using = using
         self._handlers = handlers
+        self._queues = queues
 
     def renew(self, workers: Sequence[str]) -> set[str]:
         """Renew leases that expire soon; return the workers with a handler over its timeout.
@@ -45,7 +46,7 @@ class SupervisedLeases:
         A handler has a grace period, in which its own process cancels its coroutine or marks its
         lease as lost. Its lease is renewed until the end of this period, so that the message is not
         delivered again beside it. Only reads if no lease expires soon. `check_interval` is short
-        enough for a third of the shortest lease.
+        enough for a third of the shortest lease, including one that starts right after this call.
         """
         held = held_leases(self._using, workers)
         late = [
@@ -55,8 +56,11 @@ class SupervisedLeases:
         ]
         if late:
             Message.objects.db_manager(self._using).renew_leases(late)
-        shortest = min((lease.lock_duration_ms for lease in held), default=6_000)
-        self.check_interval = min(MAX_SUPERVISED_INTERVAL, shortest / 6_000)
+        queues = Queue.objects.using(self._using).filter(name__in=self._queues)
+        shortest = min(queues.values_list("lock_duration_ms", flat=True), default=6_000)
+        self.check_interval = min(
+            MAX_SUPERVISED_INTERVAL, max(MIN_CHECK_INTERVAL, shortest / 6_000)
+        )
         return {lease.worker for lease in held if self._is_overdue(lease, CANCEL_GRACE_MS)}
 
     def within_timeout(self, worker: str) -> list[Lease]:

@@ -84,7 +84,7 @@ class Supervisor:
         self._failures = 0
         self._burst_failed = False
         self._start_at = 0.0
-        self._leases = SupervisedLeases(options.using, handlers)
+        self._leases = SupervisedLeases(options.using, handlers, options.queues)
         self._database_errors = DatabaseErrors(options.using)
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         shutdown.on_request(partial(self._wakeup_writer.sendall, b"!"))

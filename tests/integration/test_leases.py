@@ -400,7 +400,7 @@ def test_supervisor_kills_after_a_grace_period_beyond_the_timeout(make_queue, cl
 
     make_queue("jobs", lock_duration=2)
     handler = Handler(queue="jobs", function=coroutine if is_async else function, timeout_ms=1_500)
-    supervised = SupervisedLeases("default", {"jobs": handler})
+    supervised = SupervisedLeases("default", {"jobs": handler}, ["jobs"])
     Message.objects.enqueue("jobs", None)
     (message,) = Message.objects.claim("jobs", worker="child", lock_duration=60)
     before = row_of(message)
@@ -419,7 +419,7 @@ def test_supervisor_renews_until_the_grace_period_is_over(make_queue, clock):
     """Otherwise the lease could expire first, and nobody would kill the process."""
     make_queue("jobs", lock_duration=2)
     handler = Handler(queue="jobs", function=print, timeout_ms=500)
-    supervised = SupervisedLeases("default", {"jobs": handler})
+    supervised = SupervisedLeases("default", {"jobs": handler}, ["jobs"])
     Message.objects.enqueue("jobs", None)
     (message,) = Message.objects.claim("jobs", worker="child")
     ran = 0.0
@@ -438,7 +438,7 @@ def test_supervisor_renews_until_the_grace_period_is_over(make_queue, clock):
 def test_supervisor_knows_the_timeout_of_a_task(make_queue, clock, queues):
     make_queue("jobs", lock_duration=60)
     supervised = SupervisedLeases(
-        "default", {"jobs": Handler(queue="jobs", function=print, timeout_ms=queues)}
+        "default", {"jobs": Handler(queue="jobs", function=print, timeout_ms=queues)}, ["jobs"]
     )
     plain_task.using(queue_name="jobs", timeout=1).enqueue()
     Message.objects.claim("jobs", worker="child")
@@ -448,3 +448,14 @@ def test_supervisor_knows_the_timeout_of_a_task(make_queue, clock, queues):
     clock.advance(leases.CANCEL_GRACE_MS / 1_000)
 
     assert supervised.renew(["child"]) == {"child"}
+
+
+@pytest.mark.parametrize(("duration", "interval"), [(0.001, 0.01), (0.6, 0.1), (60, 1)])
+def test_idle_supervisor_checks_in_time_for_the_next_lease(make_queue, duration, interval):
+    make_queue("jobs", lock_duration=duration)
+    make_queue("not-served", lock_duration=0.3)
+    supervised = SupervisedLeases("default", {}, ["jobs"])
+
+    supervised.renew(["child"])
+
+    assert supervised.check_interval == interval
