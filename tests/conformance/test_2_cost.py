@@ -259,3 +259,17 @@ def test_steps_of_a_table_scan_grow_with_the_table(clock, queue):
     fill(clock, 1_900)
 
     assert steps_of(walk) > 2 * among_few
+
+
+@pytest.mark.parametrize("option", ["dlq_max_age", "dlq_max_count", "dlq_max_bytes"])
+def test_retention_keeps_its_index_after_many_deaths_at_once(
+    clock, make_queue, monkeypatch, option
+):
+    monkeypatch.setattr("django_mqlite.verbs.retention.STEP", 10)
+    make_queue("jobs", **{option: 1})
+    enqueue_many("jobs", range(MANY))
+    with connection.cursor() as cursor:
+        cursor.execute("UPDATE mqlite_messages SET state = 'dead_lettered', finished_at = 1")
+        cursor.execute("ANALYZE")
+
+    assert steps_of(lambda: prune_dead_letters("default", limit=1, retention=Retention())) < MANY

@@ -63,12 +63,15 @@ def dead_letter_bounds(connection: Connection) -> list[Bounds]:
 
 # The next two are served by mqlite_messages_dead (queue, finished_at, id). They have two parts,
 # because SQLite would use only the time of a row value (finished_at, id) to search the index.
+# Without INDEXED BY, it would walk the ids if its statistics show many deaths at the same time.
 SIZES_BEFORE = Statement(
     """
-    SELECT finished_at, id, iif(%(with_sizes)s, length(body), 0) FROM mqlite_messages
+    SELECT finished_at, id, iif(%(with_sizes)s, length(body), 0)
+      FROM mqlite_messages INDEXED BY mqlite_messages_dead
      WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at = %(at)s AND id < %(id)s
      UNION ALL
-    SELECT finished_at, id, iif(%(with_sizes)s, length(body), 0) FROM mqlite_messages
+    SELECT finished_at, id, iif(%(with_sizes)s, length(body), 0)
+      FROM mqlite_messages INDEXED BY mqlite_messages_dead
      WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at < %(at)s
      ORDER BY finished_at DESC, id DESC
      LIMIT %(limit)s
@@ -77,10 +80,12 @@ SIZES_BEFORE = Statement(
 
 DEAD_UNTIL = Statement(
     """
-    SELECT finished_at, id, length(body) FROM mqlite_messages
+    SELECT finished_at, id, length(body)
+      FROM mqlite_messages INDEXED BY mqlite_messages_dead
      WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at < %(at)s
      UNION ALL
-    SELECT finished_at, id, length(body) FROM mqlite_messages
+    SELECT finished_at, id, length(body)
+      FROM mqlite_messages INDEXED BY mqlite_messages_dead
      WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at = %(at)s AND id <= %(id)s
      ORDER BY finished_at, id
      LIMIT %(limit)s
