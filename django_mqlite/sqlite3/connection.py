@@ -84,7 +84,8 @@ class Connection(Database.Connection):  # type: ignore[misc]
     def fetch(self, sql: str, parameters: Any) -> tuple[list[Any], int]:
         """Execute a statement; return all its rows and its row count."""
         cannot_wait = self.in_transaction and not self.may_wait
-        cursor = Database.Cursor(self) if cannot_wait else Cursor(self)
+        # Not Cursor(self): only cursor() makes the driver forget the cursors that have ended.
+        cursor = super().cursor(Database.Cursor if cannot_wait else Cursor)
         try:
             return cursor.execute(sql, parameters).fetchall(), cursor.rowcount
         except BaseException:
@@ -94,7 +95,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
     def begin(self) -> None:
         """Begin a transaction that holds the write lock."""
-        self.run_as_writer(partial(Database.Cursor(self).execute, "BEGIN IMMEDIATE"))
+        self.run_as_writer(partial(super().cursor().execute, "BEGIN IMMEDIATE"))
 
     def commit(self) -> None:
         """Commit; without WAL this may have to wait for readers."""

@@ -1,5 +1,7 @@
 """The queue bypasses Django's cursor only while nothing observes it."""
 
+import gc
+import weakref
 from contextlib import contextmanager, suppress
 from functools import wraps
 from unittest.mock import patch
@@ -134,3 +136,18 @@ def test_direct_atomic_behaves_like_atomic(django_db_blocker, tmp_path, ending):
         usual = history_of(tmp_path / "b", lambda connection: transaction.atomic("direct"), ending)
 
     assert direct == usual
+
+
+def test_direct_statements_leave_no_references_behind(connection):
+    def count_references():
+        return sum(type(value) is weakref.ref for value in gc.get_objects())
+
+    gc.collect()
+    before = count_references()
+
+    for _ in range(1_000):
+        ECHO.value(connection, value="a")
+        with write_transaction(connection):
+            ECHO.value(connection, value="a")
+
+    assert count_references() - before < 1_000
