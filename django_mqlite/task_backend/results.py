@@ -173,7 +173,7 @@ class MqliteTaskContext(TaskContext):
 def new_result_id() -> str:
     """Return a version 7 UUID (RFC 9562): the time in milliseconds, then 74 random bits.
 
-    Consecutive ids are neighbors in the index; random ones would each change another page.
+    Consecutive ids are neighbors in the index; random ones would each change a different page.
     """
     time, chance = f"{timing.now_ms():012x}", os.urandom(10)
     digits, variant = chance.hex(), "89ab"[chance[-1] % 4]

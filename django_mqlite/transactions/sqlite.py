@@ -31,7 +31,7 @@ class _DirectAtomic(transaction.Atomic):
     """
 
     def __init__(self, connection: Any) -> None:
-        super().__init__(connection.alias, True, False)
+        super().__init__(connection.alias, savepoint=True, durable=False)
         self._connection = connection
 
     def __enter__(self) -> Any:
@@ -45,7 +45,7 @@ class _DirectAtomic(transaction.Atomic):
                 raise
         connection.autocommit = False
         connection.in_atomic_block = connection.commit_on_exit = True
-        connection.atomic_blocks += [self]  # after a call, a signal handler could raise
+        connection.atomic_blocks += [self]  # append() would let a signal handler interrupt here
         return connection, now
 
     def __exit__(

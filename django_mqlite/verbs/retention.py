@@ -16,7 +16,7 @@ PAUSE_MS, LETTERS_PER_PAUSE = 10_000, 10_000
 """The next count waits 10 s per 10,000 dead letters, so that counts stay cheap."""
 
 BATCH_BYTES = 512 * 1024
-"""A batch ends with the body that reaches this size, because large rows are slow to delete."""
+"""A batch ends once its bodies total this size, because large rows are slow to delete."""
 
 
 @dataclass(slots=True)
@@ -79,14 +79,14 @@ class Retention:
         self._start_counts(all_bounds, now)
         try:
             self._advance_counts(connection, now)
-            ids, interrupted = self._next_batch(connection, all_bounds, now=now, limit=limit)
+            ids, filled_by = self._next_batch(connection, all_bounds, now=now, limit=limit)
             deleted = delete(ids)
         except BaseException:
             self._counts.clear()  # they may be outdated when the database works again
             raise
-        if deleted and interrupted in self._counts and not self._counts[interrupted].batches_left:
-            self._counts[interrupted] = _Count(interrupted)
-        self.is_unfinished = self._is_counting or bool(deleted and interrupted)
+        if deleted and filled_by in self._counts and not self._counts[filled_by].batches_left:
+            self._counts[filled_by] = _Count(filled_by)
+        self.is_unfinished = self._is_counting or bool(deleted and filled_by)
         if not self.is_unfinished:
             for count in self._counts.values():
                 count.batches_left = 0
@@ -97,7 +97,7 @@ class Retention:
         for count in self._counts.values():
             if count.ended_at is None and left > 0:
                 left -= count.advance(connection, now=now, limit=left)
-            if count.batches_left:  # its excess is deleted first, so that no result waits long
+            if count.batches_left:  # delete its excess before the count becomes outdated
                 return
 
     def _start_counts(self, all_bounds: list[Bounds], now: int) -> None:

@@ -26,7 +26,7 @@ from .base import M, Verbs, get_model, lock_ms
 from .references import naming_references
 
 
-@dataclass(slots=True)  # frozen dataclasses and keywords make it slow to create
+@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
 class Settlement:
     """A delivery and its outcome."""
 

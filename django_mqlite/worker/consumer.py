@@ -40,7 +40,7 @@ MAX_GATHER = 0.01
 """Maximum seconds that a busy worker waits for handlers, so that one commit settles all of them."""
 
 DRAIN_INTERVAL = 0.05
-"""Seconds between two reads of the doorbell by a worker that has no time to wait for it."""
+"""Seconds between two reads of the doorbell while the worker is busy."""
 
 
 class Consumer:

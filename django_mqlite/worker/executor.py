@@ -36,7 +36,7 @@ T = TypeVar("T")
 COMPLETION = Completion()
 
 
-@dataclass(slots=True)  # frozen dataclasses and keywords make it slow to create
+@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
 class DeliveryResult:
     """The result of a delivery. `returned` is set only if the handler returned a HandlerResult."""
 

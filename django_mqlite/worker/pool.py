@@ -46,7 +46,7 @@ class Pool:
     """A fixed number of slots and as many threads; an async handler moves on to the event loop.
 
     Threads are woken one at a time, each by the previous one before it calls a handler. A thread
-    whose handler returns quickly takes the next message itself, which saves a switch of threads.
+    whose handler returns quickly takes the next message itself, which saves a thread switch.
 
     Daemon threads, because a handler that never returns must not keep the process alive after its
     message has been given back. This rules out ThreadPoolExecutor.
