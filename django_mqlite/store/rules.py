@@ -23,3 +23,13 @@ MAX_UNCOUNTED_INTERRUPTIONS = 10
 
 COUNT_AHEAD_TO = 1_000
 """Messages ahead are counted up to this number, so that the cost is bounded."""
+
+BATCH_BYTES = 512 * 1024
+"""A batch of a sweep ends once its bodies total this size: large rows are slow to change."""
+
+BATCH_IDS = f"""
+    SELECT id
+      FROM (SELECT id, sum(size) OVER (ROWS UNBOUNDED PRECEDING) - size AS size_before
+              FROM due) AS summed
+     WHERE size_before < {BATCH_BYTES}"""
+"""The query for the ids of `due (id, size)`, up to the row that reaches BATCH_BYTES."""

@@ -133,7 +133,8 @@ def _next_queue(
     If no message can be delivered, move the clock to the next retry or the next token of a rate.
     """
     while True:
-        run_round(URGENT, using)
+        if any(run_round(URGENT, using).values()):
+            continue  # more messages may be due
         limits = Message.objects.db_manager(using).claimable_limits()
         waiting = {queue: limits[queue] for queue in queues if queue in limits}
         for queue, limit in waiting.items():

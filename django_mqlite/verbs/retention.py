@@ -8,15 +8,13 @@ from .. import timing
 from ..conf import get_settings
 from ..store import for_connection
 from ..store.rows import Bounds, Death
+from ..store.rules import BATCH_BYTES
 
 STEP = 1_000
 """Maximum dead letters that are counted in one step."""
 
 PAUSE_MS, LETTERS_PER_PAUSE = 10_000, 10_000
 """The next count waits 10 s per 10,000 dead letters, so that counts stay cheap."""
-
-BATCH_BYTES = 512 * 1024
-"""A batch ends once its bodies total this size, because large rows are slow to delete."""
 
 
 @dataclass(slots=True)

@@ -217,3 +217,16 @@ def next_event_in(using: str) -> float | None:
     store = for_connection(connections[using])
     at = store.sweeps.NEXT_EVENT.value(connections[using])
     return None if at is None else max(0.0, (at - timing.now_ms()) / 1000)
+
+
+def has_leftovers(using: str, *, due_at: int) -> bool:
+    """Return whether a message that was due for a sweep at this time still is. Reads only.
+
+    A batch of large messages ends early, so the number of its rows does not show that.
+    """
+    connection = connections[using]
+    store = for_connection(connection)
+    at = store.sweeps.NEXT_EVENT.value(connection)
+    if at is not None and at <= due_at:
+        return True
+    return bool(store.retention.completed_to_prune(connection, now=due_at, limit=1))

@@ -8,6 +8,7 @@ from functools import partial
 
 from django.db import Error
 
+from .. import timing
 from ..guard import get_logger
 from ..store.rows import LinePosition
 from ..transactions import service_connection, yield_to_other_writers
@@ -15,6 +16,7 @@ from ..verbs.retention import Retention
 from ..verbs.sweeps import (
     activate_due,
     expire,
+    has_leftovers,
     next_event_in,
     prune_completed,
     prune_dead_letters,
@@ -52,7 +54,7 @@ def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
 
 
 def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
-    """Run one batch of each sweep; return the row counts. A sweep with BATCH rows may have more."""
+    """Run one batch of each sweep; return the row counts."""
     return {name: sweep(using, limit=BATCH) for name, sweep in sweeps.items()}
 
 
@@ -61,12 +63,20 @@ def run_all(using: str) -> dict[str, int]:
     retention = Retention()
     sweeps = {**URGENT, **housekeeping(retention)}
     total = dict.fromkeys(sweeps, 0)
+    started = timing.now_ms()
     while True:
         with yield_to_other_writers(using):
             counts = run_round(sweeps, using)
         total = {name: total[name] + count for name, count in counts.items()}
-        if max(counts.values()) < BATCH and not retention.is_unfinished:
+        if not _has_more(using, retention, swept=max(counts.values()), started=started):
             return total
+
+
+def _has_more(using: str, retention: Retention, *, swept: int, started: int) -> bool:
+    """Return whether a batch of `swept` rows has left work that was due when it started."""
+    if swept >= BATCH or retention.is_unfinished:
+        return True
+    return swept > 0 and has_leftovers(using, due_at=started)
 
 
 logger = get_logger("django_mqlite.worker")
@@ -131,7 +141,9 @@ class Reaper:
             if wait == 0 and swept == 0:
                 wait = IN_USE_PAUSE
         if time.monotonic() >= self._housekeeping_at:
-            if self._run_batch(self._housekeeping) >= BATCH or self._retention.is_unfinished:
+            started = timing.now_ms()
+            swept = self._run_batch(self._housekeeping)
+            if _has_more(self._using, self._retention, swept=swept, started=started):
                 return BATCH_PAUSE
             self._housekeeping_at = time.monotonic() + HOUSEKEEPING_INTERVAL
         return MAX_POLL_INTERVAL if wait is None else min(wait or BATCH_PAUSE, MAX_POLL_INTERVAL)

@@ -8,17 +8,20 @@ from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.store.rules import BATCH_BYTES
 from django_mqlite.verbs import sweeps
 from django_mqlite.verbs.retention import Retention
 from django_mqlite.worker import reaper
 from django_mqlite.worker.reaper import MAX_POLL_INTERVAL, Reaper
-from tests.support.verbs import claim_ids, state_of
+from tests.support.verbs import claim_ids, poll_until_idle, state_of
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.3")]
 
 WITHOUT_ITS_QUEUE = pytest.mark.sqlite_only(
     "PostgreSQL always enforces the foreign key to the queue"
 )
+
+COPIES_BODIES = pytest.mark.sqlite_only("an update on PostgreSQL does not copy a large body")
 
 REFERENCE = """
     CREATE TABLE referring (
@@ -39,9 +42,9 @@ def refer_to(db):
         cursor.execute("DROP TABLE referring")
 
 
-def completed(make_queue, clock):
+def completed(make_queue, clock, body=b""):
     make_queue("jobs", retain_completed=60)
-    messages = enqueue_many("jobs", range(5))
+    messages = enqueue_many("jobs", [body] * 5)
     Message.objects.complete_many(Message.objects.claim("jobs", limit=5))
     clock.advance(60)
     return messages
@@ -51,32 +54,32 @@ def prune_dead_letters(using, *, limit):
     return sweeps.prune_dead_letters(using, limit=limit, retention=Retention())
 
 
-def dead(make_queue, clock):
+def dead(make_queue, clock, body=b""):
     make_queue("jobs", dlq_max_age=60)
-    messages = enqueue_many("jobs", range(5))
+    messages = enqueue_many("jobs", [body] * 5)
     for message in Message.objects.claim("jobs", limit=5):
         message.reject("Broken")
     clock.advance(60)
     return messages
 
 
-def expired(make_queue, clock):
+def expired(make_queue, clock, body=b""):
     make_queue("jobs", default_ttl=60, dead_letter_on_expire=False)
-    messages = enqueue_many("jobs", range(5))
+    messages = enqueue_many("jobs", [body] * 5)
     clock.advance(60)
     return messages
 
 
-def locked(make_queue, clock):
+def locked(make_queue, clock, body=b""):
     make_queue("jobs")
-    enqueue_many("jobs", range(5))
+    enqueue_many("jobs", [body] * 5)
     assert len(claim_ids("jobs")) == 5
     clock.advance(30)
 
 
-def scheduled(make_queue, clock):
+def scheduled(make_queue, clock, body=b""):
     make_queue("jobs")
-    enqueue_many("jobs", range(5), delay=60)
+    enqueue_many("jobs", [body] * 5, delay=60)
     clock.advance(60)
 
 
@@ -95,6 +98,38 @@ def test_sweep_is_bounded(clock, make_queue, make, sweep):
     make(make_queue, clock)
 
     assert [sweep("default", limit=2) for _ in range(4)] == [2, 2, 1, 0]
+
+
+@pytest.mark.parametrize("reap", [reaper.run_all, poll_until_idle])
+@pytest.mark.parametrize(
+    ("make", "sweep"),
+    [
+        pytest.param(locked, sweeps.release_expired_leases, marks=COPIES_BODIES),
+        pytest.param(scheduled, sweeps.activate_due, marks=COPIES_BODIES),
+        (expired, sweeps.expire),
+        (completed, sweeps.prune_completed),
+    ],
+    ids=lambda function: function.__name__,
+)
+@pytest.mark.parametrize(("size", "batch"), [(BATCH_BYTES // 2, 2), (BATCH_BYTES + 1, 1)])
+def test_large_messages_are_swept_in_small_batches(
+    clock, make_queue, make, sweep, reap, size, batch
+):
+    make(make_queue, clock, b"x" * size)
+
+    assert sweep("default", limit=100) == batch
+    reap("default")
+
+    assert sweep("default", limit=100) == 0
+
+
+def test_run_all_ends_although_more_messages_become_due(clock, make_queue, monkeypatch):
+    make_queue("jobs")
+    enqueue_many("jobs", [Draft(None, delay=seconds) for seconds in range(1, 6)])
+    clock.advance(1)
+    monkeypatch.setitem(reaper.URGENT, "time passes", lambda using, limit: clock.advance(1) or 0)
+
+    assert reaper.run_all("default")["schedules activated"] == 1
 
 
 @pytest.mark.parametrize("make", [completed, dead, expired])

@@ -6,16 +6,18 @@ import pytest
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.store.rules import BATCH_BYTES
 from django_mqlite.types import Completion
 from django_mqlite.verbs import sweeps
-from django_mqlite.verbs.retention import BATCH_BYTES, Retention
+from django_mqlite.verbs.retention import Retention
 from django_mqlite.verbs.settle import Settlement
-from django_mqlite.worker.reaper import BATCH_PAUSE, Reaper, run_all
+from django_mqlite.worker.reaper import run_all
 from tests.support.verbs import (
     claim_ids,
     dead_letter,
     enqueue_and_claim,
     overwrite,
+    poll_until_idle,
     row_of,
     state_of,
 )
@@ -254,12 +256,6 @@ def retention(monkeypatch):
 
 def finish(retention):
     while sweep(2, retention) or retention.is_unfinished:
-        pass
-
-
-def poll_until_idle(using):
-    reaper = Reaper(using)
-    while reaper.poll() == BATCH_PAUSE:
         pass
 
 

@@ -9,6 +9,7 @@ from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.store.rows import Released
 from django_mqlite.types import WorkerRecord
+from django_mqlite.worker.reaper import BATCH_PAUSE, Reaper
 
 
 def claim_one(queue: Queue | str, **options: Any) -> Message:
@@ -52,6 +53,13 @@ def activate(limit: int = 1_000) -> int:
     return for_connection(connection).sweeps.ACTIVATE_DUE.run(
         connection, now=timing.now_ms(), limit=limit
     )
+
+
+def poll_until_idle(using: str) -> None:
+    """Poll a new reaper until it has no batch left."""
+    reaper = Reaper(using)
+    while reaper.poll() == BATCH_PAUSE:
+        pass
 
 
 def overwrite(rows: models.QuerySet[Any], **values: Any) -> int:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from ..rows import Death
+from ..rules import BATCH_IDS
 from ..sqlite.retention import DEAD_LETTER_BOUNDS, RECORDS_TO_PRUNE, dead_letter_bounds
 from ..statement import Connection, Statement
 from .base import lock_rows
@@ -25,11 +26,12 @@ __all__ = [
 # transaction uses are left out, so that the sweep does not wait for it.
 COMPLETED_TO_PRUNE = Statement(
     """
-    SELECT id FROM mqlite_messages
-     WHERE state = 'completed' AND kept_until <= %(now)s
-     LIMIT %(limit)s
-       FOR UPDATE SKIP LOCKED
-    """,
+    WITH due AS (
+        SELECT id, length(body) AS size FROM mqlite_messages
+         WHERE state = 'completed' AND kept_until <= %(now)s
+         LIMIT %(limit)s
+           FOR UPDATE SKIP LOCKED)"""
+    + BATCH_IDS,
 )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ..rows import LinePosition, Released
-from ..rules import UNFINISHED
+from ..rules import BATCH_IDS, UNFINISHED
 from ..sqlite.leases import released_rows
 from ..statement import Connection, Statement
 from .base import LINE_IS_FREE, LINES, lock_messages
@@ -34,16 +34,19 @@ ACTIVATE_DUE = Statement(
 # for it: the locks last only as long as this statement.
 TTL_EXPIRED = Statement(
     """
-    SELECT e.id, q.dead_letter_on_expire
-      FROM mqlite_messages AS e
-      JOIN mqlite_queues AS q ON q.name = e.queue
-     WHERE e.expires_at > 0 AND e.expires_at <= %(now)s
-       AND e.state IN ('active', 'deferred', 'scheduled') AND """
+    WITH due AS MATERIALIZED (
+        SELECT e.id, length(e.body) AS size, q.dead_letter_on_expire
+          FROM mqlite_messages AS e
+          JOIN mqlite_queues AS q ON q.name = e.queue
+         WHERE e.expires_at > 0 AND e.expires_at <= %(now)s
+           AND e.state IN ('active', 'deferred', 'scheduled') AND """
     + LINE_IS_FREE
     + """
-     LIMIT %(limit)s
-       FOR UPDATE OF e SKIP LOCKED
-    """,
+         LIMIT %(limit)s
+           FOR UPDATE OF e SKIP LOCKED)
+    SELECT id, dead_letter_on_expire FROM due WHERE id IN ("""
+    + BATCH_IDS
+    + ")",
 )
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from ...types import Lease
 from ..rows import Released
-from ..rules import MAX_UNCOUNTED_INTERRUPTIONS
+from ..rules import BATCH_IDS, MAX_UNCOUNTED_INTERRUPTIONS
 from ..statement import Connection, Statement
 from .base import encode_leases
 from .settle import APPEND_ERROR
@@ -60,13 +60,17 @@ RELEASE_EXPIRED_LEASES = Statement(
            dead_letter_description =
                CASE WHEN at_limit
                     THEN 'the lease of delivery ' || m.delivery_count || ' expired' END
-      FROM (SELECT id AS target_id,
+      FROM (WITH due AS MATERIALIZED (
+            SELECT id, length(e.body) AS size,
                    e.delivery_count >=
                        coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count) AS at_limit
               FROM mqlite_queues AS q
              CROSS JOIN mqlite_messages AS e INDEXED BY mqlite_messages_locked ON e.queue = q.name
              WHERE e.state = 'locked' AND e.locked_until <= %(now)s
              LIMIT %(limit)s)
+            SELECT id AS target_id, at_limit FROM due WHERE id IN ("""
+    + BATCH_IDS
+    + """))
      WHERE m.id = target_id AND m.state = 'locked' AND m.locked_until <= %(now)s
     RETURNING """
     + RELEASED_COLUMNS,

@@ -4,15 +4,17 @@ import json
 from collections.abc import Sequence
 
 from ..rows import Bounds, Death
+from ..rules import BATCH_IDS
 from ..statement import Connection, Statement
 
 # Served by mqlite_messages_kept (kept_until) WHERE state = 'completed'.
 COMPLETED_TO_PRUNE = Statement(
     """
-    SELECT id FROM mqlite_messages
-     WHERE state = 'completed' AND kept_until <= %(now)s
-     LIMIT %(limit)s
-    """,
+    WITH due AS (
+        SELECT id, length(body) AS size FROM mqlite_messages
+         WHERE state = 'completed' AND kept_until <= %(now)s
+         LIMIT %(limit)s)"""
+    + BATCH_IDS,
 )
 
 

@@ -4,21 +4,23 @@ import json
 from collections.abc import Sequence
 
 from ..rows import LinePosition, Released
-from ..rules import UNFINISHED
+from ..rules import BATCH_IDS, UNFINISHED
 from ..statement import Connection, Statement
 from .leases import RELEASED_COLUMNS, released_rows
 
 # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled', one seek per
-# queue.
+# queue. SQLite copies the body of each row that it updates.
 ACTIVATE_DUE = Statement(
     """
     UPDATE mqlite_messages NOT INDEXED
        SET state = 'active'
-     WHERE id IN (SELECT m.id
-                    FROM mqlite_queues AS q
-                   CROSS JOIN mqlite_messages AS m ON m.queue = q.name
-                   WHERE m.state = 'scheduled' AND m.visible_at <= %(now)s
-                   LIMIT %(limit)s)
+     WHERE id IN (WITH due AS (SELECT m.id, length(m.body) AS size
+                                 FROM mqlite_queues AS q
+                                CROSS JOIN mqlite_messages AS m ON m.queue = q.name
+                                WHERE m.state = 'scheduled' AND m.visible_at <= %(now)s
+                                LIMIT %(limit)s)"""
+    + BATCH_IDS
+    + """)
        AND state = 'scheduled' AND visible_at <= %(now)s
     """,
 )
@@ -28,13 +30,16 @@ ACTIVATE_DUE = Statement(
 # lease ends.
 TTL_EXPIRED = Statement(
     """
-    SELECT m.id, q.dead_letter_on_expire
-      FROM mqlite_messages AS m
-      JOIN mqlite_queues AS q ON q.name = m.queue
-     WHERE m.expires_at > 0 AND m.expires_at <= %(now)s
-       AND m.state IN ('active', 'deferred', 'scheduled')
-     LIMIT %(limit)s
-    """,
+    WITH due AS MATERIALIZED (
+        SELECT m.id, length(m.body) AS size, q.dead_letter_on_expire
+          FROM mqlite_messages AS m
+          JOIN mqlite_queues AS q ON q.name = m.queue
+         WHERE m.expires_at > 0 AND m.expires_at <= %(now)s
+           AND m.state IN ('active', 'deferred', 'scheduled')
+         LIMIT %(limit)s)
+    SELECT id, dead_letter_on_expire FROM due WHERE id IN ("""
+    + BATCH_IDS
+    + ")",
 )
 
 

@@ -15,6 +15,7 @@ from django_mqlite import QueueNotFound, Reject, TransactionRefused, enqueue, ha
 from django_mqlite import timing as clocks
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import FakeClock, TooManyDeliveries, drain
+from django_mqlite.worker.reaper import BATCH
 from tests.support import steps
 from tests.support.steps import FLAVOURS, enqueue_flavour
 from tests.support.verbs import state_of
@@ -306,3 +307,16 @@ def test_limit_leaves_no_lease_behind(
 
     assert not Message.objects.filter(state="locked").exists()
     assert sum(Message.objects.values_list("delivery_count", flat=True)) == 1
+
+
+def test_due_message_is_delivered_behind_a_full_batch_of_another_queue(clock, make_queue):
+    for name in ("archive", "jobs"):
+        make_queue(name)
+    handler("jobs")(make_group)
+    Message.objects.enqueue_many("archive", range(BATCH), delay=1)
+    enqueue("jobs", "a", delay=2)
+    clock.advance(2)
+
+    drain("jobs", retries=False)
+
+    assert group_names() == ["a"]
