@@ -19,7 +19,7 @@ from benchmarks.claim_complete import claim_and_complete, fill
 from benchmarks.floor import Floor
 from benchmarks.measure import Row, spread
 from benchmarks.peer_packages import PEERS, SCRIPTS, Peer, prepare, versions
-from benchmarks.worker import drain
+from benchmarks.worker import drain, drain_tasks
 from django_mqlite.models import Queue
 
 ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "3"))
@@ -63,21 +63,21 @@ class Contender:
 
     def row(self) -> Row:
         locked = f"; {self.locked} × “database is locked”" if self.locked else ""
-        cells = {f"{level}, jobs/s": self._cell(level) for level in LEVELS}
+        cells = {f"{level}, jobs/s": cell(self.rates.get(level, [])) for level in LEVELS}
         return {"name": self.name, "version": self.version, **cells, "notes": self.note + locked}
 
-    def _cell(self, level: str) -> str:
-        """Return the median and the spread."""
-        rates = self.rates.get(level)
-        if not rates:
-            return "–"
-        if 0.0 in rates:
-            return "failed"
-        return f"{statistics.median(rates):.0f} ({spread(rates)})"
+
+def cell(rates: list[float]) -> str:
+    """Return the median and the spread of the rounds."""
+    if not rates:
+        return "–"
+    if 0.0 in rates:
+        return "failed"
+    return f"{statistics.median(rates):.0f} ({spread(rates)})"
 
 
 def run() -> list[Row]:
-    for name in ("noop", "claim"):
+    for name in ("noop", "claim", "default"):
         Queue.objects.create_queue(name)
     contenders = [*own_contenders(), *map(peer_contender, PEERS)]
     for _ in range(ROUNDS):
@@ -91,6 +91,7 @@ def own_contenders() -> list[Contender]:
     drains = {
         "runworker, 8 threads": partial(worker, 8),
         "runworker, 64 threads": partial(worker, 64),
+        "runworker, 8 threads, tasks with results": task_worker,
         "a loop of claim(limit=64) and complete_many()": loop,
         "the floor of that loop": bare_loop,
     }
@@ -115,6 +116,10 @@ def peer_contender(peer: Peer) -> Contender:
 def worker(threads: int, level: str) -> Drained:
     """Drain with a real `runworker`; FULL is the default."""
     return Drained(rate=drain(1, threads, "FULL" if level == "default" else level)[0])
+
+
+def task_worker(level: str) -> Drained:
+    return Drained(rate=drain_tasks(8, "FULL" if level == "default" else level))
 
 
 def loop(level: str) -> Drained:

@@ -25,23 +25,18 @@ def mean_us(
 def operations() -> dict[str, Callable[[], float]]:
     from benchmarks.handlers import nothing
     from benchmarks.latency import measure_worker
-    from benchmarks.worker import drain, drain_queue
-    from django_mqlite import enqueue, enqueue_many, task_backend
+    from benchmarks.worker import DRAFT, drain, drain_tasks
+    from django_mqlite import enqueue, enqueue_many
     from django_mqlite.models import Message, Queue
 
     for queue in ("default", "enqueue", "loop", "noop", "stamp"):
         Queue.objects.create_queue(queue)
     messages, result = Message.objects, nothing.enqueue()
-    draft = getattr(task_backend, "Draft", task_backend.Call)()  # early revisions have only Call
     enqueue_one = partial(enqueue, "enqueue", BODY)
 
     def loop() -> float:
         enqueue_many("loop", [BODY] * 64 * 40)
         return mean_us(lambda: messages.complete_many(messages.claim("loop", limit=64)), 40) / 64
-
-    def drain_tasks() -> float:
-        nothing.enqueue_many([draft] * BACKLOG)
-        return drain_queue("default", 1, 8, "FULL")[0] * 1e6 / BACKLOG
 
     def latency() -> float:
         starts, commits = measure_worker(25)
@@ -50,13 +45,14 @@ def operations() -> dict[str, Callable[[], float]]:
     return {
         "a worker of 8 threads, FULL": lambda: 1e6 / drain(1, 8, "FULL", backlog=BACKLOG)[0],
         "a worker of 8 threads, NORMAL": lambda: 1e6 / drain(1, 8, "NORMAL", backlog=BACKLOG)[0],
-        "a worker of 8 threads, tasks": drain_tasks,  # before other operations fill its queue
+        # Before other operations fill its queue.
+        "a worker of 8 threads, tasks": lambda: 1e6 / drain_tasks(8, "FULL", backlog=BACKLOG),
         "commit to handler start, beyond a bare commit": latency,
         "enqueue a message": partial(mean_us, enqueue_one, 300),
         "enqueue a message, processor time": partial(mean_us, enqueue_one, 300, time.process_time),
         "enqueue a task": partial(mean_us, nothing.enqueue, 200),
         "enqueue tasks by 64": lambda: (
-            mean_us(partial(nothing.enqueue_many, [draft] * 64), 10) / 64
+            mean_us(partial(nothing.enqueue_many, [DRAFT] * 64), 10) / 64
         ),
         "get_result()": partial(mean_us, partial(nothing.get_result, result.id), 200),
         "claim and complete by 64": loop,

@@ -5,15 +5,17 @@ It needs Linux and a C compiler, for a library that delays the syncs of the work
 
 import os
 import subprocess
+from collections import defaultdict
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 from django.conf import settings
 
 from benchmarks.measure import Row
 from benchmarks.peer_packages import PEERS, Peer, prepare
-from benchmarks.peers import drain_peer
-from benchmarks.worker import drain
+from benchmarks.peers import ROUNDS, cell, drain_peer
+from benchmarks.worker import drain, drain_tasks
 from django_mqlite.models import Queue
 
 JOBS = {2: 200, 10: 80}
@@ -23,17 +25,21 @@ WITH_WORKERS = PEERS[:6]
 
 
 def run() -> list[Row]:
-    Queue.objects.create_queue("noop")
+    for name in ("noop", "default"):
+        Queue.objects.create_queue(name)
     library = settings.DIRECTORY / "slow_sync.so"
     source = Path(__file__).with_name("slow_sync.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
     peers = [peer for peer in WITH_WORKERS if not prepare(peer)]
-    rows: dict[str, Row] = {}
-    for ms, jobs in JOBS.items():
+    measured = defaultdict(lambda: defaultdict(list))
+    for _, (ms, jobs) in product(range(ROUNDS), JOBS.items()):
         os.environ.update(LD_PRELOAD=str(library), MQLITE_BENCHMARK_SYNC_MS=str(ms))
         for name, rate in rates(peers, jobs).items():
-            rows.setdefault(name, {"name": name})[f"{ms} ms, jobs/s"] = round(rate) or "failed"
-    return list(rows.values())
+            measured[name][f"{ms} ms, jobs/s"].append(rate)
+    return [
+        {"name": name, **{column: cell(rounds) for column, rounds in columns.items()}}
+        for name, columns in measured.items()
+    ]
 
 
 def rates(peers: list[Peer], jobs: int) -> dict[str, float]:
@@ -41,6 +47,7 @@ def rates(peers: list[Peer], jobs: int) -> dict[str, float]:
         f"django-mqlite, {threads} threads": drain(1, threads, "FULL", backlog=jobs * threads)[0]
         for threads in (8, 64)
     }
+    ours["django-mqlite, 8 threads, tasks with results"] = drain_tasks(8, "FULL", backlog=jobs * 8)
     return ours | {
         peer.name: drain_peer(replace(peer, jobs=(0, jobs, 0)), "FULL").rate for peer in peers
     }

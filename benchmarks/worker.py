@@ -9,14 +9,18 @@ import time
 
 from django.db import connection
 
+from benchmarks.handlers import nothing
 from benchmarks.measure import Row, spread
 from benchmarks.processes import count_workers, running_worker, wait_until
+from django_mqlite import task_backend
 from django_mqlite.models import Message, Queue
 
 BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "5000"))
 ROUNDS = 3
 SETUPS = ((1, 1), (1, 8), (1, 64), (2, 8))
 """Processes and threads of each setup."""
+
+DRAFT = getattr(task_backend, "Draft", task_backend.Call)()  # early revisions have only Call
 
 # Not through the ORM, which would take processor time from the worker.
 LEFT = """
@@ -60,6 +64,12 @@ def drain(
     )
     spent, committed = drain_queue("noop", processes, threads, synchronous)
     return backlog / spent, committed * 1000 / backlog
+
+
+def drain_tasks(threads: int, synchronous: str, *, backlog: int = BACKLOG) -> float:
+    """Drain a backlog of tasks, whose results are kept; return tasks per second."""
+    nothing.enqueue_many([DRAFT] * backlog)
+    return backlog / drain_queue("default", 1, threads, synchronous)[0]
 
 
 def drain_queue(name: str, processes: int, threads: int, synchronous: str) -> tuple[float, int]:
