@@ -25,11 +25,14 @@ COUNT_AHEAD_TO = 1_000
 """Messages ahead are counted up to this number, so that the cost is bounded."""
 
 BATCH_BYTES = 512 * 1024
-"""A batch of a sweep ends once its bodies total this size: large rows are slow to change."""
+"""A batch of a sweep ends once its messages total this size: large rows are slow to change."""
 
-BATCH_IDS = f"""
-    SELECT id
-      FROM (SELECT id, sum(size) OVER (ROWS UNBOUNDED PRECEDING) - size AS size_before
-              FROM due) AS summed
-     WHERE size_before < {BATCH_BYTES}"""
-"""The query for the ids of `due (id, size)`, up to the row that reaches BATCH_BYTES."""
+BATCH_ROWS = f"""coalesce(
+        (SELECT place
+           FROM (SELECT count(*) OVER so_far AS place, sum(size) OVER so_far AS total
+                   FROM (SELECT size FROM due LIMIT %(limit)s) AS candidates
+                 WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)) AS summed
+          WHERE total >= {BATCH_BYTES}
+          LIMIT 1),
+        %(limit)s)"""
+"""The number of rows of `due` in a batch: `limit`, or fewer if their `size` reaches BATCH_BYTES."""

@@ -27,7 +27,7 @@ class _Count:
     size: int = 0
     ended_at: int | None = None
     batches_left: int = 0
-    """Batches of dead letters up to `position` that may be deleted without a new count."""
+    """Steps in which dead letters up to `position` may be deleted without a new count."""
 
     def advance(self, connection: Any, *, now: int, limit: int) -> int:
         """Count at most `limit` more dead letters; return the number that were read."""
@@ -64,6 +64,8 @@ class Retention:
 
     def __init__(self) -> None:
         self._counts: dict[Bounds, _Count] = {}
+        self._stuck: dict[str, int] = {}
+        """The times at which a full batch of a queue deleted nothing; it is skipped for a pause."""
         self.is_unfinished = False
         """True if the next step should follow soon."""
 
@@ -73,7 +75,9 @@ class Retention:
 
     def step(self, connection: Any, delete: Callable[[list[int]], int], *, limit: int) -> int:
         """Count further, and call `delete` with at most `limit` ids; return its result."""
-        now, all_bounds = timing.now_ms(), _bounds_of_queues(connection)
+        now = timing.now_ms()
+        self._stuck = {queue: at for queue, at in self._stuck.items() if 0 <= now - at < PAUSE_MS}
+        all_bounds = [b for b in _bounds_of_queues(connection) if b.queue not in self._stuck]
         self._start_counts(all_bounds, now)
         try:
             self._advance_counts(connection, now)
@@ -82,13 +86,19 @@ class Retention:
         except BaseException:
             self._counts.clear()  # they may be outdated when the database works again
             raise
-        if deleted and filled_by in self._counts and not self._counts[filled_by].batches_left:
-            self._counts[filled_by] = _Count(filled_by)
-        self.is_unfinished = self._is_counting or bool(deleted and filled_by)
-        if not self.is_unfinished:
-            for count in self._counts.values():
-                count.batches_left = 0
+        if filled_by and not deleted:
+            self._stuck[filled_by.queue] = now
+        self._use_up_batch()
+        self.is_unfinished = self._is_counting or filled_by is not None
         return deleted
+
+    def _use_up_batch(self) -> None:
+        """Age each count that has excess left, even if another queue has filled the batch."""
+        for bounds, count in self._counts.items():
+            if count.batches_left == 1:
+                self._counts[bounds] = _Count(bounds)
+            elif count.batches_left:
+                count.batches_left -= 1
 
     def _advance_counts(self, connection: Any, now: int) -> None:
         left = STEP
@@ -119,7 +129,6 @@ class Retention:
             count = self._counts.get(bounds)
             cutoffs = [Death(at=now - bounds.max_age_ms)] if bounds.max_age_ms > 0 else []
             if count and count.batches_left:
-                count.batches_left -= 1
                 cutoffs.append(count.position)
             if not cutoffs:
                 continue

@@ -224,9 +224,6 @@ def has_leftovers(using: str, *, due_at: int) -> bool:
 
     A batch of large messages ends early, so the number of its rows does not show that.
     """
-    connection = connections[using]
-    store = for_connection(connection)
-    at = store.sweeps.NEXT_EVENT.value(connection)
-    if at is not None and at <= due_at:
-        return True
-    return bool(store.retention.completed_to_prune(connection, now=due_at, limit=1))
+    store = for_connection(connections[using])
+    due_at = min(due_at, timing.now_ms())  # the clock may have been set back
+    return store.sweeps.has_leftovers(connections[using], due_at=due_at)

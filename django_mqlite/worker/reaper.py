@@ -74,9 +74,7 @@ def run_all(using: str) -> dict[str, int]:
 
 def _has_more(using: str, retention: Retention, *, swept: int, started: int) -> bool:
     """Return whether a batch of `swept` rows has left work that was due when it started."""
-    if swept >= BATCH or retention.is_unfinished:
-        return True
-    return swept > 0 and has_leftovers(using, due_at=started)
+    return swept >= BATCH or retention.is_unfinished or has_leftovers(using, due_at=started)
 
 
 logger = get_logger("django_mqlite.worker")

@@ -113,11 +113,9 @@ def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda work
 def release_all(using: str, worker: str, reason: str) -> int:
     """Release all leases of a worker that has ended; return the number of messages."""
     total = 0
-    while True:
-        count = release_worker(using, worker, reason=reason, limit=BATCH)
+    while count := release_worker(using, worker, reason=reason, limit=BATCH):
         total += count
-        if count < BATCH:
-            return total
+    return total
 
 
 def identity_of(record: WorkerRecord) -> ProcessIdentity:

@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from random import randbytes
 
 import pytest
 from django.db import connection
@@ -9,11 +10,13 @@ from django.db import connection
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store.rules import BATCH_BYTES
+from django_mqlite.types import Completion
 from django_mqlite.verbs import sweeps
 from django_mqlite.verbs.retention import Retention
 from django_mqlite.worker import reaper
 from django_mqlite.worker.reaper import MAX_POLL_INTERVAL, Reaper
-from tests.support.verbs import claim_ids, poll_until_idle, state_of
+from django_mqlite.worker.registry import release_all
+from tests.support.verbs import claim_ids, dead_letter, enqueue_and_claim, poll_until_idle, state_of
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.3")]
 
@@ -115,12 +118,62 @@ def test_sweep_is_bounded(clock, make_queue, make, sweep):
 def test_large_messages_are_swept_in_small_batches(
     clock, make_queue, make, sweep, reap, size, batch
 ):
-    make(make_queue, clock, b"x" * size)
+    make(make_queue, clock, randbytes(size))
 
     assert sweep("default", limit=100) == batch
     reap("default")
 
     assert sweep("default", limit=100) == 0
+
+
+def test_large_results_are_pruned_in_small_batches(clock, queue):
+    for _ in range(3):
+        done = Completion(result=f'"{randbytes(BATCH_BYTES // 4).hex()}"', retain_ms=1)
+        Message.objects.settle(enqueue_and_claim(queue), done)
+    clock.advance(1)
+
+    assert [sweeps.prune_completed("default", limit=100) for _ in range(2)] == [2, 1]
+
+
+@COPIES_BODIES
+def test_large_messages_of_a_dead_worker_are_released_in_small_batches(queue):
+    enqueue_many("jobs", [bytes(BATCH_BYTES)] * 4)
+    Message.objects.claim("jobs", limit=4, worker="dead")
+
+    assert sweeps.release_worker("default", "dead", reason="killed", limit=100) == 1
+    assert release_all("default", "dead", "killed") == 3
+
+
+@pytest.mark.parametrize("make", [completed, expired])
+def test_large_referenced_message_does_not_end_the_sweep(clock, make_queue, refer_to, make):
+    first, *_ = make(make_queue, clock, randbytes(BATCH_BYTES))
+    refer_to(first)
+
+    reaper.run_all("default")
+
+    assert [m.pk for m in Message.objects.all()] == [first.pk]
+
+
+@pytest.mark.parametrize("reap", [reaper.run_all, poll_until_idle])
+def test_referenced_dead_letters_do_not_starve_another_queue(clock, make_queue, refer_to, reap):
+    make_queue("archive", dlq_max_count=1)
+    for _ in range(3):
+        refer_to(dead_letter("archive", bytes(BATCH_BYTES)))
+    dead(make_queue, clock)
+
+    reap("default")
+
+    assert [letter.queue for letter in DeadLetter.objects.all()] == ["archive"] * 3
+
+
+def test_sweep_has_no_leftovers_after_the_clock_was_set_back(clock, make_queue):
+    completed(make_queue, clock)
+    started = clock.now_ms()
+    assert sweeps.has_leftovers("default", due_at=started)
+
+    clock.ms -= 1
+
+    assert not sweeps.has_leftovers("default", due_at=started)
 
 
 def test_run_all_ends_although_more_messages_become_due(clock, make_queue, monkeypatch):

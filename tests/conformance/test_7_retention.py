@@ -333,6 +333,24 @@ def test_deletion_stops_when_an_operator_makes_room(clock, make_queue, retention
 
 
 @pytest.mark.rule("7.4")
+@pytest.mark.parametrize("verb", ["purge", "redrive"])
+def test_count_is_repeated_while_another_queue_fills_the_batches(clock, make_queue, verb):
+    make_queue("archive", dlq_max_age=1)
+    make_queue("jobs", dlq_max_count=2)
+    for number in range(5):
+        dead_letter("archive", number)
+    clock.advance(1)
+    ids = [dead_letter("jobs", number).pk for number in range(4)]
+    retention = Retention()
+    assert sweep(2, retention) == 2
+
+    getattr(DeadLetter.objects, verb)(ids[2:])
+    finish(retention)
+
+    assert (left("archive"), left("jobs")) == ([], [0, 1])
+
+
+@pytest.mark.rule("7.4")
 @pytest.mark.parametrize("reap", [run_all, poll_until_idle])
 @pytest.mark.parametrize("option", ["dlq_max_age", "dlq_max_bytes"])
 def test_large_dead_letters_are_deleted_in_small_batches(clock, make_queue, reap, option):

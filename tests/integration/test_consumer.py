@@ -22,6 +22,7 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.wakeup import Wakeup
+from tests.support.statements import writes_of
 from tests.support.transactions import connect_driver, lock_tables
 from tests.support.verbs import reap, row_of, state_of
 
@@ -379,7 +380,7 @@ def test_idle_consumer_only_reads(make_consumer, queue):
     with CaptureQueriesContext(connection) as captured:
         seconds = poll_until_idle(consumer)
 
-    assert all(query["sql"].lstrip().startswith("SELECT") for query in captured)
+    assert writes_of(captured) == []
     assert 0 < seconds <= SLOW_POLL
 
 

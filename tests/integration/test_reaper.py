@@ -27,6 +27,7 @@ from django_mqlite.worker.reaper import (
     run_round,
 )
 from django_mqlite.worker.registry import WorkerEntry
+from tests.support.statements import writes_of
 from tests.support.verbs import enqueue_and_claim, state_of
 
 
@@ -57,7 +58,8 @@ def states(messages):
 def test_reaper_without_due_messages_reads_and_waits(reaper, queue):
     with CaptureQueriesContext(connection) as captured:
         assert reaper.poll() == MAX_POLL_INTERVAL
-    assert {query["sql"].split()[0] for query in captured} == {"SELECT"}
+    assert len(captured) > 1
+    assert writes_of(captured) == []
 
     with CaptureQueriesContext(connection) as captured:
         reaper.poll()

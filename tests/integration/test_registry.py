@@ -24,6 +24,7 @@ from django_mqlite.worker.registry import (
     release_dead_workers,
 )
 from tests.support.another_user import result_as_another_user
+from tests.support.statements import writes_of
 from tests.support.verbs import claim_one, row_of, state_of
 
 OTHER_BOOT = "another-boot"
@@ -181,7 +182,7 @@ def test_leases_of_dead_workers_only_are_released(queue, facts, state):
         assert registered_workers("default") == []
     else:
         assert [record.worker for record in registered_workers("default")] == ["w2"]
-        assert all(query["sql"].lstrip().startswith("SELECT") for query in captured)
+        assert writes_of(captured) == []
 
 
 @pytest.mark.django_db

@@ -3,6 +3,7 @@
 import importlib
 import pkgutil
 import re
+from collections.abc import Iterable, Mapping
 from types import ModuleType
 
 from django_mqlite.store import sqlite
@@ -24,3 +25,14 @@ def statements(package: ModuleType = sqlite) -> dict[str, Statement]:
 
 def parameters_of(statement: Statement) -> set[str]:
     return set(PARAMETER.findall(statement.sql))
+
+
+def writes_of(captured: Iterable[Mapping[str, str]]) -> list[str]:
+    """Return the captured queries that are not reads."""
+    return [query["sql"] for query in captured if not _is_read(query["sql"])]
+
+
+def _is_read(sql: str) -> bool:
+    return sql.split(maxsplit=1)[0] in ("SELECT", "WITH") and not re.search(
+        "INSERT|UPDATE|DELETE", sql
+    )

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ..rows import Death
-from ..rules import BATCH_IDS
+from ..rules import BATCH_ROWS
 from ..sqlite.retention import DEAD_LETTER_BOUNDS, RECORDS_TO_PRUNE, dead_letter_bounds
 from ..statement import Connection, Statement
 from .base import lock_rows
@@ -23,15 +23,21 @@ __all__ = [
 ]
 
 # Served by mqlite_messages_kept (kept_until) WHERE state = 'completed'. Messages that another
-# transaction uses are left out, so that the sweep does not wait for it.
+# transaction uses are left out, so that the sweep does not wait for it. Sizes are those after
+# compression.
 COMPLETED_TO_PRUNE = Statement(
     """
     WITH due AS (
-        SELECT id, length(body) AS size FROM mqlite_messages
-         WHERE state = 'completed' AND kept_until <= %(now)s
-         LIMIT %(limit)s
-           FOR UPDATE SKIP LOCKED)"""
-    + BATCH_IDS,
+        SELECT pg_column_size(body) + coalesce(pg_column_size(result), 0) AS size
+          FROM mqlite_messages
+         WHERE state = 'completed' AND kept_until <= %(now)s)
+    SELECT id FROM mqlite_messages
+     WHERE state = 'completed' AND kept_until <= %(now)s
+     LIMIT """
+    + BATCH_ROWS
+    + """
+       FOR UPDATE SKIP LOCKED
+    """,
 )
 
 
@@ -55,7 +61,7 @@ def prune_completed(connection: Connection, ids: Sequence[int]) -> int:
 KEEP_LONGER = Statement(
     """
     UPDATE mqlite_messages
-       SET finished_at = %(now)s, kept_until = %(now)s + greatest(0, kept_until - finished_at)
+       SET finished_at = %(now)s, kept_until = %(now)s + greatest(1, kept_until - finished_at)
      WHERE id = %(id)s AND state IN ('completed', 'dead_lettered')
     """,
 )

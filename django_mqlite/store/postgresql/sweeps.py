@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 
 from ..rows import LinePosition, Released
-from ..rules import BATCH_IDS, UNFINISHED
+from ..rules import BATCH_ROWS, UNFINISHED
 from ..sqlite.leases import released_rows
 from ..statement import Connection, Statement
 from .base import LINE_IS_FREE, LINES, lock_messages
 from .leases import RELEASED_COLUMNS
+from .retention import completed_to_prune
 
 # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled'. Rows that
 # another transaction uses are left out, so several reapers share the work and none waits. The
@@ -34,19 +35,22 @@ ACTIVATE_DUE = Statement(
 # for it: the locks last only as long as this statement.
 TTL_EXPIRED = Statement(
     """
-    WITH due AS MATERIALIZED (
-        SELECT e.id, length(e.body) AS size, q.dead_letter_on_expire
-          FROM mqlite_messages AS e
-          JOIN mqlite_queues AS q ON q.name = e.queue
-         WHERE e.expires_at > 0 AND e.expires_at <= %(now)s
-           AND e.state IN ('active', 'deferred', 'scheduled') AND """
+    WITH due AS (
+        SELECT pg_column_size(body) AS size FROM mqlite_messages
+         WHERE expires_at > 0 AND expires_at <= %(now)s
+           AND state IN ('active', 'deferred', 'scheduled'))
+    SELECT e.id, q.dead_letter_on_expire
+      FROM mqlite_messages AS e
+      JOIN mqlite_queues AS q ON q.name = e.queue
+     WHERE e.expires_at > 0 AND e.expires_at <= %(now)s
+       AND e.state IN ('active', 'deferred', 'scheduled') AND """
     + LINE_IS_FREE
     + """
-         LIMIT %(limit)s
-           FOR UPDATE OF e SKIP LOCKED)
-    SELECT id, dead_letter_on_expire FROM due WHERE id IN ("""
-    + BATCH_IDS
-    + ")",
+     LIMIT """
+    + BATCH_ROWS
+    + """
+       FOR UPDATE OF e SKIP LOCKED
+    """,
 )
 
 
@@ -115,6 +119,12 @@ NEXT_EVENT = Statement(
     ) AS events
     """,
 )
+
+
+def has_leftovers(connection: Connection, *, due_at: int) -> bool:
+    """Return whether a sweep that ends at BATCH_BYTES has a message that was due at this time."""
+    has_expired = any(find_ttl_expired(connection, now=due_at, limit=1))
+    return has_expired or bool(completed_to_prune(connection, now=due_at, limit=1))
 
 
 # One seek per line with the index mqlite_messages_waiting (queue, line, id) WHERE blocked, and one

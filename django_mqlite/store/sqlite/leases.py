@@ -5,7 +5,7 @@ from typing import Any
 
 from ...types import Lease
 from ..rows import Released
-from ..rules import BATCH_IDS, MAX_UNCOUNTED_INTERRUPTIONS
+from ..rules import BATCH_ROWS, MAX_UNCOUNTED_INTERRUPTIONS
 from ..statement import Connection, Statement
 from .base import encode_leases
 from .settle import APPEND_ERROR
@@ -49,8 +49,17 @@ END_LEASE = (
     + NO_LEASE
 )
 
-# Served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', one seek per queue.
 # CROSS JOIN makes the queues the outer loop: otherwise the planner would read every lease.
+LOCKED = """
+                SELECT id AS target_id, length(e.body) AS size,
+                       e.delivery_count >= coalesce(nullif(e.max_delivery_count, 0),
+                                                    q.max_delivery_count) AS at_limit
+                  FROM mqlite_queues AS q
+                 CROSS JOIN mqlite_messages AS e INDEXED BY mqlite_messages_locked
+                    ON e.queue = q.name
+                 WHERE e.state = 'locked'"""
+
+# Served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', one seek per queue.
 RELEASE_EXPIRED_LEASES = Statement(
     """
     UPDATE mqlite_messages AS m NOT INDEXED
@@ -60,17 +69,12 @@ RELEASE_EXPIRED_LEASES = Statement(
            dead_letter_description =
                CASE WHEN at_limit
                     THEN 'the lease of delivery ' || m.delivery_count || ' expired' END
-      FROM (WITH due AS MATERIALIZED (
-            SELECT id, length(e.body) AS size,
-                   e.delivery_count >=
-                       coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count) AS at_limit
-              FROM mqlite_queues AS q
-             CROSS JOIN mqlite_messages AS e INDEXED BY mqlite_messages_locked ON e.queue = q.name
-             WHERE e.state = 'locked' AND e.locked_until <= %(now)s
-             LIMIT %(limit)s)
-            SELECT id AS target_id, at_limit FROM due WHERE id IN ("""
-    + BATCH_IDS
-    + """))
+      FROM (WITH due AS NOT MATERIALIZED ("""
+    + LOCKED
+    + """ AND e.locked_until <= %(now)s)
+            SELECT target_id, at_limit FROM due LIMIT """
+    + BATCH_ROWS
+    + """)
      WHERE m.id = target_id AND m.state = 'locked' AND m.locked_until <= %(now)s
     RETURNING """
     + RELEASED_COLUMNS,
@@ -100,14 +104,12 @@ RELEASE_WORKER = Statement(
            dead_letter_description =
                CASE WHEN at_limit
                     THEN 'the worker of delivery ' || m.delivery_count || ' died' END
-      FROM (SELECT id AS target_id,
-                   e.delivery_count >=
-                       coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count) AS at_limit
-              FROM mqlite_queues AS q
-             CROSS JOIN mqlite_messages AS e INDEXED BY mqlite_messages_locked
-                ON e.queue = q.name
-             WHERE e.state = 'locked' AND e.locked_by = %(worker)s
-             LIMIT %(limit)s)
+      FROM (WITH due AS NOT MATERIALIZED ("""
+    + LOCKED
+    + """ AND e.locked_by = %(worker)s)
+            SELECT target_id, at_limit FROM due LIMIT """
+    + BATCH_ROWS
+    + """)
      WHERE m.id = target_id AND m.state = 'locked' AND m.locked_by = %(worker)s
     RETURNING """
     + RELEASED_COLUMNS,

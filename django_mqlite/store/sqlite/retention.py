@@ -4,17 +4,17 @@ import json
 from collections.abc import Sequence
 
 from ..rows import Bounds, Death
-from ..rules import BATCH_IDS
+from ..rules import BATCH_ROWS
 from ..statement import Connection, Statement
 
 # Served by mqlite_messages_kept (kept_until) WHERE state = 'completed'.
 COMPLETED_TO_PRUNE = Statement(
     """
-    WITH due AS (
-        SELECT id, length(body) AS size FROM mqlite_messages
-         WHERE state = 'completed' AND kept_until <= %(now)s
-         LIMIT %(limit)s)"""
-    + BATCH_IDS,
+    WITH due AS NOT MATERIALIZED (
+        SELECT id, length(body) + coalesce(length(result), 0) AS size FROM mqlite_messages
+         WHERE state = 'completed' AND kept_until <= %(now)s)
+    SELECT id FROM due LIMIT """
+    + BATCH_ROWS,
 )
 
 
@@ -40,7 +40,7 @@ def prune_completed(connection: Connection, ids: Sequence[int]) -> int:
 KEEP_LONGER = Statement(
     """
     UPDATE mqlite_messages
-       SET finished_at = %(now)s, kept_until = %(now)s + max(0, kept_until - finished_at)
+       SET finished_at = %(now)s, kept_until = %(now)s + max(1, kept_until - finished_at)
      WHERE id = %(id)s AND state IN ('completed', 'dead_lettered')
     """,
 )

@@ -4,9 +4,10 @@ import json
 from collections.abc import Sequence
 
 from ..rows import LinePosition, Released
-from ..rules import BATCH_IDS, UNFINISHED
+from ..rules import BATCH_ROWS, UNFINISHED
 from ..statement import Connection, Statement
 from .leases import RELEASED_COLUMNS, released_rows
+from .retention import completed_to_prune
 
 # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled', one seek per
 # queue. SQLite copies the body of each row that it updates.
@@ -14,12 +15,13 @@ ACTIVATE_DUE = Statement(
     """
     UPDATE mqlite_messages NOT INDEXED
        SET state = 'active'
-     WHERE id IN (WITH due AS (SELECT m.id, length(m.body) AS size
-                                 FROM mqlite_queues AS q
-                                CROSS JOIN mqlite_messages AS m ON m.queue = q.name
-                                WHERE m.state = 'scheduled' AND m.visible_at <= %(now)s
-                                LIMIT %(limit)s)"""
-    + BATCH_IDS
+     WHERE id IN (WITH due AS NOT MATERIALIZED (
+                      SELECT m.id, length(m.body) AS size
+                        FROM mqlite_queues AS q
+                       CROSS JOIN mqlite_messages AS m ON m.queue = q.name
+                       WHERE m.state = 'scheduled' AND m.visible_at <= %(now)s)
+                  SELECT id FROM due LIMIT """
+    + BATCH_ROWS
     + """)
        AND state = 'scheduled' AND visible_at <= %(now)s
     """,
@@ -30,16 +32,14 @@ ACTIVATE_DUE = Statement(
 # lease ends.
 TTL_EXPIRED = Statement(
     """
-    WITH due AS MATERIALIZED (
+    WITH due AS NOT MATERIALIZED (
         SELECT m.id, length(m.body) AS size, q.dead_letter_on_expire
           FROM mqlite_messages AS m
           JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.expires_at > 0 AND m.expires_at <= %(now)s
-           AND m.state IN ('active', 'deferred', 'scheduled')
-         LIMIT %(limit)s)
-    SELECT id, dead_letter_on_expire FROM due WHERE id IN ("""
-    + BATCH_IDS
-    + ")",
+           AND m.state IN ('active', 'deferred', 'scheduled'))
+    SELECT id, dead_letter_on_expire FROM due LIMIT """
+    + BATCH_ROWS,
 )
 
 
@@ -107,6 +107,13 @@ NEXT_EVENT = Statement(
                    AND EXISTS (SELECT 1 FROM mqlite_queues WHERE name = m.queue)))
     """,
 )
+
+
+def has_leftovers(connection: Connection, *, due_at: int) -> bool:
+    """Return whether a sweep that ends at BATCH_BYTES has a message that was due at this time."""
+    at = NEXT_EVENT.value(connection)
+    is_due = at is not None and at <= due_at
+    return is_due or bool(completed_to_prune(connection, now=due_at, limit=1))
 
 
 def find_lines_without_head(

@@ -441,6 +441,26 @@ def test_reaper_does_not_spin_while_a_due_message_is_in_use(two_expired, first):
     first.rollback()
 
 
+@pytest.mark.parametrize(
+    "due",
+    [
+        {"state": "scheduled", "visible_at": 1},
+        {"expires_at": 1},
+        {"state": "completed", "kept_until": 1},
+    ],
+    ids=str,
+)
+def test_message_in_use_is_not_a_leftover_of_a_sweep(first, due):
+    Queue.objects.create_queue("jobs")
+    message = enqueue("jobs", None)
+    overwrite(Message.objects.all(), **due)
+    first.begin()
+    first.sql(SELECT_FOR_UPDATE, id=message.pk)
+
+    assert not sweeps.has_leftovers(connection, due_at=now_ms())
+    first.rollback()
+
+
 def test_two_reapers_share_the_expired_leases(two_expired, first, second):
     first.begin()
     taken = leases.release_expired_leases(first.connection, now=now_ms(), limit=1)
