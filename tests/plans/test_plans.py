@@ -149,7 +149,7 @@ EXPECTED = {
     "leases.HELD_TOKEN": {BY_ID},
     "leases.INTERRUPT": {BY_ID},
     "leases.RELEASE_LEASE": {BY_ID},
-    "leases.ENDED_LEASES": {f"{BY_ID} LEFT-JOIN"},
+    "leases.ENDED_LEASES": {BY_ID, f"{BY_ID} LEFT-JOIN"},  # SQLite 3.37 omits the suffix
     "operations.ACTIVATE": {BY_ID},
     "operations.DISCARD": {BY_ID},
     "operations.RUN_NOW": {BY_ID},

@@ -50,6 +50,7 @@ END_LEASE = (
 )
 
 # CROSS JOIN makes the queues the outer loop: otherwise the planner would read every lease.
+# Statements join this with `+target_id`, or SQLite 3.54 would index it and scan the messages.
 LOCKED = """
                 SELECT id AS target_id, length(e.body) AS size,
                        e.delivery_count >= coalesce(nullif(e.max_delivery_count, 0),
@@ -75,7 +76,7 @@ RELEASE_EXPIRED_LEASES = Statement(
             SELECT target_id, at_limit FROM due LIMIT """
     + BATCH_ROWS
     + """)
-     WHERE m.id = target_id AND m.state = 'locked' AND m.locked_until <= %(now)s
+     WHERE m.id = +target_id AND m.state = 'locked' AND m.locked_until <= %(now)s
     RETURNING """
     + RELEASED_COLUMNS,
 )
@@ -110,7 +111,7 @@ RELEASE_WORKER = Statement(
             SELECT target_id, at_limit FROM due LIMIT """
     + BATCH_ROWS
     + """)
-     WHERE m.id = target_id AND m.state = 'locked' AND m.locked_by = %(worker)s
+     WHERE m.id = +target_id AND m.state = 'locked' AND m.locked_by = %(worker)s
     RETURNING """
     + RELEASED_COLUMNS,
 )
