@@ -9,7 +9,6 @@ import time
 
 from django.db import connection
 
-from benchmarks.handlers import nothing
 from benchmarks.measure import Row, spread
 from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite import task_backend
@@ -68,6 +67,8 @@ def drain(
 
 def drain_tasks(threads: int, synchronous: str, *, backlog: int = BACKLOG) -> float:
     """Drain a backlog of tasks, whose results are kept; return tasks per second."""
+    from benchmarks.handlers import nothing  # noqa: PLC0415 - the import registers handlers
+
     nothing.enqueue_many([DRAFT] * backlog)
     return backlog / drain_queue("default", 1, threads, synchronous)[0]
 
