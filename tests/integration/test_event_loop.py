@@ -17,6 +17,7 @@ from django_mqlite import enqueue_many
 from django_mqlite.worker.process import ProcessResult
 from tests.support.steps import run_handler
 from tests.support.verbs import row_of
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -151,8 +152,14 @@ def test_query_logs_with_debug_do_not_grow(jobs, settings):
 def test_descriptors_and_memory_do_not_grow_with_the_messages(database):
     queues = ("noop", "noop-async")
     database.queue("noop-async", lock_duration=60)
-    worker = database.start(f"--queues={','.join(queues)}", MQLITE_TEST_DEBUG="1")
+    worker = database.start(f"--queues=jobs,{','.join(queues)}", MQLITE_TEST_DEBUG="1")
     process = psutil.Process(worker.pid)
+    database.enqueue_waiting(quiet=True)  # the lease renewer connects when it sees a handler run
+    wait_until(
+        lambda: sum(file.path.endswith("-wal") for file in process.open_files()) >= 2,
+        "the connection of the lease renewer",
+    )
+    database.go_on()
 
     def handle(count) -> tuple[int, float]:
         for queue in queues:
