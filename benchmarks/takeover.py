@@ -45,7 +45,7 @@ def run() -> list[Row]:
         row("KILL of a worker of one process", [takeover_time(Popen.kill) for _ in range(ROUNDS)]),
         row(
             "KILL of a process of --processes 2",
-            [takeover_time(kill_busy_child, "--processes=2") for _ in range(ROUNDS)],
+            [takeover_time(kill_busy_child, processes=2) for _ in range(ROUNDS)],
         ),
         row("commit by a program that does not ring the doorbell", foreign_commits()),
         row("a scheduled message becomes due", schedules()),
@@ -58,11 +58,14 @@ def row(name: str, spent: list[float]) -> Row:
     return {"name": name, "times": len(spent), "median ms": median, "max ms": longest}
 
 
-def takeover_time(end: Callable[[Popen[str]], None], *options: str) -> float:
+def takeover_time(end: Callable[[Popen[str]], None], *options: str, processes: int = 1) -> float:
     """Return the time from the end of a message's worker to the start of its next delivery."""
-    with running_worker("--queues=starts", "--threads=1", *options) as first:
+    with running_worker(
+        "--queues=starts", "--threads=1", f"--processes={processes}", *options
+    ) as first:
         message = Message.objects.enqueue("starts", {"seconds": 60})
         wait_for_start(message.pk, number=1)
+        wait_until(lambda: count_workers() >= processes)
         before = count_workers()
         with running_worker("--queues=starts", "--threads=1"):
             wait_until(lambda: count_workers() > before)
