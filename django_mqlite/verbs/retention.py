@@ -65,7 +65,7 @@ class Retention:
     def __init__(self) -> None:
         self._counts: dict[Bounds, _Count] = {}
         self._stuck: dict[str, int] = {}
-        """The times at which a full batch of a queue deleted nothing; it is skipped for a pause."""
+        """Queues whose last full batch deleted nothing, and when. They are skipped for PAUSE_MS."""
         self.is_unfinished = False
         """True if the next step should follow soon."""
 
@@ -93,7 +93,7 @@ class Retention:
         return deleted
 
     def _use_up_batch(self) -> None:
-        """Age each count that has excess left, even if another queue has filled the batch."""
+        """Use up one step of each count that found excess, even if another queue had the batch."""
         for bounds, count in self._counts.items():
             if count.batches_left == 1:
                 self._counts[bounds] = _Count(bounds)

@@ -220,9 +220,9 @@ def next_event_in(using: str) -> float | None:
 
 
 def has_leftovers(using: str, *, due_at: int) -> bool:
-    """Return whether a message that was due for a sweep at this time still is. Reads only.
+    """Return whether a message that was due at `due_at` still needs a sweep. Reads only.
 
-    A batch of large messages ends early, so the number of its rows does not show that.
+    A short batch does not prove that none is left, because large messages end it early.
     """
     store = for_connection(connections[using])
     due_at = min(due_at, timing.now_ms())  # the clock may have been set back

@@ -73,7 +73,7 @@ def run_all(using: str) -> dict[str, int]:
 
 
 def _has_more(using: str, retention: Retention, *, swept: int, started: int) -> bool:
-    """Return whether a batch of `swept` rows has left work that was due when it started."""
+    """Return whether a batch of `swept` rows has left work that was due at `started`."""
     return swept >= BATCH or retention.is_unfinished or has_leftovers(using, due_at=started)
 
 
@@ -108,6 +108,7 @@ class Reaper:
         self._urgent = deque(URGENT.values())
         self._housekeeping = deque(housekeeping(self._retention).values())
         self._housekeeping_at = 0.0
+        self._round_started = 0
         self._check_workers_at = 0.0
         self._found_dead: set[str] | None = None
         self._repair_at = 0.0
@@ -139,10 +140,11 @@ class Reaper:
             if wait == 0 and swept == 0:
                 wait = IN_USE_PAUSE
         if time.monotonic() >= self._housekeeping_at:
-            started = timing.now_ms()
+            self._round_started = self._round_started or timing.now_ms()
             swept = self._run_batch(self._housekeeping)
-            if _has_more(self._using, self._retention, swept=swept, started=started):
+            if _has_more(self._using, self._retention, swept=swept, started=self._round_started):
                 return BATCH_PAUSE
+            self._round_started = 0
             self._housekeeping_at = time.monotonic() + HOUSEKEEPING_INTERVAL
         return MAX_POLL_INTERVAL if wait is None else min(wait or BATCH_PAUSE, MAX_POLL_INTERVAL)
 

@@ -166,6 +166,22 @@ def test_referenced_dead_letters_do_not_starve_another_queue(clock, make_queue, 
     assert [letter.queue for letter in DeadLetter.objects.all()] == ["archive"] * 3
 
 
+def test_reaper_pauses_although_referenced_messages_are_due_again(clock, make_queue, refer_to):
+    make_queue("jobs", retain_completed=0.001)
+    for _ in range(2):
+        message = enqueue_and_claim("jobs", randbytes(BATCH_BYTES))
+        message.complete()
+        refer_to(message)
+    poller = Reaper("default")
+
+    delays = []
+    for _ in range(2):
+        clock.advance(1)
+        delays.append(poller.poll())
+
+    assert delays == [reaper.BATCH_PAUSE, MAX_POLL_INTERVAL]
+
+
 def test_sweep_has_no_leftovers_after_the_clock_was_set_back(clock, make_queue):
     completed(make_queue, clock)
     started = clock.now_ms()

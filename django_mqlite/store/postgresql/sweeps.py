@@ -122,7 +122,7 @@ NEXT_EVENT = Statement(
 
 
 def has_leftovers(connection: Connection, *, due_at: int) -> bool:
-    """Return whether a sweep that ends at BATCH_BYTES has a message that was due at this time."""
+    """Return whether a size-limited sweep has work left that was due at `due_at`."""
     has_expired = any(find_ttl_expired(connection, now=due_at, limit=1))
     return has_expired or bool(completed_to_prune(connection, now=due_at, limit=1))
 

@@ -50,7 +50,7 @@ END_LEASE = (
 )
 
 # CROSS JOIN makes the queues the outer loop: otherwise the planner would read every lease.
-# Statements join this with `+target_id`, or SQLite 3.54 would index it and scan the messages.
+# Join on `+target_id`: without the plus, SQLite 3.54 indexes this subquery and scans the messages.
 LOCKED = """
                 SELECT id AS target_id, length(e.body) AS size,
                        e.delivery_count >= coalesce(nullif(e.max_delivery_count, 0),

@@ -110,7 +110,7 @@ NEXT_EVENT = Statement(
 
 
 def has_leftovers(connection: Connection, *, due_at: int) -> bool:
-    """Return whether a sweep that ends at BATCH_BYTES has a message that was due at this time."""
+    """Return whether a size-limited sweep has work left that was due at `due_at`."""
     at = NEXT_EVENT.value(connection)
     is_due = at is not None and at <= due_at
     return is_due or bool(completed_to_prune(connection, now=due_at, limit=1))
