@@ -9,7 +9,7 @@ from django.test import Client, override_settings
 from django.urls import path
 
 from benchmarks.measure import Row, percentiles, timed
-from django_mqlite.deployment_checks import DEFERRED_READS
+from django_mqlite.checks.sqlite import DEFERRED_READS
 from django_mqlite.models import Queue
 
 SETUPS = {

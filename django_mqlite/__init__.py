@@ -27,10 +27,11 @@ from .exceptions import (
     UniqueKeyTaken,
 )
 from .message import Draft
+from .utils.deprecation import former_module
 
 if typing.TYPE_CHECKING:
     from .handlers import handler
-    from .recurring import periodic
+    from .handlers.periodic import periodic
     from .shortcuts import aenqueue, aenqueue_many, apublish, enqueue, enqueue_many, publish
 else:
 
@@ -38,13 +39,16 @@ else:
         """Import Django on first use, because the client and the pytest plugin run without it."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = {"handler": ".handlers", "periodic": ".recurring"}.get(name, ".shortcuts")
+        module = {"handler": ".handlers", "periodic": ".handlers.periodic"}.get(name, ".shortcuts")
         value = globals()[name] = getattr(importlib.import_module(module, __name__), name)
         return value
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})
 
+
+clock = former_module("django_mqlite.clock")
+drafts = former_module("django_mqlite.drafts")
 
 __version__ = "0.2.0"
 

@@ -14,12 +14,19 @@ from django.db import connections
 from django.utils.module_loading import import_string
 
 from .exceptions import MqliteError, Restorable
-from .guard import safe_repr
 from .limits import read_rate
-from .names import check_options, checked_name, integer_from_text, suggestion, unknown_options
 from .schedules import Schedule, read_schedule
 from .timing import Duration, milliseconds
-from .types import MAX_INTEGER, OrderingMode, QueueConfig
+from .types import OrderingMode, QueueConfig
+from .utils.foreign_code import safe_repr
+from .utils.validation import (
+    MAX_INTEGER,
+    check_options,
+    checked_name,
+    integer_from_text,
+    suggestion,
+    unknown_options,
+)
 
 
 class InvalidSettings(Restorable, ImproperlyConfigured):

@@ -7,9 +7,9 @@ from datetime import timedelta
 from fractions import Fraction
 from typing import Any, Final, Self
 
-from .guard import safe_repr
-from .names import integer_from_text
 from .timing import NUMBER, iso, milliseconds, seconds_in
+from .utils.foreign_code import safe_repr
+from .utils.validation import integer_from_text
 
 UNITS: Final = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 """Milliseconds by unit of a rate, as it is shown."""

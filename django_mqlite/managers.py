@@ -10,7 +10,6 @@ Verbs run on the database that the routers choose for writing. `db_manager(alias
 from django.db import models
 
 from .types import State
-from .verbs.base import M
 from .verbs.claim import ClaimVerbs
 from .verbs.dead_letters import DeadLetterVerbs
 from .verbs.deletion import DeletionVerbs
@@ -20,6 +19,7 @@ from .verbs.keys import KeyVerbs
 from .verbs.operations import OperationVerbs
 from .verbs.queues import QueueVerbs
 from .verbs.schedules import ScheduleVerbs
+from .verbs.support.base import M
 from .verbs.topics import TopicVerbs
 
 __all__ = [

@@ -7,11 +7,11 @@ from datetime import datetime
 from functools import partial
 from typing import Any, TypedDict, Unpack
 
-from .arguments import checked_integer, checked_text, encode_text
 from .exceptions import MessageTooLarge, PriorityRefused
-from .guard import safe_repr
 from .timing import MAX_DURATION_MS, Duration, epoch_ms, milliseconds
-from .types import MAX_INTEGER, NewMessage
+from .types import NewMessage
+from .utils.foreign_code import safe_repr
+from .utils.validation import MAX_INTEGER, checked_integer, checked_text, encode_text
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"

@@ -10,7 +10,6 @@ from django.db import models
 from django.utils.translation import gettext_lazy as _
 
 from . import message
-from .arguments import checked_fraction, checked_text
 from .exceptions import LeaseVerb, LockLost
 from .fields import (
     ComputedTextField,
@@ -44,8 +43,9 @@ from .types import (
     fingerprint,
     patterns_of,
 )
-from .verbs.async_twins import async_twin, has_async_twin
-from .verbs.orm_guards import GuardedModel
+from .utils.validation import checked_fraction, checked_text
+from .verbs.support.async_twins import async_twin, has_async_twin
+from .verbs.support.orm_guards import GuardedModel
 
 __all__ = [
     "AccessKey",

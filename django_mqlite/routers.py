@@ -1,10 +1,12 @@
-"""A database router that keeps the queue's tables in their own database."""
+"""The database that has the queue's tables, and a router that gives them their own."""
 
 from typing import Any
 
+from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
+from django.db import router
 
-from .conf import get_settings
+from .conf import InvalidSettings, get_settings
 
 APP_LABEL = "django_mqlite"
 
@@ -29,3 +31,18 @@ class MqliteRouter:
         except ImproperlyConfigured:
             return False  # the system checks, which call this as well, report the mistakes
         return None if database is None else db == database
+
+
+def queue_alias() -> str:
+    """Return the alias of the database that has the queue's tables.
+
+    Raises ImproperlyConfigured if MQLITE['DATABASE'] is invalid: without the router, nothing else
+    would notice, and the default database would be used in its place.
+    """
+    try:
+        get_settings()
+    except InvalidSettings as error:
+        for mistake in error.mistakes:
+            if mistake.startswith("MQLITE['DATABASE']"):
+                raise ImproperlyConfigured(mistake) from error
+    return router.db_for_write(apps.get_model(APP_LABEL, "Message"))

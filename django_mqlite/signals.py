@@ -15,11 +15,11 @@ from django.dispatch import Signal
 
 from .doorbell import ring_after_commit
 from .formatting import printable
-from .guard import get_logger
 from .store.rows import Released
 from .timing import moment
 from .transactions import after_commit
 from .types import State
+from .utils.foreign_code import get_logger
 
 message_completed = Signal()
 """A message was completed. Adds `delivery_count`."""

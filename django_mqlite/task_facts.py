@@ -10,10 +10,10 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any
 
-from .exceptions import stored_failures
 from .message import TASK, decode
 from .timing import moment
 from .types import State
+from .utils.error_text import stored_failures
 
 if TYPE_CHECKING:
     from .models import Message

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Protocol
 
-from .guard import safe_repr
+from .utils.foreign_code import safe_repr
 
 
 class Clock(Protocol):

@@ -15,9 +15,9 @@ from functools import cache, wraps
 from typing import Any, ParamSpec, TypeVar
 
 from .exceptions import Retry
-from .guard import call_guarded, get_logger, run_guarded, safe_repr
 from .message import MAX_PROPERTIES
 from .types import NewMessage
+from .utils.foreign_code import call_guarded, get_logger, run_guarded, safe_repr
 
 logger = get_logger("django_mqlite")
 

@@ -7,19 +7,12 @@ from enum import StrEnum
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Self, get_args
 
-from .deprecated import moved_names, warn
-from .exceptions import storable
 from .limits import QueueLimits, Rate
+from .utils.deprecation import moved_names, warn
+from .utils.error_text import storable
 
 if not TYPE_CHECKING:  # or a type checker would accept every misspelled name of this module
     __getattr__ = moved_names(__name__)
-
-MAX_INTEGER: Final = 2**63 - 1
-
-
-def clamped(id: int) -> int:
-    """Return `id`, or the nearest number that SQLite can hold."""
-    return min(max(id, -MAX_INTEGER - 1), MAX_INTEGER)
 
 
 class State(StrEnum):

@@ -24,8 +24,8 @@ from ..formatting import state_label
 from ..models import DeadLetter, Message
 from ..transactions import write_transaction
 from ..types import UNFINISHED, BulkCount, State
-from ..verbs.base import BATCH
-from ..verbs.references import format_ids, referenced
+from ..verbs.support.base import BATCH
+from ..verbs.support.references import format_ids, referenced
 from .base import BaseAdmin, log, nothing_changed
 
 

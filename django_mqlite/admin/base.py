@@ -21,7 +21,8 @@ from django.utils.translation import gettext_lazy as _
 from ..formatting import STATES, state_label
 from ..models import Queue
 from ..task_facts import STATUSES
-from ..types import Page, State, clamped
+from ..types import Page, State
+from ..utils.validation import clamped
 from ..verbs.find import BLOCKED, PARTS, RETRYING
 
 MAX_OFFSET = 10_000_000

@@ -28,8 +28,8 @@ from ..models import DeadLetter, Message, Queue
 from ..timing import epoch_ms, moment
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
-from ..verbs.base import BATCH
-from ..verbs.references import format_ids
+from ..verbs.support.base import BATCH
+from ..verbs.support.references import format_ids
 from .actions import Action, Options, confirmation, is_confirmed, is_permitted, report, warn_of_kept
 from .base import BaseAdmin
 

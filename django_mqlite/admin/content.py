@@ -22,10 +22,10 @@ from django.utils.translation import gettext
 
 from ..conf import get_settings
 from ..formatting import format_progress
-from ..guard import call_guarded, get_logger
 from ..message import decode
 from ..models import Message
 from ..task_facts import is_task
+from ..utils.foreign_code import call_guarded, get_logger
 from .formatting import readable_body, readable_json
 from .masking import KeyMask
 

@@ -11,7 +11,8 @@ from django.utils.translation import gettext
 
 from ..exceptions import QueueNotFound
 from ..models import DeadLetter, Message
-from ..types import State, clamped
+from ..types import State
+from ..utils.validation import clamped
 from .base import ErrorClassFilter, GroupFilter, QueueFilter, ReasonFilter
 from .filters import DiedSinceFilter, DiedUntilFilter
 from .formatting import shortened

@@ -13,9 +13,9 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
 from .. import message, timing
-from ..exceptions import format_error
 from ..formatting import format_time
 from ..timing import epoch_ms, moment
+from ..utils.error_text import format_error
 
 MAX_CHARACTERS = 20_000
 MAX_HEX_BYTES = 4_096

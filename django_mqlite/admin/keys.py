@@ -18,9 +18,9 @@ from django.views.decorators.debug import sensitive_variables
 
 from ..exceptions import MqliteError
 from ..models import AccessKey
-from ..names import checked_name
 from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of
+from ..utils.validation import checked_name
 from ..verbs.keys import checked_patterns
 from .base import BaseAdmin, log, nothing_changed
 

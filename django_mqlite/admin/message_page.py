@@ -13,12 +13,12 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from .. import timing
-from ..exceptions import stored_failures
 from ..formatting import format_duration, format_time, state_label
 from ..models import Message, Queue
 from ..task_facts import NotATask, is_task, task_facts
 from ..timing import epoch_ms
 from ..types import State
+from ..utils.error_text import stored_failures
 from .actions import ACTIONS, offered_actions
 from .base import BaseAdmin
 from .content import ContentView, content_of

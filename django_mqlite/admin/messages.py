@@ -18,7 +18,8 @@ from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import QueueNotFound
 from ..models import Message
-from ..types import MAX_INTEGER, Page, clamped
+from ..types import Page
+from ..utils.validation import MAX_INTEGER, clamped
 from ..verbs.find import PARTS, RETRYING
 from .actions import ACTIONS, MESSAGE_ACTIONS, Action, act_on_message, is_permitted
 from .base import ErrorClassFilter, GroupFilter, QueueFilter, StateFilter

@@ -23,7 +23,8 @@ from ..limits import read_rate
 from ..models import DeadLetter, Message, Queue, Schedule, Subscription
 from ..timing import milliseconds
 from ..transactions import write_transaction
-from ..types import MAX_INTEGER, QueueConfig, State
+from ..types import QueueConfig, State
+from ..utils.validation import MAX_INTEGER
 from .actions import EMPTY, PRUNE, Action, is_permitted
 from .base import BaseAdmin, log, nothing_changed
 from .overview import (

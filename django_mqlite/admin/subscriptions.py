@@ -16,11 +16,11 @@ from django.utils.translation import gettext_lazy as _
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import MqliteError, NameConflict
-from ..filters import check_filter, evaluate, filter_variables
 from ..message import new_message
 from ..models import Subscription
-from ..names import checked_name
+from ..utils.validation import checked_name
 from ..verbs.match_counts import match_counts
+from ..verbs.topic_filters import check_filter, evaluate, filter_variables
 from .base import BaseAdmin
 from .charts import grouped
 from .formatting import shortened

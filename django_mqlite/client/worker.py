@@ -6,7 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from threading import Condition, Event, Thread
 
-from ..exceptions import Reject, Retry, describe_error
+from ..exceptions import Reject, Retry
+from ..utils.error_text import describe_error
 from .messages import Received, renew_many
 from .transport import BrokerError, LeaseLost, Unreachable
 

@@ -13,7 +13,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from ..paths import file_of
+from ..sqlite3.paths import file_of
 
 SLOW_POLL = 0.25
 FAST_POLL = 0.02

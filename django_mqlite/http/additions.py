@@ -8,9 +8,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from ..exceptions import DuplicateConflict, LockLost, QueueNotFound, stored_failures
+from ..exceptions import DuplicateConflict, LockLost, QueueNotFound
 from ..message import Draft, MessageOptions
 from ..types import UNFINISHED, Abandonment, Outcome, Rejection, Right, State
+from ..utils.error_text import stored_failures
 from . import additions_wire as own
 from . import wire
 from .errors import Refusal, invalid_argument

@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 from django.conf import settings
 
 from .. import __version__
-from ..checks import queue_alias
 from ..conf import get_settings
 from ..formatting import printable
-from ..guard import get_logger
+from ..routers import queue_alias
+from ..utils.foreign_code import get_logger
 from . import wire
 from .additions import RPCS
 from .errors import Refusal, invalid_argument, refusal_of

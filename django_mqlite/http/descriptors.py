@@ -6,7 +6,7 @@ import sys
 import time
 from typing import Any
 
-from ..guard import get_logger
+from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.http")
 

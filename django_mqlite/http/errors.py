@@ -20,8 +20,8 @@ from ..exceptions import (
     QueueNotFound,
     TopicNotFound,
 )
-from ..guard import get_logger
 from ..logs import escaped_traceback
+from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.http")
 

@@ -22,16 +22,16 @@ from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 
 from .. import timing
-from ..checks import queue_alias
 from ..exceptions import MqliteError
-from ..guard import get_logger
 from ..models import AccessKey, Queue, Schedule
+from ..routers import queue_alias
 from ..signals import message_completed
 from ..transactions import service_connection
 from ..types import QueueStats, ScheduleStatus
+from ..utils.foreign_code import get_logger
 from ..verbs.completions import Completions
+from ..verbs.delivery_stats import DurationTotals, delivery_totals
 from ..verbs.storage import DatabaseFile, DatabaseServer, storage
-from ..verbs.tallies import DurationTotals, delivery_totals
 from ..verbs.workers import busy_slots, counted_deliveries, live_workers
 
 try:

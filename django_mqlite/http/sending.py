@@ -5,10 +5,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .. import timing
-from ..arguments import checked_text
 from ..exceptions import DuplicateConflict, QueueNotFound, TopicNotFound
 from ..message import Draft, MessageOptions
 from ..tracing import has_provider
+from ..utils.validation import checked_text
 from ..verbs.enqueue import new_messages_of
 from ..verbs.routing import Publication, routes_of
 from .limits import BULK, MAX_FILTER_SECONDS, check_copies

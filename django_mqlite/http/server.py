@@ -8,7 +8,7 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..guard import get_logger
+from ..utils.foreign_code import get_logger
 from ..worker.shutdown import Shutdown
 from .asgi import MqliteBroker
 from .descriptors import Descriptors

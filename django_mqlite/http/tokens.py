@@ -8,7 +8,7 @@ from pathlib import Path
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import get_settings
-from ..guard import get_logger
+from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.http")
 

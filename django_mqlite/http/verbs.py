@@ -13,7 +13,6 @@ from django.db.models import TextField
 from django.db.models.functions import Cast, Coalesce, Length
 
 from .. import __version__, timing
-from ..arguments import checked_text, optional_text
 from ..conf import get_settings
 from ..exceptions import (
     GroupRequired,
@@ -22,7 +21,6 @@ from ..exceptions import (
     MessageTooLarge,
     QueueNotFound,
 )
-from ..filters import FilterVariables, check_filter, evaluate, filter_variables
 from ..message import FROM_OUTSIDE, LAST_VISIBLE_AT, ORIGIN, Draft, MessageOptions, new_message
 from ..models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from ..timing import MAX_DURATION_MS, epoch_ms
@@ -39,12 +37,14 @@ from ..types import (
     State,
     patterns_of,
 )
-from ..verbs.base import runs_foreign_code
+from ..utils.validation import checked_text, optional_text
 from ..verbs.routing import Publication
 from ..verbs.storage import DatabaseFile, DatabaseServer, storage
+from ..verbs.support.base import runs_foreign_code
+from ..verbs.topic_filters import FilterVariables, check_filter, evaluate, filter_variables
 from . import wire
 from .errors import Refusal, invalid_argument, no_queue
-from .filter_language import translate
+from .expr.parser import translate
 from .keys import Key
 from .limits import MAX_ANSWER_BYTES, MAX_ITEMS, count_fitting
 from .rights import check_right, check_sent_tasks, check_stored_tasks, denied, is_reserved

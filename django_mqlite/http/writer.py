@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 
 from django.db import Error, connections
 
-from ..guard import get_logger
 from ..transactions import (
     TransactionConflict,
     can_commit,
@@ -24,7 +23,8 @@ from ..transactions import (
     group_commit,
     service_connection,
 )
-from ..verbs.base import runs_foreign_code
+from ..utils.foreign_code import get_logger
+from ..verbs.support.base import runs_foreign_code
 
 logger = get_logger("django_mqlite.http")
 

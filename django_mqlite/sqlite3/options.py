@@ -6,8 +6,8 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..names import integer_from_text, suggestion
 from ..timing import seconds_in
+from ..utils.validation import integer_from_text, suggestion
 
 DEFAULTS: Mapping[str, Any] = {
     "timeout": 5.0,

@@ -12,7 +12,7 @@ from typing import Protocol
 from urllib.parse import parse_qs, urlsplit
 from weakref import ReferenceType, WeakValueDictionary, ref
 
-from ..paths import URI, file_of
+from .paths import URI, file_of
 
 CHECK_INTERVAL = 0.05
 """Seconds between checks for a writer that ended without leaving the queue."""

@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ..types import MAX_INTEGER, State
+from ..types import State
+from ..utils.validation import MAX_INTEGER
 from .rows import Criteria, Position
 from .statement import Connection, Statement
 

@@ -5,7 +5,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ..types import MAX_INTEGER
+from ..utils.validation import MAX_INTEGER
 
 
 class MessageRow(NamedTuple):

@@ -12,16 +12,16 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
-from ..arguments import optional_text
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
-from ..guard import run_guarded, safe_repr
 from ..handlers import Enqueue, is_generator_function
 from ..message import TASK, encode_json, new_message
 from ..schedules import Schedule
 from ..timing import milliseconds
 from ..transactions import after_commit
 from ..types import NewMessage
+from ..utils.foreign_code import run_guarded, safe_repr
+from ..utils.validation import optional_text
 from .checks import check_backend, check_installed
 from .codec import check_unique, encoded_call, unique_key
 from .compat import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, UnknownTask, signals

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 
-from ..guard import safe_repr
 from ..transactions import retry_conflicts, write_transaction
 from ..types import NewMessage
+from ..utils.foreign_code import safe_repr
 from .backend import (
     Drafter,
     MqliteBackend,

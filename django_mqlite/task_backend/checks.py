@@ -8,7 +8,7 @@ from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import get_settings
-from ..names import checked_name, suggestion_sentence
+from ..utils.validation import checked_name, suggestion_sentence
 
 OPTIONS = ("RESULT_TTL",)
 

@@ -11,8 +11,8 @@ from string import Formatter
 from typing import Any
 
 from ..exceptions import MessageTooLarge
-from ..guard import safe_repr
 from ..message import encode_json, hint_for
+from ..utils.foreign_code import safe_repr
 from .compat import InvalidTask
 
 MAX_DEPTH = 100

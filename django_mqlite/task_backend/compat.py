@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import django
 from django.core.exceptions import ImproperlyConfigured
 
-from ..deprecated import renamed_argument
 from ..exceptions import MqliteError, Reject
+from ..utils.deprecation import renamed_argument
 
 
 class UnknownTask(MqliteError):

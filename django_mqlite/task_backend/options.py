@@ -9,12 +9,12 @@ from typing import Any, TypeVar
 from asgiref.sync import sync_to_async
 
 from .. import timing
-from ..deprecated import renamed_argument, warn
-from ..guard import safe_repr
 from ..handlers import ExceptionClasses
-from ..names import integer_from_text, suggestion
-from ..outcomes import Backoff, retry_policy
+from ..handlers.retries import Backoff, retry_policy
 from ..timing import Duration, milliseconds, moment
+from ..utils.deprecation import renamed_argument, warn
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import integer_from_text, suggestion
 from .compat import InvalidTask, Task
 
 F = TypeVar("F", bound=Callable[..., Any])

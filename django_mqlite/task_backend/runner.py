@@ -16,13 +16,13 @@ from django.dispatch import receiver
 
 from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
-from ..guard import call_guarded
 from ..handlers import Handler, check_has_run
+from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, encode_json
-from ..outcomes import postpone, retry_policy
 from ..signals import message_dead_lettered
 from ..task_facts import NotATask, task_facts
 from ..types import Completion, HandlerResult, Rejection
+from ..utils.foreign_code import call_guarded
 from .codec import check_shape
 from .compat import ReturnValueRefused, UnknownTask, normalize_json, signals
 from .options import TaskOptions, options_of, stored_options

@@ -7,11 +7,11 @@ from typing import Any
 from django.db.models import QuerySet
 
 from ..conf import get_settings
-from ..guard import safe_repr
 from ..message import TASK, encode_json
 from ..models import Message, Queue
 from ..task_facts import task_facts
 from ..types import State
+from ..utils.foreign_code import safe_repr
 
 ANYTHING: Any = object()
 """The default of an argument that is not compared."""

@@ -7,19 +7,19 @@ from datetime import timedelta
 
 from django.db.models import Min, Q
 
-from ..arguments import checked_integer
 from ..exceptions import TransactionLeftOpen, TransactionRefused
-from ..guard import safe_repr
 from ..handlers import Handler, get_handlers, handler_of, queues_of_kinds
+from ..handlers.periodic import all_schedules
 from ..logs import CurrentMessage, current_message
 from ..message import timeout_ms_of
 from ..models import Message, Queue
-from ..recurring import all_schedules
 from ..schedules import Schedule
 from ..timing import EPOCH, clock_in_use, epoch_ms
 from ..tracing import delivery_span
 from ..transactions import in_callers_transaction
 from ..types import State
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_integer
 from ..worker.dispatcher import Dispatcher
 from ..worker.executor import (
     DeliveryResult,

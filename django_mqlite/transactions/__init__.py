@@ -12,9 +12,9 @@ from typing import Any
 
 from django.db import DataError, IntegrityError, connections
 
-from ..guard import run_guarded
 from ..schema import check_schema
 from ..store import VENDORS
+from ..utils.foreign_code import run_guarded
 from .conflicts import TransactionConflict, retry_conflicts
 from .own_connections import (
     SHORT_LOCK_TIMEOUT,

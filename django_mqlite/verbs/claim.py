@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from .. import timing
-from ..arguments import checked_ids, checked_integer, checked_text, optional_text
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import QueueNotFound, TransactionRefused
@@ -18,11 +17,12 @@ from ..store.statement import NotUtf8, is_reading_any_text
 from ..timing import Duration
 from ..transactions import in_callers_transaction, retry_conflicts, write_transaction
 from ..types import Rejection
-from .any_text import retry_with_any_text
-from .async_twins import async_twin, has_async_twin
-from .base import M, from_claimed_rows, from_worker_rows, lock_ms
-from .references import naming_references
+from ..utils.validation import checked_ids, checked_integer, checked_text, optional_text
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
+from .support.any_text import retry_with_any_text
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import M, from_claimed_rows, from_worker_rows, lock_ms
+from .support.references import naming_references
 
 MAX_BYTES = 64 * 1024 * 1024
 """The default size of the bodies of a claim, because other writers wait while it reads them."""

@@ -12,9 +12,9 @@ from django.db import Error
 
 from .. import timing
 from ..exceptions import MqliteError
-from ..guard import get_logger
 from ..transactions import in_callers_transaction, write_transaction
-from .tallies import client_tallies
+from ..utils.foreign_code import get_logger
+from .delivery_stats import client_tallies
 from .workers import keep_tallies
 
 logger = get_logger("django_mqlite.http")

@@ -8,18 +8,9 @@ from typing import Any
 from django.db import models
 
 from .. import signals, timing
-from ..arguments import (
-    checked_id,
-    checked_ids,
-    checked_integer,
-    checked_text,
-    optional_error_class,
-    optional_text,
-)
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import GroupRequired, MessageTooLarge, UniqueKeyTaken
-from ..guard import safe_repr
 from ..limits import read_rate
 from ..message import encode_again
 from ..signals import send_count_after_commit
@@ -28,8 +19,17 @@ from ..store.rows import Redelivery
 from ..timing import Duration, milliseconds, moment
 from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
 from ..types import BulkCount, ErrorCount
-from .base import BATCH, M, Verbs, from_rows, get_model, require_queue
-from .references import referenced, require_unreferenced
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import (
+    checked_id,
+    checked_ids,
+    checked_integer,
+    checked_text,
+    optional_error_class,
+    optional_text,
+)
+from .support.base import BATCH, M, Verbs, from_rows, get_model, require_queue
+from .support.references import referenced, require_unreferenced
 
 BatchAction = Callable[[Sequence[int]], BulkCount]
 """A redrive or purge of one batch; it returns how many of the ids were dead letters."""

@@ -4,17 +4,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from .. import signals, timing
-from ..arguments import checked_ids, checked_integer, checked_text, optional_text
 from ..doorbell import ring_after_commit
 from ..signals import send_count_after_commit
 from ..store import for_connection
 from ..timing import Duration, milliseconds
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount
-from .async_twins import async_twin, has_async_twin
-from .base import BATCH, M, Verbs, require_queue
+from ..utils.validation import checked_ids, checked_integer, checked_text, optional_text
 from .dead_letters import Progress
-from .references import referenced
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import BATCH, M, Verbs, require_queue
+from .support.references import referenced
 
 
 class DeletionVerbs(Verbs[M]):

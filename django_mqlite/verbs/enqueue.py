@@ -4,22 +4,21 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from secrets import token_hex
 from typing import Any, TypeVar, Unpack
 
-from ..arguments import checked_text
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict, TopicNotFound
-from ..guard import safe_repr
 from ..message import Draft, MessageOptions, new_message
-from ..names import suggestion
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
 from ..tracing import current_trace, traced, with_trace
 from ..transactions import retry_conflicts, write_lock, write_transaction
 from ..types import NewMessage, State
-from .async_twins import async_twin, has_async_twin
-from .base import M, Verbs, duplicate_of, from_rows, from_stored
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_text, suggestion
 from .match_counts import count_publishes
 from .routing import Publication, routes_of
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import M, Verbs, duplicate_of, from_rows, from_stored
 from .sweeps import end_expired
 
 T = TypeVar("T")

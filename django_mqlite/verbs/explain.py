@@ -10,7 +10,6 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from .. import timing
-from ..arguments import checked_id
 from ..formatting import format_duration, format_in_flight, format_rate, format_time, short_error
 from ..handlers import get_handlers, queues_of_kinds
 from ..limits import UNLIMITED, QueueLimits
@@ -19,6 +18,7 @@ from ..store.rows import LastSettlement, MessageStatus
 from ..store.rules import COUNT_AHEAD_TO, RECEIPT_LIFE_MS
 from ..timing import iso
 from ..types import Explanation, State, WorkerRecord
+from ..utils.validation import checked_id
 from .workers import HeldLease, held_leases, is_live, registered_workers
 
 

@@ -8,7 +8,14 @@ from typing import Any, NamedTuple
 from django.db import models
 from django.db.models import F, Func
 
-from ..arguments import (
+from ..message import TASK
+from ..store import for_connection
+from ..store.rows import Criteria, MessageRow, Position
+from ..timing import epoch_ms
+from ..types import Explanation, Page, State
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import (
+    MAX_INTEGER,
     checked_id,
     checked_ids,
     checked_integer,
@@ -16,15 +23,9 @@ from ..arguments import (
     encode_text,
     optional_text,
 )
-from ..guard import safe_repr
-from ..message import TASK
-from ..store import for_connection
-from ..store.rows import Criteria, MessageRow, Position
-from ..timing import epoch_ms
-from ..types import MAX_INTEGER, Explanation, Page, State
-from .async_twins import async_twin, has_async_twin
-from .base import M, Verbs, from_rows, parsed, require_queue
 from .explain import explain
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import M, Verbs, from_rows, parsed, require_queue
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""

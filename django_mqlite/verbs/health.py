@@ -9,14 +9,14 @@ from django.core.exceptions import ImproperlyConfigured
 from .. import timing
 from ..exceptions import MqliteError
 from ..formatting import format_duration
-from ..recurring import all_schedules
+from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..timing import epoch_ms
 from ..types import QueueOverview, ScheduleRecord, State, WorkerRecord
-from .base import get_model
 from .match_counts import match_counts
 from .schedule_records import stored_schedules
 from .storage import disk_free, oldest_transaction, wal_bytes
+from .support.base import get_model
 from .workers import dead_workers, registered_workers, split_by_life
 
 LARGE_WAL = 128 * 1024 * 1024

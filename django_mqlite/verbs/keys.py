@@ -12,15 +12,14 @@ from django.db import DatabaseError
 from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
-from ..arguments import checked_text
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..guard import get_logger, safe_repr
-from ..names import checked_name
 from ..store import for_connection
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
-from .base import M, Verbs
+from ..utils.foreign_code import get_logger, safe_repr
+from ..utils.validation import checked_name, checked_text
+from .support.base import M, Verbs
 
 logger = get_logger("django_mqlite")
 

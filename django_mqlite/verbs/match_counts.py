@@ -16,8 +16,8 @@ from django.db import connections
 from ..store import for_connection
 from ..store.rows import Route
 from ..transactions import write_transaction
-from .any_text import retry_with_any_text
-from .base import get_model
+from .support.any_text import retry_with_any_text
+from .support.base import get_model
 
 
 class MatchCount(NamedTuple):

@@ -4,7 +4,13 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import Any
 
-from ..arguments import (
+from ..doorbell import ring_after_commit
+from ..signals import send_dead_letter_after_commit, send_released_after_commit
+from ..store import for_connection
+from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
+from ..types import UNFINISHED, State, fingerprint
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import (
     checked_error_class,
     checked_id,
     checked_ids,
@@ -12,17 +18,11 @@ from ..arguments import (
     checked_text,
     optional_text,
 )
-from ..doorbell import ring_after_commit
-from ..guard import safe_repr
-from ..signals import send_dead_letter_after_commit, send_released_after_commit
-from ..store import for_connection
-from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
-from ..types import UNFINISHED, State, fingerprint
-from .any_text import retry_with_any_text
-from .async_twins import async_twin, has_async_twin
-from .base import BATCH, M, Verbs, require_queue
 from .dead_letters import Progress
-from .references import naming_references
+from .support.any_text import retry_with_any_text
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import BATCH, M, Verbs, require_queue
+from .support.references import naming_references
 
 
 class OperationVerbs(Verbs[M]):

@@ -7,20 +7,19 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 
 from .. import timing
-from ..arguments import checked_text
 from ..conf import get_settings, queue_columns, queue_config
 from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
-from ..guard import safe_repr
 from ..handlers import queues_of_kinds
 from ..limits import QueueLimits
-from ..names import checked_name
 from ..store import for_connection
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, QueueStats, WorkerRecord
-from .base import BATCH, M, Verbs, require_queue
-from .references import naming_references
-from .tallies import delivery_times, periods
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_name, checked_text
+from .delivery_stats import delivery_times, periods
+from .support.base import BATCH, M, Verbs, require_queue
+from .support.references import naming_references
 from .workers import busy_slots, counted_deliveries, live_workers
 
 KINDS = ("queue", "subscription")

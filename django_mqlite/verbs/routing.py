@@ -8,12 +8,12 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..filter_costs import FilterTooCostly
-from ..filters import BODY_VARIABLES, FilterVariables, evaluate
 from ..formatting import printable
 from ..store import for_connection
 from ..store.rows import Route
 from ..types import NewMessage
+from .topic_filter_costs import FilterTooCostly
+from .topic_filters import BODY_VARIABLES, FilterVariables, evaluate
 
 logger = logging.getLogger("django_mqlite")
 

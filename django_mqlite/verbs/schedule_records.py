@@ -18,7 +18,8 @@ from ..message import LAST_VISIBLE_AT
 from ..schedules import Schedule
 from ..store import for_connection
 from ..transactions import TransactionConflict, is_lock_timeout, write_transaction
-from ..types import MAX_INTEGER, ScheduleRecord
+from ..types import ScheduleRecord
+from ..utils.validation import MAX_INTEGER
 
 KEEP_COPY_MS = 30 * 86_400_000
 """Milliseconds for which the copy of a removed schedule is kept, unless it is paused."""

@@ -10,18 +10,16 @@ from uuid import uuid4
 from django.db import InterfaceError, OperationalError, connections
 
 from .. import timing
-from ..arguments import checked_text
 from ..exceptions import ScheduleNotFound
-from ..guard import call_guarded, get_logger
 from ..handlers import prepare_task
-from ..recurring import all_schedules
+from ..handlers.periodic import all_schedules
 from ..schedules import Schedule, properties_of
 from ..store import for_connection
 from ..timing import moment
 from ..transactions import write_transaction
 from ..types import ScheduleRecord, ScheduleStatus, WorkerRecord
-from .async_twins import async_twin, has_async_twin
-from .base import M, Verbs, get_model
+from ..utils.foreign_code import call_guarded, get_logger
+from ..utils.validation import checked_text
 from .explain import explain
 from .explain_schedule import ScheduleContext, explain_schedule
 from .schedule_records import (
@@ -34,6 +32,8 @@ from .schedule_records import (
     store_record,
     stored_schedules,
 )
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import M, Verbs, get_model
 from .workers import registered_workers
 
 logger = get_logger("django_mqlite")

@@ -11,10 +11,8 @@ from typing import Any
 from django.db import Error
 
 from .. import signals
-from ..arguments import checked_integer
 from ..doorbell import ring_after_commit
-from ..exceptions import ErrorDetails, Retry, describe_error, details_json, is_error
-from ..guard import safe_repr
+from ..exceptions import Retry
 from ..signals import send_after_commit
 from ..store import for_connection
 from ..store.rows import SettleResult
@@ -27,12 +25,15 @@ from ..transactions import (
     write_transaction,
 )
 from ..types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
-from .any_text import retry_with_any_text
-from .async_twins import async_twin, has_async_twin
-from .base import M, Verbs, get_model, lock_ms
+from ..utils.error_text import ErrorDetails, describe_error, details_json, is_error
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_integer
 from .lines import end_without_waiting
 from .progress import has_unwritten, keep_newest_progress, set_progress
-from .references import naming_references
+from .support.any_text import retry_with_any_text
+from .support.async_twins import async_twin, has_async_twin
+from .support.base import M, Verbs, get_model, lock_ms
+from .support.references import naming_references
 
 
 @dataclass(slots=True)  # frozen or keyword-only instances are slower to create

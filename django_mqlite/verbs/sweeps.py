@@ -8,16 +8,16 @@ from django.db import connections
 
 from .. import timing
 from ..doorbell import ring_after_commit
-from ..guard import get_logger
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
 from ..store import for_connection
 from ..store.rows import LinePosition, Released
 from ..transactions import retry_conflicts, write_transaction
 from ..types import Lease
-from .any_text import retry_with_any_text
-from .base import get_model
-from .references import format_ids, referenced
+from ..utils.foreign_code import get_logger
 from .retention import Retention
+from .support.any_text import retry_with_any_text
+from .support.base import get_model
+from .support.references import format_ids, referenced
 
 logger = get_logger("django_mqlite")
 

@@ -2,15 +2,14 @@
 
 from typing import Any
 
-from ..arguments import checked_text
 from ..conf import queue_config
 from ..exceptions import NameConflict
-from ..filters import MAX_FILTER, check_filter
-from ..names import checked_name
 from ..store import for_connection
 from ..transactions import write_transaction
-from .base import M, Verbs
+from ..utils.validation import checked_name, checked_text
 from .queues import delete_messages
+from .support.base import M, Verbs
+from .topic_filters import MAX_FILTER, check_filter
 
 
 class TopicVerbs(Verbs[M]):

@@ -17,8 +17,8 @@ from ..store import for_connection
 from ..store.rules import BATCH_BYTES
 from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
 from ..types import NewMessage, OrderingMode, State
-from .base import BATCH, get_model
 from .dead_letters import Progress
+from .support.base import BATCH, get_model
 from .transfer_format import columns_of, document_of
 
 IMPORTED_FROM = "imported_from"

@@ -6,12 +6,10 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
-from ..arguments import checked_integer, checked_text
-from ..guard import safe_repr
 from ..message import decode, encode, encode_json, is_json, is_text, nested_values
-from ..names import suggestion
 from ..timing import EPOCH, LAST, epoch_ms
-from ..types import MAX_INTEGER
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import MAX_INTEGER, checked_integer, checked_text, suggestion
 
 TIMES = ("enqueued_at", "visible_at", "expires_at", "finished_at")
 COUNTS = ("delivery_count", "max_delivery_count", "interruptions", "uncounted_retries")

@@ -12,8 +12,8 @@ from ..message import stored_timeout_ms
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import Lease, Tallies, WorkerRecord
-from .any_text import retry_with_any_text
-from .tallies import checked_tallies, merge_tallies, negated, of_queues
+from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
+from .support.any_text import retry_with_any_text
 
 LIVE_WITHIN_MS = 60_000
 """A worker updates its record every 15 s, so a worker that is not live missed four updates."""

@@ -9,11 +9,11 @@ from django.db import Error
 
 from .. import timing
 from ..exceptions import MessageReferenced, QueueNotFound
-from ..guard import get_logger
 from ..logs import CurrentMessage
 from ..models import Message
 from ..transactions import is_refusal, short_lock_waits
 from ..types import Abandonment, Completion, State
+from ..utils.foreign_code import get_logger
 from ..verbs.settle import Settlement
 from ..verbs.sweeps import interrupt
 from .database_errors import DatabaseErrors, advice, concerns_some_rows, summary

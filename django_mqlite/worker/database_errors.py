@@ -5,8 +5,8 @@ import time
 from django.db import Error
 
 from ..exceptions import MessageReferenced
-from ..guard import get_logger
 from ..transactions import close_broken_connection, is_lock_conflict, is_refusal
+from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.worker")
 

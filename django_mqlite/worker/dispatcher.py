@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported
-from ..guard import get_logger
-from ..recurring import all_schedules
+from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..types import WorkerRecord
+from ..utils.foreign_code import get_logger
 from ..verbs.schedule_records import ScheduleHeld, stored_schedules, sync_schedules, update_copies
 from ..verbs.schedules import dispatch_due
 from .identity import this_process

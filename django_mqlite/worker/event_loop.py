@@ -12,8 +12,8 @@ from dataclasses import replace
 from threading import Lock, Thread
 from typing import Any
 
-from ..guard import get_logger
 from ..models import Message
+from ..utils.foreign_code import get_logger
 from .executor import DeliveryResult
 from .forks import new_event_loop
 

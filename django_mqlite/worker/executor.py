@@ -22,15 +22,16 @@ from asgiref.sync import async_to_sync
 from django.db import Error, connections, transaction
 
 from .. import timing
-from ..exceptions import ErrorDetails, LockLost, TransactionLeftOpen, describe_error
-from ..guard import get_logger
+from ..exceptions import LockLost, TransactionLeftOpen
 from ..handlers import Handler, check_has_run, handler_of
+from ..handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ..message import TASK, timeout_ms_of
 from ..models import Message
-from ..outcomes import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ..tracing import delivery_span
 from ..transactions import is_in_transaction, leave_standby, write_transaction
 from ..types import Abandonment, Completion, HandlerResult, Outcome, State
+from ..utils.error_text import ErrorDetails, describe_error
+from ..utils.foreign_code import get_logger
 from .activity import Activity, current_activity
 from .delivery_context import DeliveryContexts, DeliveryThread, close_old_connections
 from .forks import ForkGuard, end_forked_children

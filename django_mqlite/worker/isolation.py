@@ -3,8 +3,8 @@
 import time
 from collections.abc import Sequence
 
-from ..exceptions import is_interruption, stored_failures
 from ..models import Message
+from ..utils.error_text import is_interruption, stored_failures
 
 DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
 """The errors of a delivery whose worker died. Another machine only sees the lease expire."""

@@ -8,8 +8,8 @@ from threading import Thread
 
 from django.utils import autoreload
 
-from ..guard import get_logger
 from ..handlers import Handler
+from ..utils.foreign_code import get_logger
 from .database_errors import advice
 from .options import WorkerOptions
 from .process import ProcessResult, run_worker_process

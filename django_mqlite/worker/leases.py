@@ -11,13 +11,13 @@ from django.db import Error, connections
 
 from .. import timing
 from ..exceptions import Discarded, LockLost
-from ..guard import get_logger
 from ..handlers import Handler
 from ..logs import CurrentMessage
 from ..models import PROGRESS_INTERVAL_MS, Message, Queue
 from ..timing import EPOCH
 from ..transactions import close_broken_connection, service_connection
 from ..types import Lease, State
+from ..utils.foreign_code import get_logger
 from ..verbs.progress import write_newest_progress
 from ..verbs.workers import HeldLease, ended_leases, held_leases
 from .database_errors import advice

@@ -10,8 +10,8 @@ from threading import Event, Thread, current_thread
 from django.db import connections
 
 from ..exceptions import HandlerThreadDied
-from ..guard import get_logger
 from ..models import Message
+from ..utils.foreign_code import get_logger
 from .event_loop import EventLoop
 from .executor import DeliveryResult
 

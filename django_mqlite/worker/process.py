@@ -10,10 +10,10 @@ from functools import partial
 
 from django.db import Error
 
-from ..guard import get_logger
 from ..handlers import Handler
 from ..models import Message, Queue
 from ..transactions import service_connection
+from ..utils.foreign_code import get_logger
 from .activity import track_subprocesses
 from .consumer import Consumer
 from .dispatcher import Dispatcher

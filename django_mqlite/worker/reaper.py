@@ -9,9 +9,9 @@ from functools import partial
 from django.db import Error
 
 from .. import timing
-from ..guard import get_logger
 from ..store.rows import LinePosition
 from ..transactions import service_connection, yield_to_other_writers
+from ..utils.foreign_code import get_logger
 from ..verbs.match_counts import merge_match_counts
 from ..verbs.retention import Retention
 from ..verbs.sweeps import (

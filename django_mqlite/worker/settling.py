@@ -5,10 +5,10 @@ from dataclasses import asdict, replace
 
 from django.db import Error
 
-from ..exceptions import ErrorDetails
 from ..models import Message
 from ..transactions import is_lock_conflict, is_refusal, short_lock_waits
 from ..types import Completion, Outcome, Rejection
+from ..utils.error_text import ErrorDetails
 from ..verbs.settle import POSTPONED_LEASE_MS, Settlement
 
 

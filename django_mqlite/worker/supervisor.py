@@ -17,10 +17,10 @@ from threading import Event
 
 from django.db import Error, connections
 
-from ..guard import get_logger
 from ..handlers import Handler
 from ..models import Message
 from ..transactions import service_connection
+from ..utils.foreign_code import get_logger
 from ..verbs.settle import Settlement
 from ..verbs.sweeps import interrupt
 from ..verbs.workers import registered_workers, unregister

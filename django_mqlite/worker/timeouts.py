@@ -5,11 +5,11 @@ from collections.abc import Callable, Mapping
 from threading import Thread
 
 from .. import timing
-from ..guard import get_logger
 from ..logs import CurrentMessage
 from ..message import timeout_ms_of
 from ..models import Message
 from ..types import State
+from ..utils.foreign_code import get_logger
 from .executor import overdue_error
 from .pool import Pool
 

@@ -16,13 +16,13 @@ from django.db import Error, connections
 
 from ..doorbell import database_path, sidecar
 from ..exceptions import MqliteError, QueueNotFound
-from ..guard import get_logger
 from ..handlers import Handler, queues_of_kinds
 from ..models import Queue
-from ..paths import absolute_name
 from ..schema import check_schema, schema_differences
+from ..sqlite3.paths import absolute_name
 from ..store import for_connection
 from ..transactions import write_transaction
+from ..utils.foreign_code import get_logger
 from .database_errors import advice
 from .shutdown import Shutdown
 

@@ -9,14 +9,15 @@ from django.core.management import CommandError
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite import ScheduleNotFound, handlers, periodic, recurring
-from django_mqlite.checks import (
+from django_mqlite import ScheduleNotFound, handlers, periodic
+from django_mqlite.checks.doctor import diagnose, facts
+from django_mqlite.checks.settings import (
     check_cron_expressions,
     check_database,
     check_schedules,
     check_settings,
 )
-from django_mqlite.doctor import diagnose, facts
+from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import BaseTaskBackend, signals, task
@@ -48,7 +49,7 @@ UNIQUE_REPORT = f"{__name__}.unique_report"
 
 @pytest.fixture(autouse=True)
 def _nothing_declared(monkeypatch):
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     monkeypatch.setattr(handlers, "_handlers", {})
 
 
@@ -103,7 +104,7 @@ def test_tick_of_a_task_enqueues_the_task(declare, clock):
 def test_periodic_above_a_task_declares_a_schedule(queue):
     periodic(cron="0 3 * * *", args=["monday"])(report)
 
-    schedule = recurring.all_schedules()[REPORT]
+    schedule = all_schedules()[REPORT]
 
     assert (schedule.task, schedule.args) == (REPORT, ("monday",))
 
@@ -112,7 +113,7 @@ def test_periodic_above_a_task_declares_a_schedule(queue):
 def test_periodic_below_a_task_declares_a_schedule(queue):
     periodic(cron="0 3 * * *", args=["monday"])(report.func)
 
-    assert recurring.all_schedules()[REPORT].task == REPORT
+    assert all_schedules()[REPORT].task == REPORT
 
 
 @pytest.mark.rule("12.1")
@@ -122,7 +123,7 @@ def test_periodic_beside_a_handler_declares_a_schedule(queue, first):
     for decorate in decorators if first == "handler" else reversed(decorators):
         decorate(handle)
 
-    schedule = recurring.all_schedules()["ping"]
+    schedule = all_schedules()["ping"]
 
     assert (schedule.queue, schedule.data) == ("jobs", {"a": 1})
 
@@ -132,7 +133,7 @@ def test_periodic_on_anything_else_is_refused(queue):
     periodic(every=60)(handle)
 
     with pytest.raises(ImproperlyConfigured, match="must decorate a task, or the handler of one"):
-        recurring.all_schedules()
+        all_schedules()
 
 
 @pytest.mark.rule("12.1")
@@ -155,7 +156,7 @@ def test_name_of_a_decorator_and_of_settings_is_refused(declare):
     periodic(name="s", every=60)(report)
 
     with pytest.raises(ImproperlyConfigured, match=r"twice: in MQLITE\['SCHEDULES'\] and at .*py"):
-        recurring.all_schedules()
+        all_schedules()
 
 
 @pytest.mark.rule("12.1")

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from django_mqlite.schedules import MAX_CAUGHT_UP, read_schedule
-from django_mqlite.ticks import Cron, Every
+from django_mqlite.schedules.cron import Cron, Every
 from django_mqlite.timing import epoch_ms
 
 MINUTE = timedelta(minutes=1)

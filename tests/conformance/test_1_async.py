@@ -13,15 +13,7 @@ from django.test import AsyncClient
 from django.urls import path
 
 import django_mqlite
-from django_mqlite import (
-    LockLost,
-    TopicNotFound,
-    aenqueue,
-    aenqueue_many,
-    apublish,
-    handlers,
-    recurring,
-)
+from django_mqlite import LockLost, TopicNotFound, aenqueue, aenqueue_many, apublish, handlers
 from django_mqlite.models import Message, Schedule, Subscription
 from django_mqlite.testing import drain
 from django_mqlite.types import State
@@ -80,7 +72,7 @@ SCHEDULE_VERBS = [
 
 @pytest.fixture
 def schedule(settings, queue, monkeypatch):
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 60, "queue": "jobs"}}}
 
 

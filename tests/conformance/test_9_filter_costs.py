@@ -7,28 +7,30 @@ from itertools import count
 import pytest
 from django.db import connection
 
-from django_mqlite import filter_costs, filters, publish
-from django_mqlite.http.filter_language import translate
+from django_mqlite import publish
+from django_mqlite.http.expr.parser import translate
 from django_mqlite.models import Message, Subscription
-from django_mqlite.verbs import routing
+from django_mqlite.verbs import routing, topic_filter_costs, topic_filters
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("9.6")]
 
 
 @pytest.fixture(autouse=True)
 def no_compiled_patterns(monkeypatch):
-    monkeypatch.setattr(filter_costs, "_large_patterns", set())
-    filter_costs.compiled_search.cache_clear()
+    monkeypatch.setattr(topic_filter_costs, "_large_patterns", set())
+    topic_filter_costs.compiled_search.cache_clear()
     yield
-    filter_costs.compiled_search.cache_clear()
+    topic_filter_costs.compiled_search.cache_clear()
 
 
 @pytest.fixture
 def uncompiled(monkeypatch):
     """The searches for which the CEL library has compiled the pattern."""
-    searches, search_once = [], filters.search_once
+    searches, search_once = [], topic_filters.search_once
     monkeypatch.setattr(
-        filters, "search_once", lambda *search: searches.append(search) or search_once(*search)
+        topic_filters,
+        "search_once",
+        lambda *search: searches.append(search) or search_once(*search),
     )
     return searches
 
@@ -54,11 +56,11 @@ def test_pattern_is_compiled_once_for_all_elements_and_messages(clock, uncompile
     assert not is_copied({"items": items})
     assert is_copied({"items": [*items, "é" * 100 + "x"]})
 
-    assert (filter_costs.compiled_search.cache_info().misses, uncompiled) == (1, [])
+    assert (topic_filter_costs.compiled_search.cache_info().misses, uncompiled) == (1, [])
 
 
 def test_only_some_large_patterns_stay_compiled(clock, uncompiled, monkeypatch):
-    monkeypatch.setattr(filter_costs, "MAX_LARGE_PATTERNS", 1)
+    monkeypatch.setattr(topic_filter_costs, "MAX_LARGE_PATTERNS", 1)
     store_filter("subject.matches(reply_to)")
 
     for pattern in (r"\w{11}", r"\w{12}", r"\w", r"\w{11}"):
@@ -95,7 +97,7 @@ def test_stored_filter_keeps_its_meaning(clock, filter):
 )
 def test_filter_that_takes_too_long_refuses_the_publish(clock, monkeypatch, caplog, loop):
     ticks = count()
-    monkeypatch.setattr(filter_costs, "thread_time", lambda: next(ticks) / 10)
+    monkeypatch.setattr(topic_filter_costs, "thread_time", lambda: next(ticks) / 10)
     store_filter(f"subject_parts.{loop} || true")
 
     with pytest.raises(ValueError, match="at most 1 s for a message"):
@@ -166,4 +168,4 @@ def test_filters_run_outside_the_transaction_and_may_change(monkeypatch, many):
 
 
 def test_escaped_bracket_before_a_set_does_not_make_a_pattern_large():
-    assert filter_costs.pattern_size(r"^\[[A-Z]{4,5}\]") == 8
+    assert topic_filter_costs.pattern_size(r"^\[[A-Z]{4,5}\]") == 8

@@ -4,9 +4,9 @@ import pytest
 from django.db import connection
 
 from django_mqlite import publish
-from django_mqlite.filters import check_filter
-from django_mqlite.http.filter_language import translate
+from django_mqlite.http.expr.parser import translate
 from django_mqlite.models import Subscription
+from django_mqlite.verbs.topic_filters import check_filter
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("9.7")]
 

@@ -7,8 +7,9 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection
 
-from django_mqlite import filters, publish
+from django_mqlite import publish
 from django_mqlite.models import Message, Queue, Subscription
+from django_mqlite.verbs import topic_filters
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("9.6")]
 
@@ -233,11 +234,11 @@ def test_refused_filter_keeps_the_former_one(clock):
 def without_cel(monkeypatch):
     """Make the import of `cel` fail, as without the extra [filters]."""
     monkeypatch.setitem(sys.modules, "cel", None)
-    filters._cel.cache_clear()
-    filters.compiled.cache_clear()
+    topic_filters._cel.cache_clear()
+    topic_filters.compiled.cache_clear()
     yield
-    filters._cel.cache_clear()
-    filters.compiled.cache_clear()
+    topic_filters._cel.cache_clear()
+    topic_filters.compiled.cache_clear()
 
 
 def test_filter_without_the_extra_is_refused_with_advice(clock, without_cel):

@@ -11,7 +11,7 @@ import pytest
 
 from django_mqlite.http import openapi, wire
 from django_mqlite.http.additions import RPCS
-from django_mqlite.http.filter_language import translate
+from django_mqlite.http.expr.parser import translate
 from django_mqlite.http.openapi_examples import ADMIN, OWN, QUEUE
 from tests.http.serving import TOKEN, Server, start_server
 from tests.support.pages import blocks_of, calls_of

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from django_mqlite import doctor
+from django_mqlite.checks import doctor
 from django_mqlite.verbs import health
 from tests.support.pages import blocks_of, calls_of
 from tests.support.source import ROOT

@@ -283,7 +283,7 @@ def test_dead_letter_is_one_mail_to_the_admins(failing_task, admins, mailoutbox,
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.usefixtures("own_handlers")
 def test_summary_of_dead_letters_is_mailed(make_queue, admins, mailoutbox, monkeypatch):
-    monkeypatch.setattr("django_mqlite.recurring._declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     make_queue("dead-letter-summary")
     make_queue("jobs")
     names: dict = {}

@@ -12,7 +12,7 @@ from django.test import AsyncClient, Client
 from django.urls import path
 
 from django_mqlite import enqueue
-from django_mqlite.deployment_checks import DEFERRED_READS
+from django_mqlite.checks.sqlite import DEFERRED_READS
 from django_mqlite.models import Message
 from tests.support.transactions import another_connection, another_writer_gets_in
 

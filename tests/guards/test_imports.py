@@ -24,7 +24,7 @@ print(*sorted(sys.modules))
 """
 FOR_WORKERS_AND_COMMANDS = (
     "django_mqlite.worker", "django_mqlite.management", "django_mqlite.http",
-    "django_mqlite.testing", "django_mqlite.doctor", "psutil", "cronsim", "cel", "msgspec",
+    "django_mqlite.testing", "django_mqlite.checks.doctor", "psutil", "cronsim", "cel", "msgspec",
     "uvicorn", "prometheus_client", "rich",
 )  # fmt: skip
 

@@ -8,13 +8,13 @@ import httpx
 import pytest
 from django.db import OperationalError
 
-from django_mqlite import filters
 from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.keys import Keyring
+from django_mqlite.verbs import topic_filters
+from django_mqlite.verbs.delivery_stats import delivery_totals
 from django_mqlite.verbs.queues import QueueVerbs
-from django_mqlite.verbs.tallies import delivery_totals
 from django_mqlite.verbs.workers import counted_deliveries
 from tests.http.serving import TOKEN, Client, start_server
 from tests.support.workers import ALIAS
@@ -116,8 +116,8 @@ def test_filter_without_its_extra_is_a_failed_precondition(local, monkeypatch):
     topic, expression = local.new_name("t"), 'subject == "without the extra"'
     local.subscription(topic, expression)
     monkeypatch.setitem(sys.modules, "cel", None)
-    filters._cel.cache_clear()
-    filters.compiled.cache_clear()
+    topic_filters._cel.cache_clear()
+    topic_filters.compiled.cache_clear()
 
     for method, request in (
         ("TestFilter", {"expr": expression}),

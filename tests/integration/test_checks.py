@@ -11,7 +11,9 @@ from django.core.checks import run_checks
 from django.core.management import get_commands
 from django.db import OperationalError, connection, connections
 
-from django_mqlite import checks, deployment_checks, handlers
+from django_mqlite import handlers
+from django_mqlite.checks import settings as checks
+from django_mqlite.checks import sqlite as deployment_checks
 from django_mqlite.handlers import Handler
 from django_mqlite.routers import MqliteRouter
 from django_mqlite.store.sqlite import storage

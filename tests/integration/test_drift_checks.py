@@ -5,7 +5,7 @@ from django.core.checks import run_checks
 from django.core.management import call_command
 from django.db import connection
 
-from django_mqlite import handlers, recurring
+from django_mqlite import handlers
 from django_mqlite.exceptions import NameConflict
 from django_mqlite.handlers import MessageKind, queues_of_kinds
 from django_mqlite.models import Message, Queue, Subscription
@@ -23,7 +23,7 @@ DRIFT = ("mqlite.E012", "mqlite.E013", "mqlite.W016", "mqlite.W017")
 def _no_tasks(settings, monkeypatch):
     monkeypatch.setattr(handlers, "_kinds", {})
     monkeypatch.setattr(handlers, "_handlers", {})
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
 
 
 @pytest.fixture

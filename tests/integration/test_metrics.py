@@ -14,13 +14,14 @@ from django.db import connection
 from django.test import RequestFactory
 from prometheus_client.parser import text_string_to_metric_families
 
-from django_mqlite import enqueue, handlers, recurring
+from django_mqlite import enqueue, handlers
 from django_mqlite.handlers import Handler
+from django_mqlite.handlers.periodic import periodic
 from django_mqlite.http import metrics as module
 from django_mqlite.http.metrics import metrics, render, serve
 from django_mqlite.models import AccessKey, Message, Queue
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.tallies import Tally
+from django_mqlite.verbs.delivery_stats import Tally
 from django_mqlite.verbs.workers import register, unregister
 from tests.support.source import ROOT
 from tests.support.verbs import dead_letter, deferred
@@ -35,7 +36,7 @@ NAME = re.compile(r"\b(?:django_)?mqlite_\w+")
 @pytest.fixture(autouse=True)
 def own_counts(monkeypatch):
     monkeypatch.setattr(module, "process_counts", module.ProcessCounts())
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
 
 
 def families():
@@ -147,7 +148,7 @@ def test_metrics_describe_workers_schedules_and_the_file(queue, clock, settings)
 @pytest.mark.rule("21.1")
 def test_error_of_a_schedule_leaves_the_other_metrics(queue, settings, caplog):
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 60, "queue": "jobs"}}}
-    recurring.periodic(name="s", every=60)(lambda message: None)
+    periodic(name="s", every=60)(lambda message: None)
 
     assert ("mqlite_queue_total", "jobs") in samples()
     assert "the metrics have no schedules" in caplog.text

@@ -3,7 +3,7 @@
 import pytest
 
 from django_mqlite import enqueue, enqueue_many, publish
-from django_mqlite.doctor import health
+from django_mqlite.checks.doctor import health
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from tests.support.engines import database
 from tests.support.files import create_database

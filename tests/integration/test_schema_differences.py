@@ -9,7 +9,7 @@ from django.core.management import call_command
 from django.db import connection
 
 from django_mqlite import enqueue
-from django_mqlite.doctor import diagnose
+from django_mqlite.checks.doctor import diagnose
 from django_mqlite.schema import schema_differences
 from tests.migrations.test_additions import add
 from tests.settings import ENGINE

@@ -8,7 +8,7 @@ from django.core.checks import run_checks
 from django.db import connections
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
 
-from django_mqlite.server_checks import checking_threads
+from django_mqlite.checks.postgresql import checking_threads
 from django_mqlite.store.postgresql import storage
 
 pytestmark = pytest.mark.postgresql_only("the checks are about PostgreSQL")

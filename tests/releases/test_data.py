@@ -7,9 +7,9 @@ import pytest
 from django.db import connections
 
 from django_mqlite import DuplicateConflict, LockLost, enqueue, publish
-from django_mqlite.exceptions import stored_failures
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.task_backend import ReturnValueRefused, UnknownTask
+from django_mqlite.utils.error_text import stored_failures
 from tests.releases.project import tasks
 from tests.releases.releases import FORMAT_1, contents, manage
 from tests.support.schema import golden, schema_of

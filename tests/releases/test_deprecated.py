@@ -11,7 +11,6 @@ import pytest
 from asgiref.sync import async_to_sync
 
 from django_mqlite import LockLost, handler, handlers
-from django_mqlite.deprecated import MOVED
 from django_mqlite.models import Message
 from django_mqlite.task_backend import (
     Call,
@@ -22,6 +21,7 @@ from django_mqlite.task_backend import (
     enqueue_tasks,
 )
 from django_mqlite.task_backend.compat import task
+from django_mqlite.utils.deprecation import MOVED
 from tests.support.source import ROOT
 from tests.support.verbs import enqueue_and_claim
 

@@ -7,7 +7,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Queue
-from django_mqlite.verbs.tallies import (
+from django_mqlite.verbs.delivery_stats import (
     Tally,
     delivery_times,
     duration_class,

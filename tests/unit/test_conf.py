@@ -193,7 +193,7 @@ INVALID = {
         {"ENCODER": value} for value in ("json.dumps", "decimal.Decimal", JSONEncoder(), 5)
     ],
     r"MQLITE\['ADMIN_BODY'\] must be the path of a callable": [
-        {"ADMIN_BODY": value} for value in (5, "django_mqlite.types.MAX_INTEGER")
+        {"ADMIN_BODY": value} for value in (5, "django_mqlite.utils.validation.MAX_INTEGER")
     ],
     r"MQLITE\['ADMIN_BODY'\] cannot be imported": [{"ADMIN_BODY": "no.such.module"}],
     r"MQLITE\['ENCODER'\] cannot be imported": [

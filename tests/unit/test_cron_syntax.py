@@ -5,8 +5,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from django_mqlite.cron_syntax import surprises
-from django_mqlite.ticks import Cron
+from django_mqlite.schedules.cron import Cron
+from django_mqlite.schedules.cron_spellings import surprises
 
 
 def cron(expression, zone="UTC"):

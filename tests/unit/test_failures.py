@@ -5,7 +5,7 @@ import traceback
 
 import pytest
 
-from django_mqlite.exceptions import failure_json, text_of
+from django_mqlite.utils.error_text import failure_json, text_of
 
 SIZE = 40_000
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from django_mqlite.paths import absolute_name, file_of
 from django_mqlite.sqlite3.driver import Database
+from django_mqlite.sqlite3.paths import absolute_name, file_of
 
 HERE = Path.cwd()
 

@@ -6,7 +6,7 @@ import pytest
 
 from django_mqlite import Reject, Retry
 from django_mqlite.exceptions import NoHandler
-from django_mqlite.outcomes import RetryPolicy, outcome_of, retry_policy
+from django_mqlite.handlers.retries import RetryPolicy, outcome_of, retry_policy
 from django_mqlite.types import Abandonment, Rejection
 
 NOT_RETRIED = {

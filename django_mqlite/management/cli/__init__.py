@@ -2,10 +2,10 @@
 
 from . import (
     act,
+    database,
     dead_letters,
     delete,
     enqueue,
-    file,
     inspect,
     keys,
     queues,
@@ -31,7 +31,7 @@ SUBCOMMANDS: dict[str, Subcommand] = {
         *queues.SUBCOMMANDS,
         *schedules.SUBCOMMANDS,
         *keys.SUBCOMMANDS,
-        *file.SUBCOMMANDS,
+        *database.SUBCOMMANDS,
         *worker.SUBCOMMANDS,
     )
 }

@@ -12,10 +12,10 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from django_mqlite.arguments import encode_text
 from django_mqlite.managers import MessageManager
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
-from django_mqlite.types import MAX_INTEGER, UNFINISHED, State
+from django_mqlite.types import UNFINISHED, State
+from django_mqlite.utils.validation import MAX_INTEGER, encode_text
 from django_mqlite.verbs.dead_letters import per_second
 
 from .output import Output

@@ -9,7 +9,7 @@ from django.core.management.base import CommandError
 from django_mqlite.managers import DeadLetterManager
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.types import BulkCount
-from django_mqlite.verbs.references import format_ids
+from django_mqlite.verbs.support.references import format_ids
 
 from .arguments import (
     Options,

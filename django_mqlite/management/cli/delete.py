@@ -6,7 +6,7 @@ from django.core.management.base import CommandError
 
 from django_mqlite.models import Message
 from django_mqlite.types import BulkCount, State
-from django_mqlite.verbs.references import format_ids
+from django_mqlite.verbs.support.references import format_ids
 
 from .act import counts_of_queue
 from .arguments import Options, Subcommand, add_yes, count, duration

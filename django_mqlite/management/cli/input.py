@@ -16,7 +16,7 @@ from typing import Any, TextIO
 from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
-from django_mqlite.guard import safe_repr
+from django_mqlite.utils.foreign_code import safe_repr
 
 STDIN = "-"
 MARKS = {

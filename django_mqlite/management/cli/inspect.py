@@ -4,11 +4,11 @@ from argparse import ArgumentParser
 from collections.abc import Iterator
 from contextlib import suppress
 
-from django_mqlite.arguments import optional_error_class
 from django_mqlite.formatting import state_label
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import State
+from django_mqlite.utils.validation import optional_error_class
 from django_mqlite.verbs.find import PARTS
 
 from .arguments import Options, Subcommand, count, state

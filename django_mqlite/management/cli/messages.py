@@ -4,12 +4,12 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from django_mqlite.exceptions import stored_failures
 from django_mqlite.formatting import short_error, state_label
 from django_mqlite.message import encode_json
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import State
+from django_mqlite.utils.error_text import stored_failures
 
 from .output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
 from .table import Column

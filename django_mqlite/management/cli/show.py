@@ -9,11 +9,12 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 
-from django_mqlite.arguments import MAX_TEXT
-from django_mqlite.exceptions import MqliteError, format_error, is_interruption, stored_failures
+from django_mqlite.exceptions import MqliteError
 from django_mqlite.formatting import format_progress, printable, state_label
 from django_mqlite.models import Message, Schedule
 from django_mqlite.types import Explanation, ScheduleStatus, State
+from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
+from django_mqlite.utils.validation import MAX_TEXT
 
 from . import schedules
 from .arguments import Options, Subcommand, add_id, sequence_number

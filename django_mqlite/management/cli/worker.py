@@ -10,11 +10,12 @@ from functools import partial
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 
-from django_mqlite.checks import checking, queue_alias
+from django_mqlite.checks.postgresql import checking_threads
+from django_mqlite.checks.settings import checking
 from django_mqlite.handlers import get_handlers
+from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
-from django_mqlite.recurring import all_schedules
-from django_mqlite.server_checks import checking_threads
+from django_mqlite.routers import queue_alias
 from django_mqlite.worker.options import MAX_PROCESSES, MAX_THREADS, WorkerOptions
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.subprocesses import fork_below_init

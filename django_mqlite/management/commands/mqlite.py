@@ -9,12 +9,12 @@ from typing import Any
 from django.core.management.base import CommandError, DjangoHelpFormatter, no_translations
 from django.db import connections
 
-from django_mqlite.checks import queue_alias
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
 from django_mqlite.management.cli.arguments import add_database, check_text
 from django_mqlite.management.cli.command import ShellCommand
 from django_mqlite.management.cli.details import DETAILS
 from django_mqlite.management.cli.output import as_command_error, lines
+from django_mqlite.routers import queue_alias
 from django_mqlite.schema import check_migrated
 
 

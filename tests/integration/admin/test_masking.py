@@ -9,7 +9,6 @@ import pytest
 from django.contrib.admin import AdminSite
 from django.urls import reverse
 
-from django_mqlite import recurring
 from django_mqlite.admin.masking import MASK
 from django_mqlite.admin.messages import MessageAdmin
 from django_mqlite.message import TASK
@@ -233,7 +232,7 @@ def test_search_among_dead_letters_quotes_no_error_of_a_retry(reader):
 
 
 def test_error_of_a_schedule_needs_the_permission(reader, make_staff, settings, monkeypatch, clock):
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 60, "queue": "missing"}}}
     dispatcher = Dispatcher.of_project("default")
     dispatcher.poll()

@@ -10,11 +10,11 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 from django.urls import reverse
 
-from django_mqlite import recurring, timing
+from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
 from django_mqlite.verbs import health as health_verb
+from django_mqlite.verbs.delivery_stats import Tally
 from django_mqlite.verbs.health import LARGE_WAL, LOW_DISK
-from django_mqlite.verbs.tallies import Tally
 from django_mqlite.verbs.workers import register, unregister
 from django_mqlite.worker.dispatcher import Dispatcher
 from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, record, tallies
@@ -206,7 +206,7 @@ def test_large_write_ahead_log_is_an_alarm(viewer, queue, monkeypatch):
 def test_schedules_that_are_overdue_failing_or_paused_are_shown(
     viewer, queue, settings, monkeypatch, clock
 ):
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     every = {"every": 60, "queue": "jobs"}
     settings.MQLITE = {"SCHEDULES": {"a": every, "b": every, "c": {**every, "queue": "missing"}}}
     dispatcher = Dispatcher.of_project("default")

@@ -6,7 +6,6 @@ import pytest
 from django.contrib.admin import AdminSite
 from django.core.exceptions import PermissionDenied
 
-from django_mqlite import recurring
 from django_mqlite.admin.keys import AccessKeyAdmin
 from django_mqlite.admin.messages import MessageAdmin
 from django_mqlite.admin.queues import QueueAdmin
@@ -211,7 +210,7 @@ def test_subscription_of_another_tenant_is_refused(make_request, mixin):
 
 @both
 def test_schedule_of_another_tenant_is_refused(make_request, mixin, settings, monkeypatch, clock):
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     every = {"every": 60, "queue": OWN}
     settings.MQLITE = {"SCHEDULES": {"red-tick": every, "blue-tick": every}}
     Dispatcher.of_project("default").poll()

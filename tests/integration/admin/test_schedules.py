@@ -4,7 +4,7 @@ import pytest
 from django.contrib.admin.models import LogEntry
 from django.urls import reverse
 
-from django_mqlite import recurring
+from django_mqlite.handlers.periodic import periodic
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.worker.dispatcher import Dispatcher
 
@@ -16,7 +16,7 @@ EVIL = "<script>alert(1)</script>"
 
 @pytest.fixture(autouse=True)
 def schedule(settings, queue, monkeypatch):
-    monkeypatch.setattr(recurring, "_declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 60, "queue": "jobs", "overlap": "skip"}}}
 
 
@@ -129,7 +129,7 @@ def test_change_page_redirects_to_the_list(operator):
 
 
 def test_error_of_the_projects_code_is_shown(operator, settings):
-    recurring.periodic(name="s", every=60)(lambda message: None)
+    periodic(name="s", every=60)(lambda message: None)
 
     assert "Schedule &#x27;s&#x27; is declared twice" in text_of(operator.get(PAGE))
 

@@ -3,7 +3,7 @@
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.tallies import COMPLETED, FAILED
+from django_mqlite.verbs.delivery_stats import COMPLETED, FAILED
 from django_mqlite.verbs.workers import register
 from tests.support.verbs import claim_one, deferred
 

@@ -66,7 +66,7 @@ def healthy_machine(monkeypatch):
     """The database is safe and the disk has space, wherever the tests run."""
     from django.db import connection  # noqa: PLC0415 - nothing before the apps are ready
 
-    from django_mqlite import doctor  # noqa: PLC0415
+    from django_mqlite.checks import doctor  # noqa: PLC0415
 
     if connection.vendor == "postgresql":
         postgresql.pretend_durable(monkeypatch)

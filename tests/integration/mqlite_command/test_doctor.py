@@ -9,7 +9,7 @@ import pytest
 from django.core.management import CommandError
 from django.db import OperationalError, connection
 
-from django_mqlite import doctor
+from django_mqlite.checks import doctor
 from django_mqlite.models import Message
 from django_mqlite.verbs import database_file, health
 from django_mqlite.verbs import storage as verb

@@ -6,7 +6,7 @@ import pytest
 from rich.cells import cell_len
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.tallies import Tally
+from django_mqlite.verbs.delivery_stats import Tally
 from django_mqlite.verbs.workers import register
 from tests.support.bulk import restart_ids
 

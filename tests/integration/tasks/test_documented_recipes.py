@@ -29,7 +29,7 @@ def reader(monkeypatch):
     module = ModuleType("module_of_a_reader")
     monkeypatch.setitem(sys.modules, module.__name__, module)
     monkeypatch.setattr("django_mqlite.handlers._handlers", {})
-    monkeypatch.setattr("django_mqlite.recurring._declared", {})
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
     return module
 
 

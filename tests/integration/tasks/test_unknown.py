@@ -8,9 +8,9 @@ from types import ModuleType
 
 import pytest
 
+from django_mqlite.handlers.retries import MAX_POSTPONEMENTS
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.outcomes import MAX_POSTPONEMENTS
 from django_mqlite.task_backend import UnknownTask, task_options
 from django_mqlite.task_backend.compat import TaskResultMismatch, signals, task, task_backends
 from django_mqlite.testing import drain

@@ -6,9 +6,9 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
-from django_mqlite.checks import queue_alias
-from django_mqlite.doctor import Diagnosis, diagnose, facts, wal_reset_bug
+from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bug
 from django_mqlite.formatting import format_duration, format_time, printable
+from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
 from django_mqlite.verbs.database_file import (
     BACKUP_ADVICE,

@@ -10,14 +10,14 @@ from django.db import connections, models, router
 from django.db.models.base import ModelState
 from django.db.models.signals import post_init, pre_init
 
-from ..exceptions import QueueNotFound
-from ..guard import call_guarded
-from ..message import decode_own_json
-from ..schema import check_schema
-from ..store import for_connection
-from ..store.rows import MessageRow, Stored
-from ..timing import Duration, milliseconds, moment
-from ..types import NewMessage
+from ...exceptions import QueueNotFound
+from ...message import decode_own_json
+from ...schema import check_schema
+from ...store import for_connection
+from ...store.rows import MessageRow, Stored
+from ...timing import Duration, milliseconds, moment
+from ...types import NewMessage
+from ...utils.foreign_code import call_guarded
 from .orm_guards import GuardedQuerySet
 
 

@@ -7,7 +7,7 @@ from typing import Any, NoReturn, TypeVar
 
 from django.db import DEFAULT_DB_ALIAS, models
 
-from ..types import QueueConfig
+from ...types import QueueConfig
 from .any_text import read_any_text
 
 M = TypeVar("M", bound=models.Model)

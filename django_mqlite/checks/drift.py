@@ -8,15 +8,15 @@ from django.core.checks import CheckMessage, Error, Tags, Warning, register
 from django.db import connections
 from django.db.utils import OperationalError
 
-from .checks import check_handlers, check_schedules, checked_alias, settings_are_valid
-from .conf import get_settings
-from .handlers import queues_of_kinds
-from .recurring import all_schedules
-from .schema import needs_migration
-from .store import VENDORS, for_connection
-from .types import OrderingMode, QueueConfig
-from .verbs.schedules import stored_definitions
-from .verbs.workers import live_workers
+from ..conf import get_settings
+from ..handlers import queues_of_kinds
+from ..handlers.periodic import all_schedules
+from ..schema import needs_migration
+from ..store import VENDORS, for_connection
+from ..types import OrderingMode, QueueConfig
+from ..verbs.schedules import stored_definitions
+from ..verbs.workers import live_workers
+from .settings import check_handlers, check_schedules, checked_alias, settings_are_valid
 
 
 @register("mqlite", Tags.database)

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, NoReturn
 
-from .filter_tokens import MAX_INTEGER
+from .tokens import MAX_INTEGER
 
 MAX_TRANSLATION = 16_384
 """The maximum length of a translation: `??` repeats its left side."""

@@ -19,10 +19,10 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from .filter_costs import Budget, compiled_search
-from .guard import safe_repr
-from .timing import moment
-from .types import NewMessage
+from ..timing import moment
+from ..types import NewMessage
+from ..utils.foreign_code import safe_repr
+from .topic_filter_costs import Budget, compiled_search
 
 MAX_FILTER = 4_096
 MAX_TRANSLATED_FILTER = 16_384

@@ -1,10 +1,14 @@
 """Warn about old spellings and forward them; docs/upgrading.md lists all of them."""
 
+import sys
 import warnings
 from collections.abc import Callable
 from functools import wraps
 from importlib import import_module
+from importlib.machinery import ModuleSpec
+from importlib.util import module_from_spec
 from inspect import iscoroutinefunction
+from types import ModuleType
 from typing import Any, Final, TypeVar, cast
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -35,6 +39,13 @@ def moved_names(module: str) -> Callable[[str], Any]:
         return getattr(import_module(new_module), new_name)
 
     return resolve
+
+
+def former_module(name: str) -> ModuleType:
+    """Return a module without a file, which can be imported and has only names in MOVED."""
+    module = sys.modules[name] = module_from_spec(ModuleSpec(name, None))
+    vars(module)["__getattr__"] = moved_names(name)
+    return module
 
 
 def renamed_argument(old: str, new: str) -> Callable[[F], F]:

@@ -1,12 +1,16 @@
-"""Validation of the arguments of public functions; each error names the argument and its value."""
+"""Validation of arguments, names and options; each error names the argument and its value."""
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
 from typing import Any
 
-from .guard import safe_repr
-from .types import MAX_INTEGER, clamped
+from .foreign_code import safe_repr
 
+MAX_INTEGER = 2**63 - 1
 MAX_TEXT = 1024
+
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 
 
 def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int = MAX_TEXT) -> str:
@@ -66,6 +70,11 @@ def checked_integer(value: Any, name: str, *, minimum: int = 1, maximum: int = M
     return int(value)
 
 
+def clamped(id: int) -> int:
+    """Return `id`, or the nearest number that SQLite can hold."""
+    return min(max(id, -MAX_INTEGER - 1), MAX_INTEGER)
+
+
 def checked_id(value: Any, name: str = "id") -> int:
     """Return a sequence number, clamped to the range of SQLite's integers."""
     if isinstance(value, bool) or not isinstance(value, int):
@@ -87,3 +96,59 @@ def checked_fraction(value: Any, name: str) -> float:
     if not 0 <= value <= 1:  # NaN fails this as well
         raise ValueError(f"{name} must be from 0 to 1, not {safe_repr(value)}")
     return float(value)
+
+
+def checked_name(name: str, kind: str = "queue") -> str:
+    """Return `name`; raise ValueError if it is not a valid name of a queue or another `kind`.
+
+    Names are used in URLs, command lines and file names, so they only contain characters that need
+    no quoting there.
+    """
+    if not isinstance(name, str) or not NAME.fullmatch(name):
+        raise ValueError(
+            f"Invalid {kind} name {safe_repr(name)}: use 1 to 128 letters, digits, "
+            '".", "_" or "-", starting with a letter or digit'
+        )
+    return str.__str__(name)
+
+
+def check_options(raw: object, known: Iterable[str], where: str) -> None:
+    """Raise TypeError unless `raw` is a mapping, and ValueError if it has an unknown option."""
+    if not isinstance(raw, Mapping):
+        raise TypeError(f"{where} must be a dict, not {safe_repr(raw)}")
+    for mistake in unknown_options(raw, known, where):
+        raise ValueError(mistake)
+
+
+def unknown_options(raw: Iterable[Any], known: Iterable[str], where: str) -> list[str]:
+    """Return an error for each unknown option, with a suggestion."""
+    return [
+        f"{where} has no option {safe_repr(name)}{suggestion(name, known)}"
+        for name in raw
+        if name not in known
+    ]
+
+
+def suggestion(name: object, known: Iterable[str]) -> str:
+    """Return the end of an error about an unknown name: a similar name, or all known names."""
+    similar = _similar(name, known)
+    return f"; did you mean {similar!r}?" if similar else f"; known: {', '.join(sorted(known))}"
+
+
+def suggestion_sentence(name: object, known: Iterable[str]) -> str:
+    """Return a sentence with a similar name, with a leading space; '' if there is none."""
+    similar = _similar(name, known)
+    return f" Did you mean {similar!r}?" if similar else ""
+
+
+def _similar(name: object, known: Iterable[str]) -> str | None:
+    """Return the most similar name, whatever its case."""
+    by_lower = {str(each).lower(): each for each in known}
+    similar = get_close_matches(str(name).lower(), list(by_lower), n=1)
+    return by_lower[similar[0]] if similar else None
+
+
+def integer_from_text(value: Any) -> Any:
+    """Return the int of a text such as "10" from the environment; return other values unchanged."""
+    is_integer = isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,20}", value.strip())
+    return int(value) if is_integer else value

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from datetime import tzinfo
 from zoneinfo import ZoneInfo, available_timezones
 
-from .cron_syntax import advice, standard_form
-from .guard import safe_repr
-from .timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
+from ..timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
+from ..utils.foreign_code import safe_repr
+from .cron_spellings import advice, standard_form
 
 SHORTEST_PERIOD_MS = 1_000
 

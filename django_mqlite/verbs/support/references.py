@@ -6,8 +6,8 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from django.db import IntegrityError
 
-from ..exceptions import MessageReferenced
-from ..store import for_connection
+from ...exceptions import MessageReferenced
+from ...store import for_connection
 
 P = ParamSpec("P")
 S = TypeVar("S")

@@ -12,10 +12,10 @@ from django.core.management import find_commands, get_commands
 from django.db import connections
 from django.db.utils import OperationalError
 
-from .checks import WAITING_MODES, checked_alias, imported_handlers, mode_of, settings_are_valid
-from .conf import get_settings
-from .doorbell import database_path
-from .store import for_connection
+from ..conf import get_settings
+from ..doorbell import database_path
+from ..store import for_connection
+from .settings import WAITING_MODES, checked_alias, imported_handlers, mode_of, settings_are_valid
 
 MIN_TIMEOUT = 2.0
 """Seconds: a reaper or purge batch can hold the write lock for a fraction of a second."""

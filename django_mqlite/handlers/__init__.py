@@ -11,14 +11,14 @@ from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import module_has_submodule
 
-from .conf import get_settings
-from .deprecated import renamed_argument
-from .exceptions import HandlersNotImported, NoHandler, NothingHasRun
-from .guard import safe_repr
-from .message import TASK
-from .outcomes import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy
-from .schedules import Schedule
-from .timing import Duration, milliseconds
+from ..conf import get_settings
+from ..exceptions import HandlersNotImported, NoHandler, NothingHasRun
+from ..message import TASK
+from ..schedules import Schedule
+from ..timing import Duration, milliseconds
+from ..utils.deprecation import renamed_argument
+from ..utils.foreign_code import safe_repr
+from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy
 
 ExceptionClasses = type[BaseException] | tuple[type[BaseException], ...]
 HandlerFunction = Callable[[Any], Awaitable[object] | object]

@@ -10,10 +10,9 @@ from typing import Any
 
 from django.core.checks import run_checks
 
-from .checks import checking
-from .sqlite3.driver import has_wal_reset_bug
-from .verbs.database_file import find_damage, unused_bytes
-from .verbs.health import (
+from ..sqlite3.driver import has_wal_reset_bug
+from ..verbs.database_file import find_damage, unused_bytes
+from ..verbs.health import (
     FAILING,
     LATE,
     OVERDUE,
@@ -24,7 +23,8 @@ from .verbs.health import (
     transaction_problems,
     wal_problems,
 )
-from .verbs.storage import DatabaseFile, DatabaseServer, storage
+from ..verbs.storage import DatabaseFile, DatabaseServer, storage
+from .settings import checking
 
 FREE_PAGES_RATIO = 0.25
 LARGE_FILE = 64 * 1024 * 1024

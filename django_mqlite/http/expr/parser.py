@@ -13,9 +13,9 @@ The translation keeps expr's meaning where CEL differs:
 import re
 from collections.abc import Mapping
 
-from ..filter_costs import Budget
-from ..filters import search_once
-from .filter_parts import (
+from ...verbs.topic_filter_costs import Budget
+from ...verbs.topic_filters import search_once
+from .operators import (
     FUNCTIONS,
     METHODS,
     TEXT_OPERATORS,
@@ -30,7 +30,7 @@ from .filter_parts import (
     text,
     unsupported,
 )
-from .filter_tokens import END, Token, number_of, text_of, tokens_of
+from .tokens import END, Token, number_of, text_of, tokens_of
 
 MAX_BYTES = 4_096
 MAX_TOKENS = 1_000

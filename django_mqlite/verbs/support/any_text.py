@@ -6,7 +6,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from django.db import OperationalError, connections
 
-from ..store.statement import is_not_utf8, reading_any_text
+from ...store.statement import is_not_utf8, reading_any_text
 
 P = ParamSpec("P")
 S = TypeVar("S")

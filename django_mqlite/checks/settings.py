@@ -10,21 +10,22 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Error, Tags, Warning, register
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections, router
+from django.db import connections
 from django.db.utils import OperationalError
 
-from .conf import InvalidSettings, get_settings
-from .cron_syntax import surprises
-from .exceptions import HandlersNotImported, MigrationRequired
-from .handlers import Handler, get_handlers, prepare_task, queues_of_kinds
-from .message import new_message
-from .names import suggestion
-from .recurring import all_schedules
-from .schedules import Schedule
-from .schema import needs_migration, schema_differences
-from .sqlite3.driver import has_wal_reset_bug
-from .store import VENDORS, for_connection
-from .ticks import Cron
+from ..conf import InvalidSettings, get_settings
+from ..exceptions import HandlersNotImported, MigrationRequired
+from ..handlers import Handler, get_handlers, prepare_task, queues_of_kinds
+from ..handlers.periodic import all_schedules
+from ..message import new_message
+from ..routers import queue_alias
+from ..schedules import Schedule
+from ..schedules.cron import Cron
+from ..schedules.cron_spellings import surprises
+from ..schema import needs_migration, schema_differences
+from ..sqlite3.driver import has_wal_reset_bug
+from ..store import VENDORS, for_connection
+from ..utils.validation import suggestion
 
 OLDEST_SQLITE = (3, 37, 0)  # STRICT tables
 
@@ -48,23 +49,6 @@ REPAIR_GROUPS = (
     "GROUP BY queue, line HAVING min(blocked) = 1);"
 )
 """The statement that an operator runs on SQLite to give each group a claimable message again."""
-
-
-def queue_alias() -> str:
-    """Return the alias of the database that has the queue's tables.
-
-    Raises ImproperlyConfigured if MQLITE['DATABASE'] is invalid: without the router, nothing else
-    would notice, and the default database would be used in its place.
-    """
-    from .models import Message  # noqa: PLC0415 - checks are imported before the models are ready
-
-    try:
-        get_settings()
-    except InvalidSettings as error:
-        for mistake in error.mistakes:
-            if mistake.startswith("MQLITE['DATABASE']"):
-                raise ImproperlyConfigured(mistake) from error
-    return router.db_for_write(Message)
 
 
 _checked: ContextVar[str | None] = ContextVar("mqlite_checked", default=None)

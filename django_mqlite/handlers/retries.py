@@ -5,10 +5,11 @@ from dataclasses import dataclass
 from random import random
 from typing import Any
 
-from .exceptions import MqliteError, Reject, Retry, text_of
-from .guard import call_guarded, get_logger, safe_repr
-from .timing import Duration, backoff_ms, milliseconds
-from .types import Abandonment, Completion, Outcome, Rejection
+from ..exceptions import MqliteError, Reject, Retry
+from ..timing import Duration, backoff_ms, milliseconds
+from ..types import Abandonment, Completion, Outcome, Rejection
+from ..utils.error_text import text_of
+from ..utils.foreign_code import call_guarded, get_logger, safe_repr
 
 logger = get_logger("django_mqlite")
 

@@ -9,11 +9,11 @@ from django.core.checks import CheckMessage, Error, Tags, Warning, register
 from django.db import connections
 from django.db.utils import OperationalError
 
-from .checks import checked_alias, settings_are_valid
-from .conf import get_settings
-from .doorbell.postgresql import Listener
-from .store import for_connection
-from .store.rows import ServerFacts
+from ..conf import get_settings
+from ..doorbell.postgresql import Listener
+from ..store import for_connection
+from ..store.rows import ServerFacts
+from .settings import checked_alias, settings_are_valid
 
 OLDEST_SERVER = 14
 

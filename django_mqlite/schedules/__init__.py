@@ -6,13 +6,12 @@ from datetime import timedelta, tzinfo
 from types import MappingProxyType
 from typing import Any, TypedDict
 
-from .exceptions import MqliteError
-from .guard import safe_repr
-from .message import encode_json, new_message
-from .names import check_options, checked_name, integer_from_text
-from .ticks import Cron, Every, Ticks
-from .timing import Duration, moment
-from .types import MAX_INTEGER
+from ..exceptions import MqliteError
+from ..message import encode_json, new_message
+from ..timing import Duration, moment
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import MAX_INTEGER, check_options, checked_name, integer_from_text
+from .cron import Cron, Every, Ticks
 
 CATCH_UP = ("latest", "none", "all")
 OVERLAP = ("allow", "skip")

@@ -7,9 +7,9 @@ from typing import Any, TypeVar, Unpack
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
-from .conf import configured_schedule, get_settings
-from .handlers import SourceLocation, get_handlers, is_reload, registering_location
-from .schedules import Schedule, ScheduleOptions
+from ..conf import configured_schedule, get_settings
+from ..schedules import Schedule, ScheduleOptions
+from . import SourceLocation, get_handlers, is_reload, registering_location
 
 T = TypeVar("T")
 

@@ -1,0 +1,1 @@
+"""System checks, by subject, and the diagnosis of `mqlite doctor`."""

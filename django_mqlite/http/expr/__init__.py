@@ -1,0 +1,1 @@
+"""The filter language of mqlite's clients, expr, and its translation to CEL."""

@@ -1,0 +1,149 @@
+"""The text of an error that is stored with a failed delivery."""
+
+import json
+import traceback
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Any, TypeGuard
+
+from ..exceptions import Interrupted
+from .foreign_code import call_guarded
+
+MAX_TEXT = 1_000
+MAX_TRACEBACK = 8_000
+MAX_FRAMELESS = 2_000
+"""Characters of a traceback between two frames: messages, notes and chained causes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ErrorDetails:
+    """The texts of an error, evaluated once; `short` fits on one line."""
+
+    kind: str
+    message: str
+    traceback: str
+    short: str
+
+
+def failure_json(error: BaseException | str, **facts: Any) -> str:
+    """Return an error as JSON: class path, message, traceback and `facts`, of limited size."""
+    return details_json(describe_error(error), **facts)
+
+
+def details_json(error: ErrorDetails, **facts: Any) -> str:
+    """Return an error that describe_error() has described as JSON, with `facts`."""
+    texts = {"class": error.kind, "message": error.message, "traceback": error.traceback}
+    return json.dumps(texts | facts)
+
+
+def describe_error(error: BaseException | str) -> ErrorDetails:
+    """Return the texts of the error. Call this outside a transaction: `__str__` is foreign code.
+
+    Never raises: a broken `__str__`, NUL, lone surrogates or ten megabytes of text must not keep a
+    message from being settled.
+    """
+    kind = name = trace = ""
+    if is_error(error):
+        kind = storable(call_guarded(lambda: _class_path(type(error)), _broken("class")))
+        name = kind.rpartition(".")[2]
+        trace = call_guarded(lambda: _traceback_of(error), _broken("traceback"))
+    text = storable(error)
+    short = f"{name}: {text}" if kind else text
+    tail = _clean(_end(trace, MAX_TRACEBACK))
+    return ErrorDetails(kind=kind, message=text, traceback=tail, short=short)
+
+
+def is_error(error: object) -> TypeGuard[BaseException]:
+    """Return whether it is an exception, without reading `__class__`, which may be a property."""
+    return issubclass(type(error), BaseException)
+
+
+def _class_path(kind: type) -> str:
+    """Return the dotted path of the class."""
+    return _plain_str(f"{kind.__module__}.{kind.__qualname__}")
+
+
+KINDS = {
+    **dict.fromkeys(("class", "message", "traceback", "worker"), str),
+    **dict.fromkeys(("delivery", "started_at", "failed_at"), int),
+}
+
+
+def stored_failures(errors: Any) -> list[Mapping[str, Any]]:
+    """Return the failures in the column `errors`, even if another program wrote it.
+
+    A value that is not an object becomes the message of a failure; facts of the wrong type are
+    dropped.
+    """
+    if errors is None:
+        return []
+    return [_failure(error) for error in (errors if isinstance(errors, list) else [errors])]
+
+
+def _failure(error: Any) -> Mapping[str, Any]:
+    if not isinstance(error, dict):
+        return {"message": str(error)}
+    return {
+        name: value for name, value in error.items() if isinstance(value, KINDS.get(name, object))
+    }
+
+
+def format_error(error: Mapping[str, Any]) -> str:
+    """Return the class path and message of a stored error, if it has them."""
+    return ": ".join(str(error[key]) for key in ("class", "message") if error.get(key))
+
+
+def is_interruption(error: Mapping[str, Any]) -> bool:
+    """Return whether the worker interrupted the delivery, so that it did not fail."""
+    return error.get("class") == _class_path(Interrupted)
+
+
+def storable(text: object) -> str:
+    """Return text that SQLite can store: no NUL, no lone surrogates, of limited length."""
+    return _clean(_start(text_of(text), MAX_TEXT))
+
+
+def text_of(error: object) -> str:
+    """Return the text of the error, even if its `__str__` raises."""
+    return call_guarded(lambda: _plain_str(str(error)), _broken("__str__"))
+
+
+def _plain_str(text: str) -> str:
+    """Return a plain `str`: `__str__` may return a subclass with its own methods."""
+    return str.__str__(text)
+
+
+def _traceback_of(error: BaseException) -> str:
+    """Format the traceback with each message truncated, so that the frames remain."""
+    lines = [_truncate_line(_plain_str(line)) for line in traceback.format_exception(error)]
+    return "".join(
+        "".join(part) if are_frames else _truncate_line("".join(part), MAX_FRAMELESS)
+        for are_frames, part in groupby(lines, key=_is_frame)
+    )
+
+
+def _is_frame(line: str) -> bool:
+    return line.lstrip(" |").startswith('File "')
+
+
+def _truncate_line(line: str, length: int = MAX_TEXT) -> str:
+    return line if len(line) <= length else _start(line, length) + "\n"
+
+
+def _broken(part: str) -> Callable[[BaseException], str]:
+    return lambda error: f"<its {part} raised {type(error).__name__}>"
+
+
+def _clean(text: str) -> str:
+    """Escape NUL, at which SQLite cuts text, and lone surrogates, which it cannot store."""
+    return text.replace("\0", "\\0").encode(errors="backslashreplace").decode()
+
+
+def _start(text: str, length: int) -> str:
+    return text if len(text) <= length else text[:length] + " …"
+
+
+def _end(text: str, length: int) -> str:
+    """Return the end, because the last frames show where the error was raised."""
+    return text if len(text) <= length else "… " + text[-length:]
