@@ -1,0 +1,1 @@
+"""One test for each private API of a library that the package uses, so that a change is noticed."""
