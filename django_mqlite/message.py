@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import partial
 from typing import Any, TypedDict, Unpack
@@ -11,6 +11,7 @@ from .exceptions import MessageTooLarge, PriorityRefused
 from .timing import MAX_DURATION_MS, Duration, epoch_ms, milliseconds
 from .types import NewMessage
 from .utils.foreign_code import safe_repr
+from .utils.json_walk import path_text, walk
 from .utils.validation import MAX_INTEGER, checked_integer, checked_text, encode_text
 
 TEXT = "text/plain; charset=utf-8"
@@ -124,10 +125,10 @@ def encode_json(value: Any, name: str, encoder: Encoder | None = None) -> str:
     except RecursionError as error:
         raise ValueError(f"{name} is nested too deeply for JSON") from error
     except (TypeError, ValueError) as error:
-        check_values(value, name, encoder)
+        _check_values(value, name, encoder)
         raise ValueError(f"{name}: {error}") from error  # a circular reference
     if CONVERTED_KEY.search(text):
-        check_keys(value, name)
+        _check_keys(value, name)
     return text
 
 
@@ -139,43 +140,29 @@ def decode_own_json(text: str) -> Any:
     return _DECODER.raw_decode(text)[0]
 
 
-def nested_values(value: Any, path: str) -> Iterator[tuple[str, Any]]:
-    """Yield the value and all nested values with their paths; visit each container once."""
-    pending, seen = [(path, value)], set()
-    while pending:
-        path, value = pending.pop()
-        yield path, value
-        if id(value) in seen:
-            continue
-        if isinstance(value, dict):
-            seen.add(id(value))
-            pending += [(f"{path}[{safe_repr(key)}]", item) for key, item in value.items()]
-        elif isinstance(value, list | tuple):
-            seen.add(id(value))
-            pending += [(f"{path}[{index}]", item) for index, item in enumerate(value)]
-
-
-def check_keys(value: Any, path: str) -> None:
+def _check_keys(value: object, name: str) -> None:
     """Raise TypeError for keys that are not strings: json.dumps would change 1 to "1"."""
-    for where, item in nested_values(value, path):
+    for path, item in walk(value, once=True):
         if isinstance(item, dict):
             for key in item:
                 if not isinstance(key, str):
+                    where = path_text(name, path)
                     raise TypeError(
                         f"{where} has the key {safe_repr(key)}: keys in JSON are strings"
                     )
 
 
-def check_values(value: Any, path: str, encoder: Encoder | None = None) -> None:
+def _check_values(value: object, name: str, encoder: Encoder | None) -> None:
     """Raise TypeError or ValueError for the first key or value that is not valid in JSON."""
-    check_keys(value, path)
-    for where, item in nested_values(value, path):
-        leaf = dict.fromkeys(item) if isinstance(item, dict) else item
+    _check_keys(value, name)
+    for path, item in walk(value, once=True):
         if isinstance(item, list | tuple):
             continue
+        leaf = dict.fromkeys(item) if isinstance(item, dict) else item
         try:
             json.dumps(leaf, cls=encoder, ensure_ascii=False, allow_nan=False).encode()
         except (TypeError, ValueError) as error:
+            where = path_text(name, path)
             if isinstance(item, int):
                 raise ValueError(f"{where} has too many digits: {error}") from error
             kind = TypeError if isinstance(error, TypeError) else ValueError

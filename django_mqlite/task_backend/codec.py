@@ -3,7 +3,7 @@
 import inspect
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from hashlib import sha256
 from inspect import Parameter
@@ -13,13 +13,14 @@ from typing import Any
 from ..exceptions import MessageTooLarge
 from ..message import encode_json, hint_for
 from ..utils.foreign_code import safe_repr
+from ..utils.json_walk import path_text, walk
 from .compat import InvalidTask
 
 MAX_DEPTH = 100
 """The deepest nesting of containers; a worker must be able to decode it on its stack."""
 
 SCALARS = frozenset((type(None), bool, int, float, str))
-CONTAINERS = (list, dict)
+JSON_TYPES = SCALARS | {list, dict}
 
 
 def encoded_call(
@@ -156,45 +157,29 @@ def _too_large(size: int, limit: int, arguments: Mapping[str, Any]) -> MessageTo
 
 
 def _check(value: Any, name: str) -> None:
-    for path, item in _nested(value):
+    for path, item in walk(value):
         if len(path) > MAX_DEPTH:
             raise ValueError(
                 f"{name} is nested more than {MAX_DEPTH} levels deep, or contains itself"
             )
         if type(item) is dict:
-            _check_keys(item, _path_text(name, path))
+            _check_keys(item, name, path)
         elif not _is_json(item):
-            raise TypeError(_unsupported(item, _path_text(name, path)))
-
-
-def _nested(value: Any) -> Iterator[tuple[tuple[Any, ...], Any]]:
-    """Yield the value and every nested value, with the keys and indexes that lead to it."""
-    pending: list[tuple[tuple[Any, ...], Any]] = [((), value)]
-    while pending:
-        path, item = pending.pop()
-        yield path, item
-        if type(item) is dict:
-            pending += [((*path, key), part) for key, part in item.items()]
-        elif type(item) is list:
-            pending += [((*path, index), part) for index, part in enumerate(item)]
-
-
-def _path_text(name: str, path: Sequence[Any]) -> str:
-    return name + "".join(f"[{safe_repr(step)}]" for step in path)
+            raise TypeError(_unsupported(item, path_text(name, path)))
 
 
 def _is_json(item: Any) -> bool:
     """Allow subclasses of str, such as rendered templates, but not enums."""
     if isinstance(item, str):
         return not hasattr(type(item), "__members__")
-    return type(item) in (*SCALARS, *CONTAINERS)
+    return type(item) in JSON_TYPES
 
 
-def _check_keys(item: Mapping[Any, Any], path: str) -> None:
+def _check_keys(item: Mapping[Any, object], name: str, path: Sequence[object] = ()) -> None:
     for key in item:
         if type(key) is not str:
             raise TypeError(
-                f"{path} has the key {safe_repr(key)}, which is not a str. "
+                f"{path_text(name, path)} has the key {safe_repr(key)}, which is not a str. "
                 "Unsupported type: JSON would change it; pass str(…)"
             )
 

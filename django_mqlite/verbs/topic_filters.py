@@ -22,6 +22,7 @@ from django.core.exceptions import ImproperlyConfigured
 from ..timing import moment
 from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
+from ..utils.json_walk import is_deeper_than
 from .topic_filter_costs import Budget, compiled_search
 
 MAX_FILTER = 4_096
@@ -125,17 +126,8 @@ def _json_object(message: NewMessage) -> Any:
         document = json.loads(message.body, parse_int=float)
     except (ValueError, RecursionError):
         return {}
-    return document if isinstance(document, dict) and not _is_too_deep(document) else {}
-
-
-def _is_too_deep(document: Any) -> bool:
-    level = [document]
-    for _ in range(MAX_JSON_DEPTH):
-        values = (value.values() if isinstance(value, dict) else value for value in level)
-        level = [item for items in values for item in items if isinstance(item, (dict, list))]
-        if not level:
-            return False
-    return True
+    is_usable = isinstance(document, dict) and not is_deeper_than(document, MAX_JSON_DEPTH)
+    return document if is_usable else {}
 
 
 def check_filter(expression: str, *, translated: bool = False) -> None:

@@ -6,9 +6,10 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
-from ..message import decode, encode, encode_json, is_json, is_text, nested_values
+from ..message import decode, encode, encode_json, is_json, is_text
 from ..timing import EPOCH, LAST, epoch_ms
 from ..utils.foreign_code import safe_repr
+from ..utils.json_walk import is_deeper_than, path_text, walk
 from ..utils.validation import MAX_INTEGER, checked_integer, checked_text, suggestion
 
 TIMES = ("enqueued_at", "visible_at", "expires_at", "finished_at")
@@ -23,7 +24,7 @@ COLUMNS = ("id", "queue", "priority", *TIMES, *COUNTS, *NAMES, *TEXTS, "error_cl
 BODY = ("data", "body_base64")
 REQUIRED = ("id", "queue", "enqueued_at", "finished_at")
 
-MAX_DEPTH = 100
+MAX_DEPTH = 99
 """Deeper data is exported as base64, because JSON parsers limit the depth."""
 
 
@@ -37,23 +38,9 @@ def _exported_body(body: bytes, content_type: str | None) -> dict[str, Any]:
     """Return `data` if it encodes to the same bytes again, otherwise `body_base64`."""
     with suppress(TypeError, ValueError, RecursionError):
         data = decode(body, content_type)
-        if _is_shallow(data) and _encoded(data, content_type) == body:
+        if not is_deeper_than(data, MAX_DEPTH) and _encoded(data, content_type) == body:
             return {"data": data}
     return {"body_base64": b64encode(body).decode()}
-
-
-def _is_shallow(data: Any) -> bool:
-    level = [data]
-    for _ in range(MAX_DEPTH):
-        containers = [value for value in level if isinstance(value, dict | list)]
-        if not containers:
-            return True
-        level = [
-            item
-            for container in containers
-            for item in (container.values() if isinstance(container, dict) else container)
-        ]
-    return False
 
 
 def columns_of(document: Any) -> dict[str, Any]:
@@ -109,9 +96,9 @@ def _document(value: Any, name: str) -> str | None:
         return None
     text = encode_json(value, name)
     if name == "errors" and "\\u0000" in text:
-        for path, item in nested_values(value, name):
+        for path, item in walk(value):
             if isinstance(item, str) and "\0" in item:  # PostgreSQL refuses it in this column
-                raise ValueError(f"{path} must not contain NUL characters")
+                raise ValueError(f"{path_text(name, path)} must not contain NUL characters")
     return text
 
 
