@@ -5,37 +5,136 @@ from dataclasses import fields
 from typing import Any
 
 from django.core.checks import CheckMessage, Error, Tags, Warning, register
-from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
+from ..exceptions import MigrationRequired
 from ..handlers import queues_of_kinds
 from ..handlers.periodic import all_schedules
-from ..schema import needs_migration
+from ..schema import needs_migration, schema_differences
 from ..store import VENDORS, for_connection
 from ..types import OrderingMode, QueueConfig
+from ..utils.validation import suggestion
 from ..verbs.schedules import stored_definitions
 from ..verbs.workers import live_workers
-from .settings import check_handlers, check_schedules, checked_alias, settings_are_valid
+from . import queried_connection
+from .settings import imported_handlers, schedules_are_valid
+from .sqlite import check_journal_mode
+
+DECLARE_QUEUE = (
+    "Correct the name, or declare the queue in MQLITE['QUEUES'] and run `manage.py migrate`."
+)
+REPAIR_GROUPS = (
+    "UPDATE mqlite_messages SET blocked = 0 WHERE id IN (SELECT min(id) FROM mqlite_messages "
+    "WHERE line IS NOT NULL AND state IN ('active', 'locked', 'deferred', 'scheduled') "
+    "GROUP BY queue, line HAVING min(blocked) = 1);"
+)
+"""The statement that an operator runs on SQLite to give each group a claimable message again."""
+
+
+@register("mqlite", Tags.database)
+def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
+    """Check that the database can be opened, and has the tables and queues that the code needs."""
+    connection = queried_connection(databases, *VENDORS)
+    if connection is None:
+        return []
+    alias, is_file = connection.alias, connection.vendor == "sqlite"
+    try:
+        if needs_migration(connection):  # an error would stop `migrate` itself
+            hint = (
+                "Stop the workers, run `manage.py migrate`, and start them again. This warning is "
+                "expected in the output of `migrate` itself."
+            )
+            return [Warning(str(MigrationRequired(alias)), hint=hint, id="mqlite.W020")]
+        return [
+            *(check_journal_mode(connection) if is_file else ()),
+            *_check_schema(connection),
+            *_check_used_queues(connection),
+        ]
+    except OperationalError as error:
+        return [
+            Error(
+                f"Database {alias!r} cannot be opened: {error}",
+                hint="Check NAME in DATABASES: the directory must exist, and this user must be "
+                "able to read and write both the directory and the file."
+                if is_file
+                else "Check DATABASES, and that the server is running and accepts this user.",
+                id="mqlite.E004",
+            )
+        ]
+
+
+def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
+    differences = schema_differences(connection)
+    if not differences:
+        return []
+    hint = (
+        "Messages may be stored and never delivered. Restore a backup, or create what is missing "
+        "in `manage.py dbshell`; `manage.py sqlmigrate django_mqlite 0001` prints the statements"
+    )
+    if connection.vendor == "sqlite":
+        hint += f". If a trigger was missing, also stop all workers and run: {REPAIR_GROUPS}"
+    else:  # the reaper repairs the groups
+        hint += ". Take functions from migration 0003 if it redefines them."
+    return [
+        Error(
+            f"The queue's tables in database {connection.alias!r} differ from what their "
+            f"migrations created: {'; '.join(differences)}.",
+            hint=hint,
+            id="mqlite.E010",
+        )
+    ]
+
+
+def _check_used_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+    """Check that the queues of the handlers and schedules exist or are declared."""
+    known = {*get_settings().queues, *queues_of_kinds(), *_existing_queues(connection)}
+    if not known:
+        return
+    for queue, handler in imported_handlers().items():
+        if queue not in known:
+            yield Warning(
+                f"{handler.path} handles queue {queue!r}, which does not exist and is not in "
+                f"MQLITE['QUEUES']{suggestion(queue, known)}.",
+                hint=f"{DECLARE_QUEUE} Until then, workers serve only the other queues.",
+                id="mqlite.W004",
+            )
+    for schedule in all_schedules().values() if schedules_are_valid() else ():
+        if schedule.task is None and schedule.queue not in known:
+            yield Warning(
+                f"Schedule {schedule.name!r} enqueues messages in queue {schedule.queue!r}, which "
+                "does not exist and is not in "
+                f"MQLITE['QUEUES']{suggestion(schedule.queue, known)}.",
+                hint=f"{DECLARE_QUEUE} Until then, the schedule fails and is retried every minute.",
+                id="mqlite.W015",
+            )
+
+
+def _existing_queues(connection: BaseDatabaseWrapper) -> list[str]:
+    """Return the queues of the database; there are none before the first migrate."""
+    if "mqlite_queues" not in connection.introspection.table_names():
+        return []
+    store = for_connection(connection)
+    return store.queues.queue_names(connection)
 
 
 @register("mqlite", Tags.database)
 def check_drift(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check for settings that `migrate` cannot apply, or has not applied yet."""
-    alias = checked_alias() if settings_are_valid() else ""
-    if alias not in (databases or ()) or connections[alias].vendor not in VENDORS:
+    connection = queried_connection(databases, *VENDORS)
+    if connection is None:
         return []
-    connection = connections[alias]
     try:
         tables = connection.introspection.table_names()
         if "mqlite_queues" not in tables or needs_migration(connection):
             return []
-        return [*_check_queues(connection), *_check_schedules(alias)]
+        return [*_check_declared_queues(connection), *_check_schedules(connection.alias)]
     except OperationalError:
         return []  # check_database reports the error
 
 
-def _check_queues(connection: Any) -> Iterator[CheckMessage]:
+def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     declared = get_settings().queues
     store = for_connection(connection)
     for name in sorted(declared.keys() | queues_of_kinds()):
@@ -63,7 +162,9 @@ def _taken(name: str, owner: str) -> CheckMessage:
     )
 
 
-def _check_queue(connection: Any, name: str, config: QueueConfig) -> Iterator[CheckMessage]:
+def _check_queue(
+    connection: BaseDatabaseWrapper, name: str, config: QueueConfig
+) -> Iterator[CheckMessage]:
     store = for_connection(connection)
     stored = store.queues.queue_config(connection, name)
     if stored is None:
@@ -88,7 +189,7 @@ def _check_queue(connection: Any, name: str, config: QueueConfig) -> Iterator[Ch
         )
 
 
-def _missing(connection: Any, name: str, where: str) -> CheckMessage:
+def _missing(connection: BaseDatabaseWrapper, name: str, where: str) -> CheckMessage:
     return Warning(
         f"Queue {name!r} is in {where}, but not in database {connection.alias!r}.",
         hint="`manage.py migrate` creates it.",
@@ -97,7 +198,7 @@ def _missing(connection: Any, name: str, where: str) -> CheckMessage:
 
 
 def _cannot_change_order(
-    connection: Any, name: str, stored: QueueConfig, config: QueueConfig
+    connection: BaseDatabaseWrapper, name: str, stored: QueueConfig, config: QueueConfig
 ) -> bool:
     strict = OrderingMode.STRICT_FIFO
     if (stored.ordering_mode == strict) == (config.ordering_mode == strict):
@@ -142,9 +243,7 @@ def _check_schedules(alias: str) -> Iterator[CheckMessage]:
 
     Without a running worker there is nothing to restart.
     """
-    if check_handlers() or check_schedules():
-        return
-    if not any(worker.reaps for worker in live_workers(alias)):
+    if not schedules_are_valid() or not any(worker.reaps for worker in live_workers(alias)):
         return
     current = {name: schedule.ticks.text for name, schedule in all_schedules().items()}
     if differences := _schedule_differences(stored_definitions(alias), current):

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from django.core.checks import CheckMessage, Error, Tags, Warning, register
 from django.db import connections
@@ -13,7 +13,10 @@ from ..conf import get_settings
 from ..doorbell.postgresql import Listener
 from ..store import for_connection
 from ..store.rows import ServerFacts
-from .settings import checked_alias, settings_are_valid
+from . import checked_connection, queried_connection
+
+if TYPE_CHECKING:
+    from django.db.backends.postgresql.base import DatabaseWrapper
 
 OLDEST_SERVER = 14
 
@@ -71,15 +74,13 @@ def _pool_size(settings: dict[str, Any]) -> int | None:
 @register("mqlite")
 def check_postgresql(**_: Any) -> list[CheckMessage]:
     """Check the configuration of a PostgreSQL database, without opening it."""
-    if not settings_are_valid():
-        return []
-    connection: Any = connections[checked_alias()]
-    if connection.vendor != "postgresql":
+    connection = cast("DatabaseWrapper | None", checked_connection("postgresql"))
+    if connection is None:
         return []
     return [*_check_driver(connection), *_check_pooler(connection)]
 
 
-def _check_driver(connection: Any) -> Iterator[CheckMessage]:
+def _check_driver(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     version = connection.Database.__version__.split()[0]
     if int(version.split(".")[0]) < 3:
         yield Error(
@@ -90,7 +91,7 @@ def _check_driver(connection: Any) -> Iterator[CheckMessage]:
         )
 
 
-def _check_pooler(connection: Any) -> Iterator[CheckMessage]:
+def _check_pooler(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     if get_settings().listen is not True:
         return
     settings = connection.settings_dict
@@ -114,10 +115,9 @@ def _check_pooler(connection: Any) -> Iterator[CheckMessage]:
 @register("mqlite", Tags.database)
 def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check the version of the server, its isolation level, durability and encoding."""
-    alias = checked_alias() if settings_are_valid() else ""
-    if alias not in (databases or ()) or connections[alias].vendor != "postgresql":
+    connection = cast("DatabaseWrapper | None", queried_connection(databases, "postgresql"))
+    if connection is None:
         return []
-    connection: Any = connections[alias]
     try:
         facts = for_connection(connection).storage.facts(connection)
     except OperationalError:
@@ -125,13 +125,13 @@ def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[Check
     return [
         *_check_version(facts),
         *_check_isolation(connection, facts),
-        *_check_durability(alias, facts),
+        *_check_durability(connection.alias, facts),
         *_check_encoding(connection),
         *_check_listen_address(connection),
     ]
 
 
-def _check_encoding(connection: Any) -> Iterator[CheckMessage]:
+def _check_encoding(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     encoding = connection.connection.info.parameter_status("server_encoding")
     if encoding != "UTF8":
         yield Warning(
@@ -143,7 +143,7 @@ def _check_encoding(connection: Any) -> Iterator[CheckMessage]:
         )
 
 
-def _check_listen_address(connection: Any) -> Iterator[CheckMessage]:
+def _check_listen_address(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     if isinstance(get_settings().listen, bool):
         return
     try:
@@ -166,7 +166,7 @@ def _check_version(facts: ServerFacts) -> Iterator[CheckMessage]:
         )
 
 
-def _check_isolation(connection: Any, facts: ServerFacts) -> Iterator[CheckMessage]:
+def _check_isolation(connection: "DatabaseWrapper", facts: ServerFacts) -> Iterator[CheckMessage]:
     """Yield an error unless transactions are read committed, by the OPTIONS or by default."""
     configured = connection.settings_dict["OPTIONS"].get("isolation_level")
     level = facts.isolation

@@ -1,72 +1,26 @@
-"""System checks of the settings, the handlers and the database.
+"""System checks of the settings, the handlers and the schedules. They open no database."""
 
-Every hint contains the cure and names no page, because the manual is not installed with the wheel.
-"""
-
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
-from django.core.checks import CheckMessage, Error, Tags, Warning, register
+from django.apps import AppConfig, apps
+from django.core.checks import CheckMessage, Error, Warning, register
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections
-from django.db.utils import OperationalError
+from django.core.management import find_commands, get_commands
 
 from ..conf import InvalidSettings, get_settings
-from ..exceptions import HandlersNotImported, MigrationRequired
-from ..handlers import Handler, get_handlers, prepare_task, queues_of_kinds
+from ..exceptions import HandlersNotImported
+from ..handlers import Handler, get_handlers, prepare_task
 from ..handlers.periodic import all_schedules
 from ..message import new_message
 from ..routers import queue_alias
 from ..schedules import Schedule
 from ..schedules.cron import Cron
 from ..schedules.cron_spellings import surprises
-from ..schema import needs_migration, schema_differences
-from ..sqlite3.driver import has_wal_reset_bug
-from ..store import VENDORS, for_connection
-from ..utils.validation import suggestion
-
-OLDEST_SQLITE = (3, 37, 0)  # STRICT tables
-
-WAITING_MODES = ("IMMEDIATE", "EXCLUSIVE")
-"""The modes in which a transaction waits for the write lock before it reads."""
-
-INSTALL_SQLITE = (
-    "install the extra `sqlite` (pip install 'django-mqlite[sqlite]'), which provides a current "
-    "SQLite for the ENGINE 'django_mqlite.sqlite3'"
-)
-USE_ENGINE = (
-    "Set ENGINE to 'django_mqlite.sqlite3'. With Django's own engine, set OPTIONS to "
-    "django_mqlite.conf.sqlite_options()."
-)
-DECLARE_QUEUE = (
-    "Correct the name, or declare the queue in MQLITE['QUEUES'] and run `manage.py migrate`."
-)
-REPAIR_GROUPS = (
-    "UPDATE mqlite_messages SET blocked = 0 WHERE id IN (SELECT min(id) FROM mqlite_messages "
-    "WHERE line IS NOT NULL AND state IN ('active', 'locked', 'deferred', 'scheduled') "
-    "GROUP BY queue, line HAVING min(blocked) = 1);"
-)
-"""The statement that an operator runs on SQLite to give each group a claimable message again."""
-
-
-_checked: ContextVar[str | None] = ContextVar("mqlite_checked", default=None)
-
-
-@contextmanager
-def checking(alias: str) -> Iterator[None]:
-    """Run the checks on this database instead of the routers' choice."""
-    token = _checked.set(alias)
-    try:
-        yield
-    finally:
-        _checked.reset(token)
-
-
-def checked_alias() -> str:
-    """Return the alias of the database to check."""
-    return _checked.get() or queue_alias()
+from ..store import VENDORS
+from . import checked_connection, settings_are_valid
+from . import checking as checking  # noqa: PLC0414 - the commands import it from here
 
 
 @register("mqlite")
@@ -80,6 +34,68 @@ def check_settings(**_: Any) -> list[CheckMessage]:
     except ImproperlyConfigured as error:
         return [Error(str(error), hint=hint, id="mqlite.E001")]
     return []
+
+
+@register("mqlite")
+def check_database_choice(**_: Any) -> list[CheckMessage]:
+    """Check that the queue's database is supported, and is the one that MQLITE names."""
+    connection = checked_connection()
+    if connection is None:
+        return []
+    if connection.vendor not in VENDORS:
+        return [
+            Error(
+                f"The queue needs SQLite or PostgreSQL; database {connection.alias!r} is "
+                f"{connection.vendor}.",
+                hint="Add a SQLite or PostgreSQL database to DATABASES, set MQLITE['DATABASE'] to "
+                "its alias, and add 'django_mqlite.routers.MqliteRouter' to DATABASE_ROUTERS. "
+                "Messages are then not part of the transactions that write your own rows.",
+                id="mqlite.E002",
+            )
+        ]
+    configured, alias = get_settings().database, queue_alias()
+    if configured in (None, alias):
+        return []
+    return [
+        Warning(
+            f"MQLITE['DATABASE'] is {configured!r}, but the queue's tables are in {alias!r}.",
+            hint="Add 'django_mqlite.routers.MqliteRouter' at the start of DATABASE_ROUTERS.",
+            id="mqlite.W005",
+        )
+    ]
+
+
+@register("mqlite")
+def check_commands(**_: Any) -> list[CheckMessage]:
+    """Check for commands that another app has as well, such as Channels' runworker."""
+    if not settings_are_valid():
+        return []
+    own = apps.get_app_config("django_mqlite")
+    return [
+        _shared_command(name, own, other)
+        for name in _commands_of(own)
+        for other in apps.get_app_configs()
+        if other is not own and name in _commands_of(other)
+    ]
+
+
+def _commands_of(config: AppConfig) -> list[str]:
+    return find_commands(str(Path(config.path) / "management"))
+
+
+def _shared_command(name: str, own: AppConfig, other: AppConfig) -> CheckMessage:
+    hint = (
+        "List the app whose command you need first in INSTALLED_APPS, and add 'mqlite.W018' to "
+        "SILENCED_SYSTEM_CHECKS."
+    )
+    if name == "runworker":
+        hint += " `manage.py mqlite worker` always starts the worker of this package."
+    return Warning(
+        f"{own.name} and {other.name} both define the command {name!r}: `manage.py {name}` runs "
+        f"the one from {get_commands()[name]}, which is listed first in INSTALLED_APPS.",
+        hint=hint,
+        id="mqlite.W018",
+    )
 
 
 @register("mqlite")
@@ -142,7 +158,7 @@ def _check_target(schedule: Schedule) -> Iterator[CheckMessage]:
 @register("mqlite")
 def check_cron_expressions(**_: Any) -> list[CheckMessage]:
     """Check for valid cron expressions that probably do not mean what their author meant."""
-    if not settings_are_valid() or check_handlers() or check_schedules():
+    if not schedules_are_valid():
         return []
     return [
         Warning(
@@ -162,201 +178,6 @@ def imported_handlers() -> Mapping[str, Handler]:
     return {} if check_handlers() else get_handlers()
 
 
-def settings_are_valid() -> bool:
-    """Return whether the settings are valid, which the other checks require."""
-    return not check_settings()
-
-
-@register("mqlite")
-def check_engine(**_: Any) -> list[CheckMessage]:
-    """Check for a supported database; on SQLite for its version and IMMEDIATE transactions."""
-    if not settings_are_valid():
-        return []
-    connection: Any = connections[checked_alias()]
-    if connection.vendor not in VENDORS:
-        return [
-            Error(
-                f"The queue needs SQLite or PostgreSQL; database {connection.alias!r} is "
-                f"{connection.vendor}.",
-                hint="Add a SQLite or PostgreSQL database to DATABASES, set MQLITE['DATABASE'] to "
-                "its alias, and add 'django_mqlite.routers.MqliteRouter' to DATABASE_ROUTERS. "
-                "Messages are then not part of the transactions that write your own rows.",
-                id="mqlite.E002",
-            )
-        ]
-    messages = _check_router()
-    if connection.vendor == "sqlite":
-        messages += [*_check_version(connection), *_check_transaction_mode(connection)]
-    return messages
-
-
-def _check_router() -> list[CheckMessage]:
-    configured, alias = get_settings().database, queue_alias()
-    if configured in (None, alias):
-        return []
-    return [
-        Warning(
-            f"MQLITE['DATABASE'] is {configured!r}, but the queue's tables are in {alias!r}.",
-            hint="Add 'django_mqlite.routers.MqliteRouter' at the start of DATABASE_ROUTERS.",
-            id="mqlite.W005",
-        )
-    ]
-
-
-def _check_version(connection: Any) -> list[CheckMessage]:
-    version = connection.Database.sqlite_version_info
-    text = ".".join(map(str, version))
-    if version < OLDEST_SQLITE:
-        return [
-            Error(
-                f"SQLite {text} has no STRICT tables: 3.37 or later is required.",
-                hint=f"Use a Python with a newer SQLite, or {INSTALL_SQLITE}.",
-                id="mqlite.E003",
-            )
-        ]
-    if has_wal_reset_bug(version):
-        return [
-            Warning(
-                f"SQLite {text} has the WAL-reset bug, which later versions fix. The queue works, "
-                "but in very rare cases concurrent writes can corrupt any database in WAL mode.",
-                hint=f"Before you go into production, {INSTALL_SQLITE}. Or use a Python with "
-                "SQLite 3.53 or later (3.51.3, 3.50.7 and 3.44.6 also have the fix). To accept the "
-                "risk, add 'mqlite.W001' to SILENCED_SYSTEM_CHECKS.",
-                id="mqlite.W001",
-            )
-        ]
-    return []
-
-
-def mode_of(connection: Any) -> str:
-    """Return the transaction mode; only the connection knows the default of its engine."""
-    connection.get_connection_params()  # opens nothing
-    return str(connection.transaction_mode or "DEFERRED")
-
-
-def _check_transaction_mode(connection: Any) -> list[CheckMessage]:
-    mode = mode_of(connection)
-    if mode in WAITING_MODES:
-        return []
-    return [
-        Warning(
-            f"Transactions of database {connection.alias!r} begin as {mode}: one that reads and "
-            'then writes fails with "database is locked" if another writer got there first.',
-            hint=USE_ENGINE,
-            id="mqlite.W002",
-        )
-    ]
-
-
-@register("mqlite", Tags.database)
-def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
-    """Check journal mode, schema and the handlers' queues, if the database may be queried."""
-    if not settings_are_valid():
-        return []
-    alias = checked_alias()
-    connection = connections[alias]
-    if connection.vendor not in VENDORS or alias not in (databases or ()):
-        return []
-    is_file = connection.vendor == "sqlite"
-    try:
-        if needs_migration(connection):  # an error would stop `migrate` itself
-            hint = (
-                "Stop the workers, run `manage.py migrate`, and start them again. This warning is "
-                "expected in the output of `migrate` itself."
-            )
-            return [Warning(str(MigrationRequired(alias)), hint=hint, id="mqlite.W020")]
-        return [
-            *(_check_journal_mode(connection) if is_file else ()),
-            *_check_schema(connection),
-            *_check_handlers(connection),
-            *_check_schedules(connection),
-        ]
-    except OperationalError as error:
-        return [
-            Error(
-                f"Database {alias!r} cannot be opened: {error}",
-                hint="Check NAME in DATABASES: the directory must exist, and this user must be "
-                "able to read and write both the directory and the file."
-                if is_file
-                else "Check DATABASES, and that the server is running and accepts this user.",
-                id="mqlite.E004",
-            )
-        ]
-
-
-def _check_journal_mode(connection: Any) -> list[CheckMessage]:
-    with connection.cursor() as cursor:
-        ((mode,),) = cursor.execute("PRAGMA journal_mode").fetchall()
-    if mode in ("wal", "memory"):
-        return []
-    return [
-        Warning(
-            f"Database {connection.alias!r} is in journal mode {mode}: readers block the writer.",
-            hint=USE_ENGINE,
-            id="mqlite.W003",
-        )
-    ]
-
-
-def _check_schema(connection: Any) -> list[CheckMessage]:
-    differences = schema_differences(connection)
-    if not differences:
-        return []
-    hint = (
-        "Messages may be stored and never delivered. Restore a backup, or create what is missing "
-        "in `manage.py dbshell`; `manage.py sqlmigrate django_mqlite 0001` prints the statements"
-    )
-    if connection.vendor == "sqlite":
-        hint += f". If a trigger was missing, also stop all workers and run: {REPAIR_GROUPS}"
-    else:  # the reaper repairs the groups
-        hint += ". Take functions from migration 0003 if it redefines them."
-    return [
-        Error(
-            f"The queue's tables in database {connection.alias!r} differ from what their "
-            f"migrations created: {'; '.join(differences)}.",
-            hint=hint,
-            id="mqlite.E010",
-        )
-    ]
-
-
-def _known_queues(connection: Any) -> set[str]:
-    return {*get_settings().queues, *queues_of_kinds(), *_existing_queues(connection)}
-
-
-def _check_schedules(connection: Any) -> list[CheckMessage]:
-    if check_handlers() or check_schedules():
-        return []
-    known = _known_queues(connection)
-    return [
-        Warning(
-            f"Schedule {schedule.name!r} enqueues messages in queue {schedule.queue!r}, which does "
-            f"not exist and is not in MQLITE['QUEUES']{suggestion(schedule.queue, known)}.",
-            hint=f"{DECLARE_QUEUE} Until then, the schedule fails and is retried every minute.",
-            id="mqlite.W015",
-        )
-        for schedule in all_schedules().values()
-        if known and schedule.task is None and schedule.queue not in known
-    ]
-
-
-def _check_handlers(connection: Any) -> list[CheckMessage]:
-    known = _known_queues(connection)
-    return [
-        Warning(
-            f"{handler.path} handles queue {queue!r}, which does not exist and is not in "
-            f"MQLITE['QUEUES']{suggestion(queue, known)}.",
-            hint=f"{DECLARE_QUEUE} Until then, workers serve only the other queues.",
-            id="mqlite.W004",
-        )
-        for queue, handler in imported_handlers().items()
-        if known and queue not in known
-    ]
-
-
-def _existing_queues(connection: Any) -> list[str]:
-    """Return the queues of the database; there are none before the first migrate."""
-    if "mqlite_queues" not in connection.introspection.table_names():
-        return []
-    store = for_connection(connection)
-    return store.queues.queue_names(connection)
+def schedules_are_valid() -> bool:
+    """Return whether all_schedules() can be read, and each schedule can enqueue its target."""
+    return settings_are_valid() and not check_handlers() and not check_schedules()

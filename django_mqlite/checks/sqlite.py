@@ -1,26 +1,35 @@
-"""System checks of the deployment: requests, timeouts, file systems and handlers."""
+"""System checks of SQLite: its version, WAL mode, durability, write lock and file system."""
 
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
-from django.apps import AppConfig, apps
 from django.conf import settings
-from django.core.checks import CheckMessage, Tags, Warning, register
-from django.core.management import find_commands, get_commands
+from django.core.checks import CheckMessage, Error, Tags, Warning, register
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..doorbell import database_path
+from ..sqlite3.driver import has_wal_reset_bug
 from ..store import for_connection
-from .settings import WAITING_MODES, checked_alias, imported_handlers, mode_of, settings_are_valid
+from . import checked_connection, queried_connection
+from .settings import imported_handlers
+
+OLDEST_SQLITE = (3, 37, 0)  # STRICT tables
+
+WAITING_MODES = ("IMMEDIATE", "EXCLUSIVE")
+"""The modes in which a transaction waits for the write lock before it reads."""
 
 MIN_TIMEOUT = 2.0
 """Seconds: a reaper or purge batch can hold the write lock for a fraction of a second."""
 
-OFF = 0
+SYNCHRONOUS_OFF = 0
+
+DEFERRED_READS = "django_mqlite.middleware.DeferredReadsMiddleware"
 
 NETWORK_FILE_SYSTEMS = frozenset(
     {
@@ -36,44 +45,48 @@ NETWORK_FILE_SYSTEMS = frozenset(
 Any other type counts as local.
 """
 
+INSTALL_SQLITE = (
+    "install the extra `sqlite` (pip install 'django-mqlite[sqlite]'), which provides a current "
+    "SQLite for the ENGINE 'django_mqlite.sqlite3'"
+)
+USE_ENGINE = (
+    "Set ENGINE to 'django_mqlite.sqlite3'. With Django's own engine, set OPTIONS to "
+    "django_mqlite.conf.sqlite_options()."
+)
+
 
 @register("mqlite")
-def check_deployment(**_: Any) -> list[CheckMessage]:
-    """Run the checks that do not open the database."""
-    if not settings_are_valid():
+def check_sqlite(**_: Any) -> list[CheckMessage]:
+    """Check the configuration of a SQLite database, without opening it."""
+    connection = cast(DatabaseWrapper | None, checked_connection("sqlite"))
+    if connection is None:
         return []
-    connection: Any = connections[checked_alias()]
-    messages = list(_check_commands())
-    if connection.vendor == "sqlite":
-        messages += [
-            *_check_atomic_handlers(),
-            *_check_atomic_requests(connection),
-            *_check_timeout(connection),
-            *_check_directory(connection.alias),
-            *_check_aliases(connection.alias),
-        ]
-    return messages
+    return [
+        *_check_version(connection),
+        *_check_transaction_mode(connection),
+        *_check_timeout(connection),
+        *_check_atomic_handlers(),
+        *_check_directory(connection.alias),
+        *_check_aliases(connection.alias),
+    ]
 
 
 @register("mqlite", Tags.database)
 def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Warn if an acknowledged commit may not be on the disk."""
-    if not settings_are_valid():
-        return []
-    alias = checked_alias()
-    connection = connections[alias]
-    if connection.vendor != "sqlite" or alias not in (databases or ()):
+    connection = queried_connection(databases, "sqlite")
+    if connection is None:
         return []
     try:
         facts = for_connection(connection).storage.facts(connection)
     except OperationalError:
         return []  # check_database reports the error
-    if facts.synchronous != OFF:
+    if facts.synchronous != SYNCHRONOUS_OFF:
         return []
     return [
         Warning(
-            f"Database {alias!r} runs with synchronous=OFF: a power failure can lose acknowledged "
-            "messages and corrupt the file.",
+            f"Database {connection.alias!r} runs with synchronous=OFF: a power failure can lose "
+            "acknowledged messages and corrupt the file.",
             hint="Set synchronous to FULL in the database's OPTIONS, or to NORMAL if you "
             "can afford to lose the last commits in a power failure.",
             id="mqlite.W008",
@@ -81,16 +94,57 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
     ]
 
 
-DEFERRED_READS = "django_mqlite.middleware.DeferredReadsMiddleware"
+def check_journal_mode(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+    """Warn unless the file is in WAL mode. check_database runs this if the tables are current."""
+    with connection.cursor() as cursor:
+        ((mode,),) = cursor.execute("PRAGMA journal_mode").fetchall()
+    if mode not in ("wal", "memory"):
+        yield Warning(
+            f"Database {connection.alias!r} is in journal mode {mode}: readers block the writer.",
+            hint=USE_ENGINE,
+            id="mqlite.W003",
+        )
 
 
-def _check_atomic_requests(connection: Any) -> Iterator[CheckMessage]:
-    if (
-        not connection.settings_dict.get("ATOMIC_REQUESTS")
-        or DEFERRED_READS in settings.MIDDLEWARE[:1]
+def _check_version(connection: DatabaseWrapper) -> Iterator[CheckMessage]:
+    version = connection.Database.sqlite_version_info
+    text = ".".join(map(str, version))
+    if version < OLDEST_SQLITE:
+        yield Error(
+            f"SQLite {text} has no STRICT tables: 3.37 or later is required.",
+            hint=f"Use a Python with a newer SQLite, or {INSTALL_SQLITE}.",
+            id="mqlite.E003",
+        )
+    elif has_wal_reset_bug(version):
+        yield Warning(
+            f"SQLite {text} has the WAL-reset bug, which later versions fix. The queue works, "
+            "but in very rare cases concurrent writes can corrupt any database in WAL mode.",
+            hint=f"Before you go into production, {INSTALL_SQLITE}. Or use a Python with "
+            "SQLite 3.53 or later (3.51.3, 3.50.7 and 3.44.6 also have the fix). To accept the "
+            "risk, add 'mqlite.W001' to SILENCED_SYSTEM_CHECKS.",
+            id="mqlite.W001",
+        )
+
+
+def transaction_mode_of(connection: BaseDatabaseWrapper) -> str:
+    """Return the transaction mode; only the connection knows the default of its engine."""
+    connection.get_connection_params()  # opens nothing
+    return str(connection.transaction_mode or "DEFERRED")  # type: ignore[attr-defined]
+
+
+def _check_transaction_mode(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+    mode = transaction_mode_of(connection)
+    if mode not in WAITING_MODES:
+        yield Warning(
+            f"Transactions of database {connection.alias!r} begin as {mode}: one that reads and "
+            'then writes fails with "database is locked" if another writer got there first.',
+            hint=USE_ENGINE,
+            id="mqlite.W002",
+        )
+    elif (
+        connection.settings_dict.get("ATOMIC_REQUESTS")
+        and DEFERRED_READS not in settings.MIDDLEWARE[:1]
     ):
-        return
-    if mode_of(connection) in WAITING_MODES:
         yield Warning(
             f"Database {connection.alias!r} has ATOMIC_REQUESTS, and its transactions are "
             "IMMEDIATE: every request holds the write lock until it ends, even if it only reads, "
@@ -102,7 +156,7 @@ def _check_atomic_requests(connection: Any) -> Iterator[CheckMessage]:
         )
 
 
-def _check_timeout(connection: Any) -> Iterator[CheckMessage]:
+def _check_timeout(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     timeout = float(connection.get_connection_params().get("timeout", 5.0))
     if timeout < MIN_TIMEOUT:
         yield Warning(
@@ -111,6 +165,22 @@ def _check_timeout(connection: Any) -> Iterator[CheckMessage]:
             hint="Set OPTIONS['timeout'] to 5 or more seconds.",
             id="mqlite.W007",
         )
+
+
+def _check_atomic_handlers() -> Iterator[CheckMessage]:
+    declared = get_settings().queues
+    for queue, handler in imported_handlers().items():
+        lock_ms = declared[queue].lock_duration_ms if queue in declared else None
+        timeout_ms = handler.timeout_ms
+        if handler.atomic and lock_ms and timeout_ms and timeout_ms >= lock_ms:
+            yield Warning(
+                f"{handler.path} is atomic and may run for {timeout_ms / 1000:g} s, but a lease of "
+                f"queue {queue!r} lasts {lock_ms / 1000:g} s and cannot be renewed while it runs: "
+                "each delivery that takes longer is rolled back.",
+                hint="Make the handler's timeout much shorter than the queue's lock_duration, or "
+                "move the slow part out of the atomic handler.",
+                id="mqlite.W011",
+            )
 
 
 def _check_directory(alias: str) -> Iterator[CheckMessage]:
@@ -171,49 +241,3 @@ def file_system_of(directory: Path) -> str:
     }
     ancestors = [directory, *directory.parents]
     return next((mounted[path] for path in ancestors if path in mounted), "")
-
-
-def _check_commands() -> Iterator[CheckMessage]:
-    """Yield a warning for each command that another app has as well, such as Channels' runworker.
-
-    The first app in INSTALLED_APPS wins.
-    """
-    own = apps.get_app_config("django_mqlite")
-    others = [config for config in apps.get_app_configs() if config is not own]
-    for name in _commands_of(own):
-        for other in others:
-            if name in _commands_of(other):
-                winner = get_commands()[name]
-                hint = (
-                    "List the app whose command you need first in INSTALLED_APPS, and add "
-                    "'mqlite.W018' to SILENCED_SYSTEM_CHECKS."
-                )
-                if name == "runworker":
-                    hint += " `manage.py mqlite worker` always starts the worker of this package."
-                yield Warning(
-                    f"{own.name} and {other.name} both define the command {name!r}: "
-                    f"`manage.py {name}` runs the one from {winner}, which is listed first in "
-                    "INSTALLED_APPS.",
-                    hint=hint,
-                    id="mqlite.W018",
-                )
-
-
-def _commands_of(config: AppConfig) -> list[str]:
-    return find_commands(str(Path(config.path) / "management"))
-
-
-def _check_atomic_handlers() -> Iterator[CheckMessage]:
-    declared = get_settings().queues
-    for queue, handler in imported_handlers().items():
-        lock_ms = declared[queue].lock_duration_ms if queue in declared else None
-        timeout_ms = handler.timeout_ms
-        if handler.atomic and lock_ms and timeout_ms and timeout_ms >= lock_ms:
-            yield Warning(
-                f"{handler.path} is atomic and may run for {timeout_ms / 1000:g} s, but a lease of "
-                f"queue {queue!r} lasts {lock_ms / 1000:g} s and cannot be renewed while it runs: "
-                "each delivery that takes longer is rolled back.",
-                hint="Make the handler's timeout much shorter than the queue's lock_duration, or "
-                "move the slow part out of the atomic handler.",
-                id="mqlite.W011",
-            )

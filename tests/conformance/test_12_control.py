@@ -11,12 +11,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import ScheduleNotFound, handlers, periodic
 from django_mqlite.checks.doctor import diagnose, facts
-from django_mqlite.checks.settings import (
-    check_cron_expressions,
-    check_database,
-    check_schedules,
-    check_settings,
-)
+from django_mqlite.checks.drift import check_database
+from django_mqlite.checks.settings import check_cron_expressions, check_schedules, check_settings
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.task_backend import task_options

@@ -12,8 +12,7 @@ from django.core.management import get_commands
 from django.db import OperationalError, connection, connections
 
 from django_mqlite import handlers
-from django_mqlite.checks import settings as checks
-from django_mqlite.checks import sqlite as deployment_checks
+from django_mqlite.checks import drift, sqlite
 from django_mqlite.handlers import Handler
 from django_mqlite.routers import MqliteRouter
 from django_mqlite.store.sqlite import storage
@@ -161,7 +160,7 @@ def test_long_atomic_handler_is_not_reported_on_postgresql(settings, set_handler
     settings.MQLITE = {"QUEUES": {"stock": {"lock_duration": 5}}}
     set_handler("stock", atomic=True, timeout_ms=60_000)
 
-    assert deployment_checks.check_deployment() == []
+    assert messages() == {}
 
 
 def test_handler_of_a_missing_queue_is_reported_with_a_suggestion(
@@ -233,7 +232,7 @@ def test_journal_other_than_wal_is_reported():
         execute = lambda self, sql: self  # noqa: E731
         fetchall = lambda self: [("delete",)]  # noqa: E731
 
-    (warning,) = checks._check_journal_mode(SimpleNamespace(alias="default", cursor=Cursor))
+    (warning,) = sqlite.check_journal_mode(SimpleNamespace(alias="default", cursor=Cursor))
 
     assert warning.id == "mqlite.W003"
     assert "delete" in warning.msg
@@ -243,7 +242,7 @@ def test_database_that_cannot_be_opened_is_reported(monkeypatch):
     def fail(*_):
         raise OperationalError("unable to open database file")
 
-    monkeypatch.setattr(checks, "_check_schema", fail)
+    monkeypatch.setattr(drift, "_check_schema", fail)
 
     assert "unable to open" in messages(databases=["default"])["mqlite.E004"].msg
 
@@ -275,9 +274,7 @@ def test_network_file_system_of_the_database_is_reported(monkeypatch, directory,
 
 @about_the_file
 def test_directory_without_write_permission_is_reported(monkeypatch, directory):
-    monkeypatch.setattr(
-        deployment_checks.os, "access", lambda path, mode: Path(path) != Path(directory)
-    )
+    monkeypatch.setattr(sqlite.os, "access", lambda path, mode: Path(path) != Path(directory))
 
     assert directory in messages()["mqlite.W010"].msg
 
