@@ -8,7 +8,7 @@ import pytest
 from django.core.management import load_command_class
 
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
-from django_mqlite.management.cli.details import DETAILS
+from django_mqlite.management.cli.help_texts import DETAILS
 from tests.support.pages import pages
 from tests.support.source import PACKAGE, ROOT
 

@@ -1,39 +1,33 @@
 """The subcommands of `manage.py mqlite`: one entry each in a table."""
 
 from . import (
-    act,
-    database,
     dead_letters,
-    delete,
+    empty_and_prune,
     enqueue,
-    inspect,
+    export_import,
+    health,
     keys,
+    maintenance,
+    message_actions,
+    message_lists,
     queues,
     schedules,
     show,
     stats,
-    transfer,
+    subscriptions,
+    tail,
     worker,
+    worker_list,
 )
 from .arguments import Subcommand
 
+MODULES = (
+    stats, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
+    empty_and_prune, queues, subscriptions, worker_list, schedules, keys, health, maintenance,
+    worker,
+)  # fmt: skip
 SUBCOMMANDS: dict[str, Subcommand] = {
-    subcommand.name: subcommand
-    for subcommand in (
-        *stats.SUBCOMMANDS,
-        *inspect.SUBCOMMANDS,
-        *show.SUBCOMMANDS,
-        *enqueue.SUBCOMMANDS,
-        *dead_letters.SUBCOMMANDS,
-        *transfer.SUBCOMMANDS,
-        *act.SUBCOMMANDS,
-        *delete.SUBCOMMANDS,
-        *queues.SUBCOMMANDS,
-        *schedules.SUBCOMMANDS,
-        *keys.SUBCOMMANDS,
-        *database.SUBCOMMANDS,
-        *worker.SUBCOMMANDS,
-    )
+    subcommand.name: subcommand for module in MODULES for subcommand in module.SUBCOMMANDS
 }
 GROUPS = {
     "Inspect": (

@@ -1,4 +1,4 @@
-"""Commands for queues, subscriptions and workers."""
+"""Commands for queues: list, show or delete them, pause and resume."""
 
 from argparse import ArgumentParser
 from dataclasses import fields
@@ -9,26 +9,19 @@ from django.core.management.base import CommandError
 
 from django_mqlite import timing
 from django_mqlite.formatting import format_duration, format_limits
-from django_mqlite.models import Queue, Subscription
-from django_mqlite.timing import iso
-from django_mqlite.types import QueueConfig, WorkerRecord
-from django_mqlite.verbs.match_counts import match_counts
-from django_mqlite.verbs.workers import is_live, registered_workers
+from django_mqlite.models import Queue
+from django_mqlite.types import QueueConfig
 
 from .arguments import Options, Subcommand, add_yes
 from .output import (
-    ERROR,
     NO_QUEUES,
     WARNING,
     Marked,
     Output,
-    age,
-    ago,
     cell,
     plural,
     require_terminal,
 )
-from .table import Column, text_column
 
 # queues
 
@@ -112,7 +105,7 @@ def _delete_queue(options: Options, output: Output) -> None:
     queue = queues.named(options["queue"])
     queues.check_deletable(queue.name, everything=True)
     require_terminal(options)
-    count = _messages_of(queue.name, options)
+    count = count_messages(queue.name, options)
     output.confirm(
         f"Delete queue {queue.name} with {plural(count, 'message')}? This is permanent.", options
     )
@@ -120,7 +113,8 @@ def _delete_queue(options: Options, output: Output) -> None:
     output.answer({"queue": queue.name, "deleted": True}, f"Queue {queue.name} deleted.")
 
 
-def _messages_of(queue: str, options: Options) -> int:
+def count_messages(queue: str, options: Options) -> int:
+    """Return the number of the queue's messages in all states."""
     stats = Queue.objects.db_manager(options["database"]).stats()
     return sum(sum(row.counts.values()) for row in stats if row.queue == queue)
 
@@ -150,135 +144,6 @@ def _set_paused(options: Options, output: Output, *, paused: bool) -> None:
     output.answer({"queues": document}, "\n".join(text))
 
 
-# subscriptions
-
-
-def _add_subscribe_arguments(parser: ArgumentParser) -> None:
-    add = parser.add_argument
-    add("topic", metavar="TOPIC", help="name of the topic; it needs no other setup")
-    add("subscription", metavar="SUBSCRIPTION", help="name of the subscription and its queue")
-    add(
-        "--filter",
-        metavar="EXPRESSION",
-        help="CEL expression; '' matches every message (default: keep the filter, or '')",
-    )
-
-
-def _subscribe(options: Options, output: Output) -> None:
-    topic, name = options["topic"], options["subscription"]
-    subscription = Subscription.objects.db_manager(options["database"]).subscribe(
-        topic, name, filter=options["filter"]
-    )
-    output.answer(
-        {"topic": topic, "subscription": name, "filter": subscription.filter},
-        f"Queue {name} subscribed to topic {topic}: {cell(subscription.filter or 'every message')}",
-    )
-
-
-def _add_subscriptions_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("topic", nargs="?", metavar="TOPIC", help="default: all topics")
-
-
-def _subscriptions(options: Options, output: Output) -> None:
-    subscriptions = Subscription.objects.db_manager(options["database"])
-    topic = options["topic"]
-    rows = list(subscriptions.order_by("topic", "subscription"))
-    if topic:
-        rows = [row for row in rows if row.topic == topic]
-    counts = match_counts(subscriptions.database, {row.pk: row.filter for row in rows})
-    documents = [
-        {
-            "topic": row.topic,
-            "subscription": row.subscription,
-            "filter": row.filter,
-            "matched": counts[row.pk].matched if row.filter else None,
-            "unmatched": counts[row.pk].unmatched if row.filter else None,
-        }
-        for row in rows
-    ]
-    output.answer_table(
-        {"subscriptions": documents},
-        ("topic", "subscription", text_column("filter"), "matched", "unmatched"),
-        [list((row | {"filter": row["filter"] or "every message"}).values()) for row in documents],
-        empty=f"Topic {topic} has no subscriptions." if topic else "There are no subscriptions.",
-    )
-
-
-def _add_unsubscribe_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("subscription", metavar="SUBSCRIPTION", help="name of the subscription")
-    add_yes(parser)
-
-
-def _unsubscribe(options: Options, output: Output) -> None:
-    name = options["subscription"]
-    subscriptions = Subscription.objects.db_manager(options["database"])
-    if not subscriptions.filter(subscription=name).exists():
-        raise CommandError(f"There is no subscription {name!r}.")
-    require_terminal(options)
-    count = _messages_of(name, options)
-    output.confirm(
-        f"Delete subscription {name} and its queue with {plural(count, 'message')}? "
-        "This is permanent.",
-        options,
-    )
-    deleted = subscriptions.unsubscribe(name)
-    output.answer(
-        {"subscription": name, "deleted": deleted},
-        f"Subscription {name} deleted." if deleted else f"There is no subscription {name!r}.",
-        failed=not deleted,
-    )
-
-
-# workers
-
-WORKER_COLUMNS: tuple[Column | str, ...] = (
-    "worker", "state", "seen", Column("busy", is_kept=True), text_column("queues"), "runs for",
-)  # fmt: skip
-
-
-def _worker_row(worker: WorkerRecord, *, now: int) -> list[Any]:
-    live = is_live(worker, now=now)
-    return [
-        worker.worker,
-        Marked("live", "") if live else Marked("lost", ERROR),
-        ago(worker.seen_at),
-        f"{worker.in_flight}/{worker.slots}" if worker.queues else None,
-        ", ".join(worker.queues) or "none, reaps only",
-        age(worker.started_at),
-    ]
-
-
-def _add_nothing(parser: ArgumentParser) -> None:
-    """Add no arguments."""
-
-
-def _workers(options: Options, output: Output) -> None:
-    now = timing.now_ms()
-    workers = registered_workers(Queue.objects.db_manager(options["database"]).database)
-    output.answer_table(
-        {
-            "workers": [
-                {
-                    "worker": worker.worker,
-                    "live": is_live(worker, now=now),
-                    "host": worker.host,
-                    "pid": worker.pid,
-                    "queues": list(worker.queues),
-                    "slots": worker.slots,
-                    "in_flight": worker.in_flight,
-                    "reaps": worker.reaps,
-                    "started_at": iso(worker.started_at),
-                    "seen_at": iso(worker.seen_at),
-                }
-                for worker in workers
-            ]
-        },
-        WORKER_COLUMNS,
-        [_worker_row(worker, now=now) for worker in workers],
-        empty="No worker is registered.",
-    )
-
-
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("queues", "List the queues, show the configuration of one, or delete it.",
@@ -287,14 +152,5 @@ SUBCOMMANDS = (
         partial(_set_paused, paused=True), _add_queues, "mqlite pause orders emails"),
     Subcommand("resume", "Resume claims from paused queues.",
         partial(_set_paused, paused=False), _add_queues, "mqlite resume orders"),
-    Subcommand("subscriptions", "List the subscriptions of a topic, or of all topics.",
-        _subscriptions, _add_subscriptions_arguments, "mqlite subscriptions prices"),
-    Subcommand("subscribe", "Subscribe a queue to a topic, or change the filter of a subscription.",
-        _subscribe, _add_subscribe_arguments,
-        "mqlite subscribe prices stock --filter 'subject == \"changed\"'"),
-    Subcommand("unsubscribe", "Delete a subscription and its queue with all messages.",
-        _unsubscribe, _add_unsubscribe_arguments, "mqlite unsubscribe stock"),
-    Subcommand("workers", "List the registered workers, their queues and how busy they are.",
-        _workers, _add_nothing, "mqlite workers"),
 )
 # fmt: on

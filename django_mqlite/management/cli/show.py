@@ -18,7 +18,7 @@ from django_mqlite.utils.validation import MAX_TEXT
 
 from . import schedules
 from .arguments import Options, Subcommand, add_id, sequence_number
-from .messages import document
+from .message_formats import document
 from .output import Output, cell, lines
 
 MAX_BODY = 4_000

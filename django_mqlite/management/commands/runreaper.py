@@ -6,9 +6,9 @@ from typing import Any
 from django_mqlite.checks.settings import checking
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.management.cli.arguments import add_database, add_skip_checks
-from django_mqlite.management.cli.command import ShellCommand
 from django_mqlite.management.cli.metrics import add_metrics, serve_metrics
 from django_mqlite.management.cli.output import as_command_error
+from django_mqlite.management.cli.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
 from django_mqlite.worker.dispatcher import Dispatcher
 from django_mqlite.worker.reaper import Reaper, run_all

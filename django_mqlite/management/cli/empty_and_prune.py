@@ -8,8 +8,8 @@ from django_mqlite.models import Message
 from django_mqlite.types import BulkCount, State
 from django_mqlite.verbs.support.references import format_ids
 
-from .act import counts_of_queue
 from .arguments import Options, Subcommand, add_yes, count, duration
+from .message_actions import counts_of_queue
 from .output import Output, plural, require_terminal
 
 # empty

@@ -1,25 +1,14 @@
-"""Commands that list messages: list, errors, peek and tail."""
+"""Commands that list messages: list, errors and peek."""
 
 from argparse import ArgumentParser
-from collections.abc import Iterator
-from contextlib import suppress
 
-from django_mqlite.formatting import state_label
-from django_mqlite.managers import MessageManager
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.types import State
 from django_mqlite.utils.validation import optional_error_class
 from django_mqlite.verbs.find import PARTS
 
 from .arguments import Options, Subcommand, count, state
-from .messages import SUMMARY, columns, document, row
-from .output import (
-    Output,
-    beginning,
-    cell,
-    repeat,
-    shortened,
-)
+from .message_formats import SUMMARY, columns, document, row
+from .output import Output, shortened
 from .table import text_column
 
 # list
@@ -134,91 +123,6 @@ def _peek(options: Options, output: Output) -> None:
     )
 
 
-# tail
-
-POLL_INTERVAL = 0.2
-"""Seconds. Messages that are enqueued, handled and deleted between two polls are not shown."""
-PAGE = 100
-
-
-def _add_tail_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    parser.add_argument("--dead", action="store_true", help="new dead letters only")
-
-
-def _tail(options: Options, output: Output) -> None:
-    messages = Message.objects.db_manager(options["database"])
-    dead = options["dead"]
-    new_messages = (NewDeadLetters if dead else Arrivals)(messages, options["queue"])
-
-    def show() -> None:
-        for message in new_messages.take():
-            output.line(document(message), _tail_line(message))
-        if new_messages.may_have_more:
-            output.note(
-                f"Only the last {PAGE} dead letters are shown; `mqlite list` shows all of them."
-            )
-
-    with suppress(KeyboardInterrupt):  # Ctrl-C is the regular end as soon as the note says so
-        output.note(f"Showing new {'dead letters' if dead else 'messages'} until Ctrl-C.")
-        repeat(show, every=POLL_INTERVAL)
-
-
-def _tail_line(message: Message) -> str:
-    at, text = message.finished_at or message.enqueued_at, message.dead_letter_reason
-    state = state_label(message.state)
-    facts = (message.queue, state, shortened(message.group_id), shortened(message.subject))
-    parts = (at, f"#{message.pk}", *facts, text or beginning(message.body))
-    return "  ".join(map(cell, parts))
-
-
-class Arrivals:
-    """The messages enqueued since the last poll."""
-
-    may_have_more = False
-
-    def __init__(self, messages: MessageManager[Message], queue: str | None) -> None:
-        self._messages = messages
-        self._queue = queue
-        self._last = messages.newest_id()
-        messages.arrivals(self._last, queue=queue)  # raises QueueNotFound now, not while polling
-
-    def take(self) -> Iterator[Message]:
-        """Yield the new messages in the order of their ids."""
-        while True:
-            page = self._messages.arrivals(self._last, queue=self._queue, limit=PAGE)
-            for message in page:
-                self._last = message.pk
-                yield message
-            if len(page) < PAGE:
-                return
-
-
-class NewDeadLetters:
-    """The dead letters since the last poll, among the hundred newest."""
-
-    may_have_more = False
-    """True if there may be more new dead letters than take() returned."""
-
-    def __init__(self, messages: MessageManager[Message], queue: str | None) -> None:
-        self._messages = messages
-        self._queue = queue
-        self._seen = set(self._latest())
-
-    def take(self) -> Iterator[Message]:
-        """Yield the new dead letters in the order in which they were dead-lettered."""
-        latest = self._latest()
-        new = [id for id in reversed(latest) if id not in self._seen]
-        self._seen = set(latest)
-        self.may_have_more = len(new) == PAGE
-        by_id = self._messages.using(self._messages.database).in_bulk(new)
-        yield from (by_id[id] for id in new if id in by_id)
-
-    def _latest(self) -> tuple[int, ...]:
-        page = self._messages.find(queue=self._queue, state=State.DEAD_LETTERED, limit=PAGE)
-        return page.ids
-
-
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("list", "List messages by queue, state or group, or search for one.",
@@ -227,7 +131,5 @@ SUBCOMMANDS = (
         _errors_by_class, _add_errors_arguments, "mqlite errors orders"),
     Subcommand("peek", "Show the next messages of a queue, or its dead letters.",
         _peek, _add_peek_arguments, "mqlite peek orders --limit 3"),
-    Subcommand("tail", "Show messages as they are enqueued or dead-lettered, until Ctrl-C.",
-        _tail, _add_tail_arguments, "mqlite tail --dead"),
 )
 # fmt: on
