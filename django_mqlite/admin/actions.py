@@ -1,4 +1,4 @@
-"""The actions on messages, and the buttons on a message's page.
+"""The actions on messages, each with its verb, its texts and its permission.
 
 Actions that could lose data need a confirmation first.
 """
@@ -8,25 +8,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from django import forms
-from django.contrib import messages
 from django.contrib.admin.models import CHANGE, DELETION
-from django.core.exceptions import PermissionDenied
-from django.db import OperationalError
 from django.db.models import Q
-from django.http import HttpRequest, HttpResponse, HttpResponseNotAllowed, HttpResponseRedirect
-from django.template.response import TemplateResponse
-from django.utils.text import get_text_list
-from django.utils.translation import gettext, ngettext_lazy
+from django.http import HttpRequest
 from django.utils.translation import gettext_lazy as _
+from django.utils.translation import ngettext_lazy
 
-from ..exceptions import MqliteError
-from ..formatting import state_label
 from ..models import DeadLetter, Message
-from ..transactions import write_transaction
 from ..types import UNFINISHED, BulkCount, State
 from ..verbs.support.base import BATCH
-from ..verbs.support.references import format_ids, referenced
-from .base import BaseAdmin, log, nothing_changed
+from ..verbs.support.references import referenced
+from .model_admin import BaseAdmin
 
 
 class ActionForm(forms.Form):
@@ -381,61 +373,6 @@ MESSAGE_ACTIONS = {name: action for name, action in ACTIONS.items() if not actio
 """The actions that a message's page can offer."""
 
 
-def confirmation(
-    model_admin: BaseAdmin,
-    request: HttpRequest,
-    action: Action,
-    *,
-    question: str,
-    button: Any,
-    hidden: Sequence[tuple[str, Any]],
-    back: str,
-    **context: Any,
-) -> TemplateResponse:
-    """Return the page whose button posts the confirmed action to the same URL."""
-    return model_admin.render(
-        request,
-        "confirm",
-        title=action.label,
-        action=action,
-        question=question,
-        button=button,
-        hidden=[("confirmed", "yes"), *hidden],
-        back=back,
-        **context,
-    )
-
-
-def is_confirmed(request: HttpRequest) -> bool:
-    return request.POST.get("confirmed") == "yes"
-
-
-def report(
-    model_admin: BaseAdmin, request: HttpRequest, action: Action, count: BulkCount, done: str
-) -> None:
-    """Show the user the text `done` if the action has changed something, or why it has not."""
-    warn_of_kept(model_admin, request, count)
-    if count:
-        model_admin.message_user(request, done, messages.SUCCESS)
-    elif not count.kept:
-        model_admin.message_user(request, action.refused, messages.ERROR)
-
-
-def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount) -> None:
-    texts = {
-        gettext("Kept because other tables refer to them: %(ids)s"): count.referenced,
-        gettext(
-            "Kept because an unfinished message has their unique key: %(ids)s"
-        ): count.duplicates,
-    }
-    for text, ids in texts.items():
-        if ids:
-            model_admin.message_user(request, text % {"ids": format_ids(ids)}, messages.WARNING)
-
-
-# One message
-
-
 def is_permitted(
     model_admin: BaseAdmin, request: HttpRequest, action: Action, message: Message | None = None
 ) -> bool:
@@ -450,77 +387,3 @@ def is_permitted(
         and model_admin.holds(request, action.permission)
         and has_permission(request, message)
     )
-
-
-def offered_actions(
-    model_admin: BaseAdmin, request: HttpRequest, message: Message
-) -> list[tuple[Action, str]]:
-    """Return the actions that are possible on the message and permitted to the user, with URLs."""
-    return [
-        (action, model_admin.url(action.name, message.pk))
-        for action in MESSAGE_ACTIONS.values()
-        if action.is_possible(message) and is_permitted(model_admin, request, action, message)
-    ]
-
-
-def act_on_message(
-    model_admin: BaseAdmin, request: HttpRequest, id: int, action: Action
-) -> HttpResponse:
-    """Ask for confirmation if necessary, or run the action, and redirect."""
-    if request.method != "POST":
-        return HttpResponseNotAllowed(["POST"])
-    if not is_permitted(model_admin, request, action):
-        raise PermissionDenied
-    message = model_admin.get_object(request, str(id))
-    if message is not None and not is_permitted(model_admin, request, action, message):
-        raise PermissionDenied
-    if message is None:
-        text = gettext("There is no %(kind)s #%(id)d any more.")
-        text %= {"kind": model_admin.opts.verbose_name, "id": id}
-        model_admin.message_user(request, text, messages.WARNING)
-    elif message.state not in action.states:
-        text = gettext("“%(action)s” is not possible: #%(id)d is %(state)s, not %(expected)s.") % {
-            "action": action.label,
-            "id": id,
-            "state": state_label(message.state),
-            "expected": get_text_list([state_label(state) for state in action.states]),
-        }
-        model_admin.message_user(request, text, messages.ERROR)
-    elif not action.is_possible(message):
-        model_admin.message_user(request, action.refused, messages.ERROR)
-    elif action.confirm_single and not is_confirmed(request):
-        return confirmation(
-            model_admin,
-            request,
-            action,
-            question=action.question % {"count": 1},
-            button=action.confirm,
-            details=[f"{message}: {message.subject}" if message.subject else str(message)],
-            hidden=[("lease", request.POST.get("lease", ""))],
-            back=_url_after(model_admin, request, id),
-        )
-    else:
-        _run_on_message(model_admin, request, message, action)
-    return HttpResponseRedirect(_url_after(model_admin, request, id))
-
-
-def _run_on_message(
-    model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action
-) -> None:
-    options = {"lease": request.POST.get("lease", "")}
-    try:
-        with write_transaction(Message.objects.database):
-            count = action.verb([message], options)
-            if count:
-                log(request, [message], action.log_flag, action.log_text(options))
-    except (OperationalError, MqliteError) as error:
-        model_admin.message_user(request, nothing_changed(error), messages.ERROR)
-    else:
-        report(model_admin, request, action, count, action.done_single % {"message": message})
-
-
-def _url_after(model_admin: BaseAdmin, request: HttpRequest, id: int) -> str:
-    """Return the URL of the message's page, or of the list if the list no longer has it."""
-    if model_admin.get_object(request, str(id)) is not None:
-        return model_admin.url("change", id)
-    return model_admin.url("changelist")

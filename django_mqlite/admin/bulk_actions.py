@@ -30,8 +30,9 @@ from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
 from ..verbs.support.base import BATCH
 from ..verbs.support.references import format_ids
-from .actions import Action, Options, confirmation, is_confirmed, is_permitted, report, warn_of_kept
-from .base import BaseAdmin
+from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
+from .actions import Action, Options, is_permitted
+from .model_admin import BaseAdmin
 
 MAX_SECONDS = 2.0
 """Seconds that the batches of one request may take, so that the user sees progress and can stop."""

@@ -10,7 +10,7 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
 from ..timing import EPOCH, moment
-from ..types import PeriodTally
+from ..types import PeriodTally, QueueOverview
 
 BARS = 20
 BAR_WIDTH = 5
@@ -93,6 +93,18 @@ GRID = """<path class="grid" d="M{left} {y}h{width}"/>\
 BAR = """<g class="bar"><title>{title}</title><rect class="hover" x="{x}" y="{top}" width="{step}"\
  height="{full}"/><rect class="done" x="{x}" y="{done_y}" width="{width}" height="{done}"/>\
 <rect class="failed" x="{x}" y="{failed_y}" width="{width}" height="{failed}"/></g>"""
+
+
+def hour_chart(overview: QueueOverview) -> str:
+    """Return a chart of the last hour by minute."""
+    unit = gettext("Deliveries per minute")
+    return chart(overview.minutes, unit=unit, tick_minutes=10)
+
+
+def day_chart(overview: QueueOverview) -> str:
+    """Return a chart of the last day by half-hour."""
+    unit = gettext("Deliveries per half-hour")
+    return chart(overview.half_hours, unit=unit, tick_minutes=180)
 
 
 def chart(periods: Sequence[PeriodTally], *, unit: str, tick_minutes: int) -> SafeString:

@@ -13,8 +13,14 @@ from ..exceptions import QueueNotFound
 from ..models import DeadLetter, Message
 from ..types import State
 from ..utils.validation import clamped
-from .base import ErrorClassFilter, GroupFilter, QueueFilter, ReasonFilter
-from .filters import DiedSinceFilter, DiedUntilFilter
+from .filters import (
+    DiedSinceFilter,
+    DiedUntilFilter,
+    ErrorClassFilter,
+    GroupFilter,
+    QueueFilter,
+    ReasonFilter,
+)
 from .formatting import shortened
 from .messages import BaseMessageAdmin
 

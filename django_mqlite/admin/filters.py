@@ -1,30 +1,128 @@
-"""Filters of the lists of messages: by time, by worker, and by a text in their contents."""
+"""Filters of the lists of messages: by queue, state, group, error, time, worker and contents."""
 
 import re
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from typing import Any
+from typing import Any, cast
 
+from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import PAGE_VAR, ChangeList
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.dateparse import parse_datetime
+from django.utils.text import format_lazy
 from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from .. import timing
+from ..formatting import STATES, state_label
 from ..models import Message
+from ..task_facts import STATUSES
 from ..timing import moment
 from ..types import State
-from .base import TextFilter
+from ..verbs.find import BLOCKED, PARTS, RETRYING
 from .bulk_actions import selects_all
+from .model_admin import BaseAdmin
 
 CONTAINS = "contains"
 """The parameter of the filter by contents, which no query set applies."""
 
 RELATIVE = re.compile(r"([0-9]{1,4})([mhd])")
 UNITS = {"m": "minutes", "h": "hours", "d": "days"}
+
+
+PART_LABELS = {RETRYING: _("retrying"), BLOCKED: _("blocked")}
+
+
+class QueueFilter(admin.SimpleListFilter):
+    """Filter by queue; the choices come from the queues, without DISTINCT over the messages."""
+
+    title = _("queue")
+    parameter_name = "queue"
+
+    def lookups(
+        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
+    ) -> list[tuple[str, str]]:
+        names = cast("BaseAdmin", model_admin).queue_names(request)
+        return [(name, name) for name in names]
+
+    def has_output(self) -> bool:
+        return True  # even with a single queue, so that links to the list show their filter
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+        return queryset.filter(queue=self.value()) if self.value() else queryset
+
+
+class StateFilter(admin.SimpleListFilter):
+    """Filter by state, shown with the task status that corresponds to it, or by a part of one."""
+
+    title = _("state")
+    parameter_name = "state"
+
+    def lookups(
+        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
+    ) -> list[tuple[str, Any]]:
+        states = [
+            (state.value, format_lazy("{} ({})", STATES[state], STATUSES[state])) for state in State
+        ]
+        return [*states, *PART_LABELS.items()]
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+        state = self.value() or ""
+        if state in PARTS:
+            return queryset.filter(PARTS[state].condition, state=PARTS[state].state)
+        return queryset.filter(state=state) if state else queryset
+
+    @staticmethod
+    def label_of(value: str) -> str:
+        return str(PART_LABELS[value]) if value in PART_LABELS else state_label(value)
+
+
+class TextFilter(admin.SimpleListFilter):
+    """Filter by the exact text that the user types."""
+
+    template = "admin/django_mqlite/text_filter.html"
+    input_type = "text"
+    column: str
+
+    def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[Any]:
+        return []
+
+    def has_output(self) -> bool:
+        return True
+
+    def choices(self, changelist: ChangeList) -> Iterator[Any]:
+        """Yield the context of the form, which keeps the other filters of the list."""
+        excluded = (self.parameter_name, PAGE_VAR)
+        yield {
+            "name": self.parameter_name,
+            "type": self.input_type,
+            "value": self.value() or "",
+            "others": [item for item in changelist.params.items() if item[0] not in excluded],
+            "without": changelist.get_query_string(remove=[str(self.parameter_name)]),
+        }
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+        return queryset.filter(**{self.column: self.value()}) if self.value() else queryset
+
+
+class GroupFilter(TextFilter):
+    title = _("group")
+    parameter_name = "group"
+    column = "group_id"
+
+
+class ReasonFilter(TextFilter):
+    title = _("reason")
+    parameter_name = "reason"
+    column = "dead_letter_reason"
+
+
+class ErrorClassFilter(TextFilter):
+    title = _("error class")
+    parameter_name = "error_class"
+    column = "error_class"
 
 
 def read_time(text: str | None) -> datetime | None:

@@ -22,7 +22,7 @@ from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
 from ..verbs.keys import checked_patterns
-from .base import BaseAdmin, log, nothing_changed
+from .model_admin import BaseAdmin, log, nothing_changed
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
 MAX_DAYS = 36_500

@@ -19,9 +19,7 @@ from ..task_facts import NotATask, is_task, task_facts
 from ..timing import epoch_ms
 from ..types import State
 from ..utils.error_text import stored_failures
-from .actions import ACTIONS, offered_actions
-from .base import BaseAdmin
-from .content import ContentView, content_of
+from .actions import ACTIONS
 from .formatting import (
     failed_deliveries,
     preformatted,
@@ -30,7 +28,10 @@ from .formatting import (
     time_with_age,
     with_links,
 )
-from .forms import EDIT_PERMISSION, may_edit
+from .message_content import ContentView, content_of
+from .message_forms import EDIT_PERMISSION, may_edit
+from .model_admin import BaseAdmin
+from .single_actions import offered_actions
 
 TASK = (_("Task"), ("task_call", "task_status", "task_attempts"), "")
 FACTS = "mqlite-facts"

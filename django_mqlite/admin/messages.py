@@ -21,21 +21,25 @@ from ..models import Message
 from ..types import Page
 from ..utils.validation import MAX_INTEGER, clamped
 from ..verbs.find import PARTS, RETRYING
-from .actions import ACTIONS, MESSAGE_ACTIONS, Action, act_on_message, is_permitted
-from .base import ErrorClassFilter, GroupFilter, QueueFilter, StateFilter
+from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
 from .bulk_actions import act_on_many
-from .columns import MessageColumns
-from .content import content_of, has_masks
 from .filters import (
     CONTAINS,
     ContentsFilter,
     EnqueuedSinceFilter,
     EnqueuedUntilFilter,
+    ErrorClassFilter,
+    GroupFilter,
+    QueueFilter,
+    StateFilter,
     WorkerFilter,
     read_time,
 )
-from .forms import enqueue, may_enqueue, redrive_edited
+from .message_columns import MessageColumns
+from .message_content import content_of, has_masks
+from .message_forms import enqueue, may_enqueue, redrive_edited
 from .message_page import sequence_number
+from .single_actions import act_on_message
 
 LAST_CHARACTER = "\U0010ffff"
 

@@ -16,9 +16,9 @@ from ..formatting import state_label
 from ..models import Schedule
 from ..transactions import write_transaction
 from ..types import Explanation, ScheduleStatus
-from .base import BaseAdmin, log, nothing_changed
-from .content import has_masks
 from .formatting import printable
+from .message_content import has_masks
+from .model_admin import BaseAdmin, log, nothing_changed
 
 KEY_PREFIX = "schedule:"
 """The beginning of the keys of the records of schedules."""

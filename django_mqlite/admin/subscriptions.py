@@ -21,10 +21,10 @@ from ..models import Subscription
 from ..utils.validation import checked_name
 from ..verbs.match_counts import match_counts
 from ..verbs.topic_filters import check_filter, evaluate, filter_variables
-from .base import BaseAdmin
 from .charts import grouped
 from .formatting import shortened
-from .forms import PropertiesField
+from .message_forms import PropertiesField
+from .model_admin import BaseAdmin
 
 TRY_BUTTON = "_try"
 """The name of the button that tries the filter without saving."""

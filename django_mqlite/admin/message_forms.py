@@ -18,8 +18,8 @@ from ..message import is_json, is_text
 from ..models import DeadLetter, Message, Subscription
 from ..transactions import write_transaction
 from ..types import State
-from .base import BaseAdmin, log
-from .content import content_of
+from .message_content import content_of
+from .model_admin import BaseAdmin, log
 
 EDIT_PERMISSION = "redrive_edited_message"
 

@@ -19,8 +19,8 @@ from ..models import Message
 from ..timing import epoch_ms
 from ..types import State
 from ..verbs.find import PARTS, LastErrorText
-from .content import content_of
 from .formatting import printable, shortened
+from .message_content import content_of
 from .message_page import MessagePage
 
 EMPTY = "–"

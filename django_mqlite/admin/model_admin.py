@@ -1,6 +1,6 @@
-"""Base of the admin pages: lists without counts, filters, permissions and the admin log."""
+"""Base of the admin pages: paged lists without counts, errors of forms, and the admin log."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, cast
 
 import django
@@ -9,21 +9,16 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME, ActionForm
 from django.contrib.admin.models import LogEntry
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import PAGE_VAR, ChangeList
-from django.core.exceptions import BadRequest, EmptyResultSet, ValidationError
+from django.core.exceptions import BadRequest, ValidationError
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
 from django.urls import reverse
-from django.utils.text import format_lazy
 from django.utils.translation import gettext
-from django.utils.translation import gettext_lazy as _
 
-from ..formatting import STATES, state_label
-from ..models import Queue
-from ..task_facts import STATUSES
-from ..types import Page, State
+from ..types import Page
 from ..utils.validation import clamped
-from ..verbs.find import BLOCKED, PARTS, RETRYING
+from .permissions import RestrictedAdmin
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
@@ -77,7 +72,7 @@ class ThemedActionForm(ActionForm):
         self.fields["action"].widget.attrs["x-model"] = "action"
 
 
-class BaseAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
+class BaseAdmin(RestrictedAdmin):
     """Read-only pages: rows change only through the verbs of the managers."""
 
     class Media:
@@ -92,23 +87,6 @@ class BaseAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
     show_facets = admin.ShowFacets.NEVER
     reported_errors: tuple[type[Exception], ...] = ()
     """Errors from saving a form that are reported to the user instead of being raised."""
-
-    def has_add_permission(self, request: HttpRequest) -> bool:
-        return False
-
-    def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        return False
-
-    def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        return False
-
-    def has_view_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        """Require the view permission; Django would also accept the change permission."""
-        return self.holds(request, f"view_{self.opts.model_name}")
-
-    def holds(self, request: HttpRequest, codename: str) -> bool:
-        """Return True if the user has this permission of the app."""
-        return request.user.has_perm(f"{self.opts.app_label}.{codename}")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[ChangeList]:
         return UncountedChangeList
@@ -163,47 +141,6 @@ class BaseAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         """Return the name of the form field that caused one of `reported_errors`, or None."""
         return None
 
-    def every_row(self) -> QuerySet[Any]:
-        """Return the rows that get_queryset() returns unless the project restricts them."""
-        rows: QuerySet[Any] = self.model.objects.all()
-        return rows
-
-    def is_restricted(self, request: HttpRequest) -> bool:
-        """Return whether the project's get_queryset() may leave out rows, such as other tenants'.
-
-        It may if it reads the ids with another SQL statement than that of every row.
-        """
-        try:
-            return _select_ids(self.get_queryset(request)) != _select_ids(self.every_row())
-        except EmptyResultSet:
-            return True
-
-    @property
-    def checks_each_row(self) -> bool:
-        """True if the project overrides has_view_permission(), which may then hide any row."""
-        return _checks_each_row(self)
-
-    def hides_rows(self, request: HttpRequest) -> bool:
-        """Return whether the project may hide rows, so that totals would reveal them."""
-        return self.checks_each_row or self.is_restricted(request)
-
-    def visible_rows(self, request: HttpRequest, model: Any) -> list[Any]:
-        """Return the rows that the site's admin of a small model does not hide from the user.
-
-        The permission to view that model is needed only if the project checks it for each row.
-        """
-        if not self.admin_site.is_registered(model):
-            return list(model.objects.all())
-        other = self.admin_site.get_model_admin(model)
-        rows = other.get_queryset(request)
-        if not _checks_each_row(other):
-            return list(rows)
-        return [row for row in rows if other.has_view_permission(request, row)]
-
-    def queue_names(self, request: HttpRequest) -> list[str]:
-        """Return the names of the queues that the site's admin of queues shows to the user."""
-        return sorted(queue.name for queue in self.visible_rows(request, Queue))
-
     def find(self, request: HttpRequest, queryset: QuerySet[Any], position: str | None) -> Page:
         """Return the ids of the page at `position`; raise ValueError for an invalid position."""
         start = int(position or 0)
@@ -249,115 +186,8 @@ class BaseAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         )
 
 
-def _checks_each_row(model_admin: Any) -> bool:
-    method = getattr(model_admin.has_view_permission, "__func__", None)
-    return method not in (BaseAdmin.has_view_permission, admin.ModelAdmin.has_view_permission)
-
-
-def _select_ids(rows: QuerySet[Any]) -> tuple[str, tuple[Any, ...]]:
-    """Return the statement that selects the ids of these rows, without an order."""
-    query: Any = rows.values("pk").query
-    if not query.is_sliced:
-        query.clear_ordering(force=True)
-    statement, values = query.sql_with_params()
-    return statement, values
-
-
 def nothing_changed(error: Exception) -> str:
     return gettext("Nothing was changed: %(error)s") % {"error": error}
-
-
-PART_LABELS = {RETRYING: _("retrying"), BLOCKED: _("blocked")}
-
-
-class QueueFilter(admin.SimpleListFilter):
-    """Filter by queue; the choices come from the queues, without DISTINCT over the messages."""
-
-    title = _("queue")
-    parameter_name = "queue"
-
-    def lookups(
-        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
-    ) -> list[tuple[str, str]]:
-        names = cast("BaseAdmin", model_admin).queue_names(request)
-        return [(name, name) for name in names]
-
-    def has_output(self) -> bool:
-        return True  # even with a single queue, so that links to the list show their filter
-
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
-        return queryset.filter(queue=self.value()) if self.value() else queryset
-
-
-class StateFilter(admin.SimpleListFilter):
-    """Filter by state, shown with the task status that corresponds to it, or by a part of one."""
-
-    title = _("state")
-    parameter_name = "state"
-
-    def lookups(
-        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
-    ) -> list[tuple[str, Any]]:
-        states = [
-            (state.value, format_lazy("{} ({})", STATES[state], STATUSES[state])) for state in State
-        ]
-        return [*states, *PART_LABELS.items()]
-
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
-        state = self.value() or ""
-        if state in PARTS:
-            return queryset.filter(PARTS[state].condition, state=PARTS[state].state)
-        return queryset.filter(state=state) if state else queryset
-
-    @staticmethod
-    def label_of(value: str) -> str:
-        return str(PART_LABELS[value]) if value in PART_LABELS else state_label(value)
-
-
-class TextFilter(admin.SimpleListFilter):
-    """Filter by the exact text that the user types."""
-
-    template = "admin/django_mqlite/text_filter.html"
-    input_type = "text"
-    column: str
-
-    def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[Any]:
-        return []
-
-    def has_output(self) -> bool:
-        return True
-
-    def choices(self, changelist: ChangeList) -> Iterator[Any]:
-        """Yield the context of the form, which keeps the other filters of the list."""
-        excluded = (self.parameter_name, PAGE_VAR)
-        yield {
-            "name": self.parameter_name,
-            "type": self.input_type,
-            "value": self.value() or "",
-            "others": [item for item in changelist.params.items() if item[0] not in excluded],
-            "without": changelist.get_query_string(remove=[str(self.parameter_name)]),
-        }
-
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
-        return queryset.filter(**{self.column: self.value()}) if self.value() else queryset
-
-
-class GroupFilter(TextFilter):
-    title = _("group")
-    parameter_name = "group"
-    column = "group_id"
-
-
-class ReasonFilter(TextFilter):
-    title = _("reason")
-    parameter_name = "reason"
-    column = "dead_letter_reason"
-
-
-class ErrorClassFilter(TextFilter):
-    title = _("error class")
-    parameter_name = "error_class"
-    column = "error_class"
 
 
 def log(request: HttpRequest, objects: Sequence[Model], action_flag: int, text: str) -> None:

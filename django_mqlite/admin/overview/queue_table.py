@@ -1,0 +1,234 @@
+"""The table of queues: the status and the figures of each queue."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from django.utils.html import format_html, format_html_join
+from django.utils.translation import gettext
+
+from ...formatting import format_duration, state_label
+from ...types import DeliveryTimes, QueueOverview, State
+from ...verbs.find import BLOCKED, RETRYING
+from ...verbs.health import LATE, STUCK, UNSERVED
+from ..charts import grouped, sparkline
+from .situation import ALARM, PLAIN, QUIET, WARNING, Fact, Situation, Urls
+
+UNITS = (86_400_000, 3_600_000, 60_000, 1_000)
+
+
+class Figure(NamedTuple):
+    """A cell: a value, where it leads to, a second line, and the CSS classes of both."""
+
+    value: str
+    note: str = ""
+    level: str = PLAIN
+    note_level: str = QUIET
+    url: str = ""
+    note_url: str = ""
+    column: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Row:
+    """A queue in the table."""
+
+    name: str
+    paused: bool
+    url: str
+    status: Fact
+    figures: Sequence[Figure]
+    chart: str
+    deliveries: str
+
+    @property
+    def has_problem(self) -> bool:
+        """True if something in the row is colored."""
+        levels = {self.status.level}
+        levels.update(*((figure.level, figure.note_level) for figure in self.figures))
+        return bool(levels & {ALARM, WARNING})
+
+
+def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> Row:
+    """Return the row of a queue."""
+    name = overview.stats.queue
+    has_deliveries = overview.completed or overview.failed
+    return Row(
+        name=name,
+        paused=overview.stats.paused,
+        url=urls.queue.replace("QUEUE", name),
+        status=status_of(overview, situation, urls),
+        figures=figures_of(overview, situation, urls),
+        chart=sparkline(overview.minutes) if has_deliveries else "",
+        deliveries=_short_totals(overview) if has_deliveries else "",
+    )
+
+
+def _short_totals(overview: QueueOverview) -> str:
+    return gettext("%(completed)s, %(failed)s failed") % {
+        "completed": grouped(overview.completed),
+        "failed": grouped(overview.failed),
+    }
+
+
+def status_of(overview: QueueOverview, situation: Situation, urls: Urls) -> Fact:
+    """Return the condition of a queue, with the reason for it."""
+    name = overview.stats.queue
+    label, level = _condition(overview, situation.problems_of(name))
+    details = [*_behind(overview, situation.now, urls), *limits_of(overview)]
+    if name in situation.health.silent_subscriptions:
+        level = level if level == ALARM else WARNING
+        details.append(
+            _linked(
+                gettext("receives nothing: check its filter"),
+                urls.subscription and urls.subscription.replace("QUEUE", name),
+            )
+        )
+    texts = format_html_join(" · ", "{}", [(text,) for text in (label, *details)])
+    return Fact(texts, level)
+
+
+def _linked(text: str, url: str) -> str:
+    return format_html('<a href="{}">{}</a>', url, text) if url else text
+
+
+def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
+    is_due = overview.stats.due_since_ms is not None
+    conditions = [
+        (overview.stats.paused, gettext("paused"), WARNING),
+        (UNSERVED in problems, gettext("no worker"), ALARM),
+        (STUCK in problems, gettext("stuck"), ALARM),
+        (overview.is_busy, gettext("all slots busy"), ALARM if LATE in problems else WARNING),
+        (is_due and overview.stats.limits.room == 0, gettext("at its limit"), WARNING),
+        (LATE in problems, gettext("late"), ALARM),
+        (overview.workers > 0, gettext("running"), PLAIN),
+        (is_due, gettext("no worker"), WARNING),
+    ]
+    return next(
+        ((label, level) for applies, label, level in conditions if applies),
+        (gettext("no worker"), QUIET),
+    )
+
+
+def _behind(overview: QueueOverview, now: int, urls: Urls) -> Iterable[str]:
+    """Return what the oldest blocked message waits for, with a link to it."""
+    head = overview.head
+    if head is None:
+        return
+    state = state_label(head.state)
+    if head.state == State.SCHEDULED and head.visible_at_ms > now:
+        due = format_duration(head.visible_at_ms - now)
+        state = gettext("%(state)s, in %(time)s") % {"state": state, "time": due}
+    message = _linked(f"#{head.id}", urls.messages and f"{urls.messages}{head.id}/change/")
+    blocked = gettext("%(count)s behind") % {"count": grouped(overview.stats.blocked)}
+    blocked = _linked(blocked, urls.of_messages(queue=overview.stats.queue, state=BLOCKED))
+    yield format_html("{} {} ({})", blocked, message, state)
+
+
+def limits_of(overview: QueueOverview) -> list[str]:
+    """Return the queue's limits with their use."""
+    limits = overview.stats.limits
+    texts = []
+    if limits.max_in_flight:
+        texts.append(
+            gettext("%(count)s of %(limit)s in flight")
+            % {"count": grouped(limits.in_flight), "limit": grouped(limits.max_in_flight)}
+        )
+    if limits.bucket is not None:
+        texts.append(
+            gettext("%(rate)s, %(tokens)s left")
+            % {"rate": limits.bucket.rate, "tokens": grouped(limits.bucket.tokens)}
+        )
+    return texts
+
+
+def figures_of(overview: QueueOverview, situation: Situation, urls: Urls) -> list[Figure]:
+    """Return the figures of a queue, in the order of the columns."""
+    stats = overview.stats
+    problems = situation.problems_of(stats.queue)
+
+    def count(
+        state: State,
+        note: str = "",
+        note_level: str = QUIET,
+        *,
+        note_url: str = "",
+        column: str = "",
+    ) -> Figure:
+        number = stats.counts[state]
+        return Figure(
+            value=grouped(number),
+            level=PLAIN if number else QUIET,
+            note=note,
+            note_level=note_level,
+            url=urls.of_messages(queue=stats.queue, state=state.value) if number else "",
+            note_url=note_url,
+            column=column,
+        )
+
+    return [
+        count(State.ACTIVE, *_due_for(overview, problems, situation.now)),
+        count(State.LOCKED, *_slots(overview)),
+        count(
+            State.SCHEDULED,
+            *_noted(gettext("%(count)s retrying"), stats.retrying, WARNING),
+            note_url=urls.of_messages(queue=stats.queue, state=RETRYING),
+        ),
+        count(State.DEFERRED, column="wide"),
+        count(
+            State.DEAD_LETTERED,
+            *_noted(gettext("%(count)s last hour"), stats.recent_dead_letters, ALARM),
+            note_url=urls.of_recent_dead_letters(queue=stats.queue),
+        ),
+        count(State.COMPLETED, column="wide"),
+        _times(overview),
+    ]
+
+
+def _noted(text: str, count: int, level: str) -> tuple[str, str]:
+    return (text % {"count": grouped(count)}, level) if count else ("", QUIET)
+
+
+def _due_for(overview: QueueOverview, problems: set[str], now: int) -> tuple[str, str]:
+    if overview.stats.due_since_ms is None:
+        return "", QUIET
+    age = _rough(max(0, now - overview.stats.due_since_ms))
+    level = ALARM if problems & {UNSERVED, LATE} else QUIET
+    return gettext("for %(time)s") % {"time": age}, level
+
+
+def _rough(ms: int) -> str:
+    """Return a duration in its largest unit."""
+    return format_duration(next((ms - ms % unit for unit in UNITS if ms >= unit), ms))
+
+
+def _slots(overview: QueueOverview) -> tuple[str, str]:
+    if not overview.slots:
+        return "", QUIET
+    words = {"busy": grouped(overview.busy), "slots": grouped(overview.slots)}
+    level = WARNING if overview.is_busy else QUIET
+    return gettext("%(busy)s/%(slots)s slots") % words, level
+
+
+def _times(overview: QueueOverview) -> Figure:
+    if overview.run is None or overview.wait is None:
+        return Figure("–", level=QUIET, column="wide")
+    words = {"wait": _precise(overview.wait.median_ms), "run": _precise(overview.run.median_ms)}
+    return Figure(
+        gettext("wait %(wait)s") % words, note=gettext("run %(run)s") % words, column="wide"
+    )
+
+
+def time_rows(overview: QueueOverview) -> list[tuple[str, str, str]]:
+    """Return a label, the median and the 95th percentile for the wait time and the run time."""
+    rows = ((gettext("Wait time"), overview.wait), (gettext("Run time"), overview.run))
+    return [(label, *_percentiles(times)) for label, times in rows if times is not None]
+
+
+def _percentiles(times: DeliveryTimes) -> tuple[str, str]:
+    return _precise(times.median_ms), _precise(times.p95_ms)
+
+
+def _precise(ms: int) -> str:
+    """Return a duration in milliseconds if it is below a second."""
+    return gettext("%(count)s ms") % {"count": ms} if ms < 1_000 else format_duration(ms)

@@ -1,0 +1,93 @@
+"""The data of the overview: the queues that a user may view, their health and their workers."""
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from django.utils.http import urlencode
+
+from ... import timing
+from ...exceptions import QueueNotFound
+from ...models import Queue
+from ...types import QueueOverview, WorkerRecord
+from ...verbs.health import Health, health_of
+from ...verbs.workers import dead_workers, registered_workers, split_by_life
+
+ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
+"""The CSS classes of a figure, from the worst."""
+
+
+class Fact(NamedTuple):
+    """A part of the status line, and where it leads to."""
+
+    text: str
+    level: str
+    url: str = ""
+
+
+class Urls(NamedTuple):
+    """The pages that the figures lead to; "" for those that the user may not view."""
+
+    messages: str
+    dead_letters: str
+    subscription: str
+    schedules: str
+    queue: str
+
+    def of_messages(self, **filters: str) -> str:
+        """Return the list of messages with these filters, or ""."""
+        return f"{self.messages}?{urlencode(filters)}" if self.messages else ""
+
+    def of_recent_dead_letters(self, **filters: str) -> str:
+        query = urlencode({**filters, "since": "1h"})
+        return f"{self.dead_letters}?{query}" if self.dead_letters else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Situation:
+    """The queues that a user may view, with their health and their workers."""
+
+    overviews: Sequence[QueueOverview]
+    health: Health
+    workers: Sequence[WorkerRecord]
+    """The registered workers, of which some may be gone."""
+    dead: Sequence[WorkerRecord]
+    """The workers that died in the last hour."""
+    now: int
+
+    @classmethod
+    def read(cls, names: Collection[str], *, restricted: bool) -> "Situation":
+        """Return the situation of these queues.
+
+        `restricted`: show nothing of other queues, and only the workers that serve one of these.
+        """
+        using = Queue.objects.database
+        workers = registered_workers(using)
+        live, _lost = split_by_life(workers)
+        dead = dead_workers(using, workers)
+        try:
+            counted = Queue.objects.overview(live, queue=min(names) if len(names) == 1 else None)
+        except QueueNotFound:  # it has just been deleted
+            counted = []
+        overviews = [row for row in counted if row.stats.queue in names]
+        if restricted:
+            workers, dead = _within(workers, names), _within(dead, names)
+        health = health_of(overviews, workers, using=using, dead=dead)
+        if restricted:
+            health = replace(health, schedule_problems=(), paused_schedules=())
+        return cls(
+            overviews=overviews, health=health, workers=workers, dead=dead, now=timing.now_ms()
+        )
+
+    def problems_of(self, queue: str) -> set[str]:
+        """Return the codes of the queue's problems."""
+        return {problem.code for problem in self.health.queue_problems if problem.queue == queue}
+
+
+def _within(workers: Iterable[WorkerRecord], names: Collection[str]) -> list[WorkerRecord]:
+    """Return the workers that serve one of these queues, without their other queues."""
+    return [
+        replace(worker, queues=queues)
+        for worker in workers
+        if (queues := tuple(queue for queue in worker.queues if queue in names))
+    ]

@@ -1,0 +1,86 @@
+"""The permissions of the admin pages, and the rows that a project's subclasses hide."""
+
+from typing import Any
+
+from django.contrib import admin
+from django.core.exceptions import EmptyResultSet
+from django.db.models import QuerySet
+from django.http import HttpRequest
+
+from ..models import Queue
+
+
+class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
+    """An admin that only shows rows, and only those that the project does not hide."""
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return False
+
+    def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+        return False
+
+    def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+        return False
+
+    def has_view_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+        """Require the view permission; Django would also accept the change permission."""
+        return self.holds(request, f"view_{self.opts.model_name}")
+
+    def holds(self, request: HttpRequest, codename: str) -> bool:
+        """Return True if the user has this permission of the app."""
+        return request.user.has_perm(f"{self.opts.app_label}.{codename}")
+
+    def every_row(self) -> QuerySet[Any]:
+        """Return the rows that get_queryset() returns unless the project restricts them."""
+        rows: QuerySet[Any] = self.model.objects.all()
+        return rows
+
+    def is_restricted(self, request: HttpRequest) -> bool:
+        """Return whether the project's get_queryset() may leave out rows, such as other tenants'.
+
+        It may if it reads the ids with another SQL statement than that of every row.
+        """
+        try:
+            return _select_ids(self.get_queryset(request)) != _select_ids(self.every_row())
+        except EmptyResultSet:
+            return True
+
+    @property
+    def checks_each_row(self) -> bool:
+        """True if the project overrides has_view_permission(), which may then hide any row."""
+        return _checks_each_row(self)
+
+    def hides_rows(self, request: HttpRequest) -> bool:
+        """Return whether the project may hide rows, so that totals would reveal them."""
+        return self.checks_each_row or self.is_restricted(request)
+
+    def visible_rows(self, request: HttpRequest, model: Any) -> list[Any]:
+        """Return the rows that the site's admin of a small model does not hide from the user.
+
+        The permission to view that model is needed only if the project checks it for each row.
+        """
+        if not self.admin_site.is_registered(model):
+            return list(model.objects.all())
+        other = self.admin_site.get_model_admin(model)
+        rows = other.get_queryset(request)
+        if not _checks_each_row(other):
+            return list(rows)
+        return [row for row in rows if other.has_view_permission(request, row)]
+
+    def queue_names(self, request: HttpRequest) -> list[str]:
+        """Return the names of the queues that the site's admin of queues shows to the user."""
+        return sorted(queue.name for queue in self.visible_rows(request, Queue))
+
+
+def _checks_each_row(model_admin: Any) -> bool:
+    method = getattr(model_admin.has_view_permission, "__func__", None)
+    return method not in (RestrictedAdmin.has_view_permission, admin.ModelAdmin.has_view_permission)
+
+
+def _select_ids(rows: QuerySet[Any]) -> tuple[str, tuple[Any, ...]]:
+    """Return the statement that selects the ids of these rows, without an order."""
+    query: Any = rows.values("pk").query
+    if not query.is_sliced:
+        query.clear_ordering(force=True)
+    statement, values = query.sql_with_params()
+    return statement, values
