@@ -27,7 +27,7 @@ from .exceptions import (
     UniqueKeyTaken,
 )
 from .message import Draft
-from .utils.deprecation import former_module
+from .utils import deprecation
 
 if typing.TYPE_CHECKING:
     from .handlers import handler
@@ -47,8 +47,8 @@ else:
         return sorted({*globals(), *__all__})
 
 
-clock = former_module("django_mqlite.clock")
-drafts = former_module("django_mqlite.drafts")
+clock = deprecation.former_module("django_mqlite.clock")
+drafts = deprecation.former_module("django_mqlite.drafts")
 
 __version__ = "0.2.0"
 
