@@ -15,6 +15,7 @@ from django.utils.module_loading import import_string
 
 from .exceptions import MqliteError, Restorable
 from .limits import read_rate
+from .message.size_limits import DEFAULT_MAX_BODY_BYTES
 from .schedules import Schedule, read_schedule
 from .timing import Duration, milliseconds
 from .types import OrderingMode, QueueConfig
@@ -69,7 +70,7 @@ class Settings:
     """
 
     queues: Mapping[str, QueueConfig] = field(default_factory=dict)
-    max_body_bytes: int = 1024 * 1024
+    max_body_bytes: int = DEFAULT_MAX_BODY_BYTES
     dlq_max_age_ms: int = -1
     dlq_max_count: int = -1
     dlq_max_bytes: int = -1

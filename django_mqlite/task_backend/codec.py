@@ -11,7 +11,7 @@ from string import Formatter
 from typing import Any
 
 from ..exceptions import MessageTooLarge
-from ..message import encode_json, hint_for
+from ..message.strict_json import encode_json, hint_for
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text, walk
 from .compat import InvalidTask

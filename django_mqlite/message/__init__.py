@@ -1,0 +1,144 @@
+"""A message's options, and the validation of a new message before any SQL runs."""
+
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from functools import partial
+from typing import Any, TypedDict, Unpack
+
+from ..exceptions import PriorityRefused
+from ..timing import Duration, epoch_ms, milliseconds
+from ..types import NewMessage
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import MAX_INTEGER, checked_integer, checked_text
+from .body_encoding import JSON, TASK, TEXT, decode, encode, encode_again, is_json, is_text
+from .size_limits import MAX_PROPERTIES, check_body_size, check_properties_size
+from .strict_json import Encoder, decode_own_json, encode_json
+from .task_properties import FROM_OUTSIDE, ORIGIN, stored_timeout_ms, timeout_ms_of
+
+__all__ = [
+    "FROM_OUTSIDE",
+    "JSON",
+    "LAST_VISIBLE_AT",
+    "MAX_PROPERTIES",
+    "ORIGIN",
+    "TASK",
+    "TEXT",
+    "Draft",
+    "MessageOptions",
+    "check_body_size",
+    "decode",
+    "decode_own_json",
+    "encode",
+    "encode_again",
+    "encode_json",
+    "is_json",
+    "is_text",
+    "new_message",
+    "stored_timeout_ms",
+    "timeout_ms_of",
+]
+
+LAST_VISIBLE_AT = 221_845_392_000_000
+"""The year 9000, so that a TTL which starts then ends within the range of datetime."""
+
+
+class MessageOptions(TypedDict, total=False):
+    """The keyword options of enqueue(); durations are timedeltas or seconds."""
+
+    delay: Duration | None
+    """Deliver the message after this delay. Cannot be combined with `visible_at`."""
+    visible_at: datetime | None
+    """Deliver the message at this time, an aware datetime."""
+    ttl: Duration | None
+    """The time to live from the delivery time; limited by the queue's."""
+    priority: int
+    """Higher priorities go first. Not allowed with `group_id` or in a `strict_fifo` queue."""
+    max_delivery_count: int | None
+    """The delivery limit; the queue's by default."""
+    message_id: str | None
+    """Your own id for the message, which is also the deduplication key."""
+    unique_key: str | None
+    """Only one unfinished message of the queue can have this key; others are not stored."""
+    correlation_id: str | None
+    """Not used by the queue."""
+    reply_to: str | None
+    """Not used by the queue."""
+    group_id: str | None
+    """Messages of a group are delivered in order, one at a time."""
+    subject: str | None
+    """A text for filters and searches."""
+    content_type: str | None
+    """Derived from the data by default; bytes have none. A str is encoded in its charset."""
+    properties: Mapping[str, str] | None
+    """Not used by the queue, except in filters. At most 64 KiB together as JSON."""
+
+
+class Draft:
+    """The data and options of one message, for enqueue_many()."""
+
+    def __init__(self, data: Any, **options: Unpack[MessageOptions]) -> None:
+        self.data = data
+        self.options = options
+
+
+def new_message(
+    queue: str,
+    data: object,
+    *,
+    max_body_bytes: int,
+    encoder: Encoder | None = None,
+    **options: Unpack[MessageOptions],
+) -> NewMessage:
+    """Validate a message; raise a ValueError or TypeError that names the argument."""
+    fields = _fields(queue, options) if options else {}
+    content_type = fields.pop("content_type", None)
+    body, default_type = encode(data, content_type, encoder)
+    check_body_size(body, max_body_bytes)
+    return NewMessage(checked_text(queue, "queue"), body, content_type or default_type, **fields)
+
+
+def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a NewMessage for the options that are set."""
+    if options.get("delay") is not None and options.get("visible_at") is not None:
+        raise ValueError("Pass either delay or visible_at, not both.")
+    if options.get("group_id") is not None and options.get("priority", 0) != 0:
+        raise PriorityRefused(queue)
+    fields = {}
+    for name, value in options.items():
+        if value is not None or name == "priority":
+            field, check = _CHECKS.get(name) or (name, checked_text)
+            fields[field] = check(value, name)
+    return fields
+
+
+def _visible_at(value: datetime, name: str) -> int:
+    if not isinstance(value, datetime):
+        raise TypeError(f"{name} must be an aware datetime, not {safe_repr(value)}")
+    at = epoch_ms(value)
+    if not 0 < at <= LAST_VISIBLE_AT:
+        raise ValueError(f"{name} must be between 1970 and the year 9000, not {value!r}")
+    return at
+
+
+def _properties(value: Mapping[str, str], name: str) -> str:
+    if not isinstance(value, Mapping):
+        raise TypeError(f"{name} must be a mapping, not {safe_repr(value)}")
+    for key, item in value.items():
+        if not isinstance(key, str) or not isinstance(item, str):
+            raise TypeError(
+                f"properties must map str to str, not {safe_repr(key)} to {safe_repr(item)}"
+            )
+    encoded = encode_json(dict(value), "properties")
+    check_properties_size(encoded)
+    return encoded
+
+
+_CHECKS: Mapping[str, tuple[str, Callable[[Any, str], Any]]] = {
+    "delay": ("delay_ms", milliseconds),
+    "visible_at": ("visible_at", _visible_at),
+    "ttl": ("ttl_ms", partial(milliseconds, minimum=1)),
+    "priority": ("priority", partial(checked_integer, minimum=-MAX_INTEGER)),
+    "max_delivery_count": ("max_delivery_count", checked_integer),
+    "properties": ("properties", _properties),
+}
+"""The field and the validation of each option that is not a string."""

@@ -1,0 +1,103 @@
+"""Encode data as a message's body, and decode a body by its content type."""
+
+import json
+import re
+from typing import Any
+
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import encode_text
+from .strict_json import Encoder, encode_json
+
+TEXT = "text/plain; charset=utf-8"
+JSON = "application/json"
+TASK = "application/vnd.django-mqlite.task+json"
+"""The content type of a task; the subject is the path of its function."""
+
+TEXT_IN_CHARSET = re.compile(
+    r"""\s*text/[^;]*;(?:.*;)?\s*charset\s*=\s*["']?([^\s"';]+)""", re.IGNORECASE
+)
+
+BINARY = (bytes, bytearray, memoryview)
+
+
+def encode(
+    data: object, content_type: str | None = None, encoder: Encoder | None = None
+) -> tuple[bytes, str | None]:
+    """Return the body and content type of `data`: bytes, str as text, other values as strict JSON.
+
+    Bytes have no content type. Text is UTF-8 unless `content_type` names another charset. Tuples
+    become arrays. `encoder` is the class of MQLITE['ENCODER'], for values that JSON cannot
+    represent. Raises ValueError (NaN, infinity, lone surrogates, circular references, characters
+    that the charset cannot encode) or TypeError (keys that are not strings, values that JSON cannot
+    represent).
+    """
+    if isinstance(data, BINARY):
+        return bytes(data), None
+    if isinstance(data, str):
+        return _encode_text(data, charset_of(content_type)), TEXT
+    return encode_json(data, "data", encoder).encode(), JSON
+
+
+def _encode_text(text: str, charset: str) -> bytes:
+    body = encode_text(text, "data")
+    if charset == "utf-8":
+        return body
+    try:
+        body = text.encode(charset)
+        is_same = body.decode(charset) == text
+    except ValueError as error:
+        raise ValueError(f"data cannot be encoded in {charset}: {safe_repr(text)}") from error
+    if not is_same:
+        raise ValueError(
+            f"data changes when it is encoded in {charset} and decoded again: {safe_repr(text)}. "
+            "Use utf-8."
+        )
+    return body
+
+
+def charset_of(content_type: str | None) -> str:
+    """Return the charset of a text's content type, by default UTF-8; ValueError if unknown."""
+    match = TEXT_IN_CHARSET.match(content_type or "")
+    charset = match[1].lower() if match else "utf-8"
+    try:
+        "".encode(charset)
+    except (LookupError, ValueError) as error:
+        raise ValueError(f"the content type {content_type!r} has an unknown charset") from error
+    return charset
+
+
+def is_json(content_type: str | None) -> bool:
+    """Return whether a body of this type is JSON."""
+    kind = (content_type or "").partition(";")[0].strip().lower()
+    return kind == JSON or kind.endswith("+json")
+
+
+def is_text(content_type: str | None) -> bool:
+    """Return whether a body of this type is text."""
+    return (content_type or "").strip().lower().startswith("text/")
+
+
+def decode(body: bytes, content_type: str | None) -> Any:
+    """Decode the body by its content type: parsed JSON, text, or the bytes themselves."""
+    if is_json(content_type):
+        return json.loads(body)
+    if is_text(content_type):
+        return body.decode(charset_of(content_type))
+    return body
+
+
+def encode_again(
+    data: object, content_type: str | None, encoder: Encoder | None = None
+) -> tuple[bytes, str | None]:
+    """Return the body and content type of `data` that replaces a body of this content type.
+
+    The content type is kept if it fits the data, for example the type of a task. Raises the errors
+    of encode().
+    """
+    body, default_type = encode(data, content_type, encoder)
+    fits = {
+        None: not (is_json(content_type) or is_text(content_type)),
+        TEXT: is_text(content_type),
+        JSON: is_json(content_type),
+    }
+    return body, (content_type if content_type and fits[default_type] else default_type)

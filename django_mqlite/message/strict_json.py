@@ -1,0 +1,101 @@
+"""JSON that decodes to the same value, with errors that name the value it cannot represent."""
+
+import json
+import re
+from typing import Any
+
+from ..utils.foreign_code import safe_repr
+from ..utils.json_walk import path_text, walk
+
+Encoder = type[json.JSONEncoder]
+
+HINTS = {
+    "tuple": "pass a list",
+    "set": "pass a list",
+    "frozenset": "pass a list",
+    "datetime": "pass .isoformat()",
+    "date": "pass .isoformat()",
+    "time": "pass .isoformat()",
+    "timedelta": "pass .total_seconds()",
+    "Decimal": "pass str(…)",
+    "UUID": "pass str(…)",
+    "bytes": "pass text, for example base64",
+    "__proxy__": "a lazy string: pass str(…) in the intended language",
+    "QuerySet": "pass the primary keys",
+    "QueryDict": "pass .dict() or dict(….lists())",
+}
+"""Advice for unsupported values, by the name of their type."""
+
+
+def hint_for(value: object) -> str:
+    """Return what to pass instead of a value that JSON cannot represent, or ""."""
+    kind = type(value)
+    if hasattr(kind, "__members__"):
+        return "; pass .value"
+    if hasattr(kind, "_meta") and hasattr(value, "pk"):
+        return "; pass .pk and load the object later"
+    hint = HINTS.get(kind.__name__)
+    return f"; {hint}" if hint else ""
+
+
+def _strict(encoder: Encoder) -> json.JSONEncoder:
+    return encoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+_PLAIN = _strict(json.JSONEncoder)
+
+CONVERTED_KEY = re.compile(r'"(?:-?[0-9][0-9.e+-]*|true|false|null)":')
+"""A key that may have been a number, a bool or None before it was encoded."""
+
+
+def encode_json(value: object, name: str, encoder: Encoder | None = None) -> str:
+    """Return `value` as compact, strict JSON; errors contain the path of the value in `name`."""
+    try:
+        text = (_PLAIN if encoder is None else _strict(encoder)).encode(value)
+        text.encode()
+    except RecursionError as error:
+        raise ValueError(f"{name} is nested too deeply for JSON") from error
+    except (TypeError, ValueError) as error:
+        _check_values(value, name, encoder)
+        raise ValueError(f"{name}: {error}") from error  # a circular reference
+    if CONVERTED_KEY.search(text):
+        _check_keys(value, name)
+    return text
+
+
+_DECODER = json.JSONDecoder()
+
+
+def decode_own_json(text: str) -> Any:
+    """Return the value of text from encode_json(), without the checks of json.loads()."""
+    return _DECODER.raw_decode(text)[0]
+
+
+def _check_keys(value: object, name: str) -> None:
+    """Raise TypeError for keys that are not strings: json.dumps would change 1 to "1"."""
+    for path, item in walk(value, once=True):
+        if isinstance(item, dict):
+            for key in item:
+                if not isinstance(key, str):
+                    where = path_text(name, path)
+                    raise TypeError(
+                        f"{where} has the key {safe_repr(key)}: keys in JSON are strings"
+                    )
+
+
+def _check_values(value: object, name: str, encoder: Encoder | None) -> None:
+    """Raise TypeError or ValueError for the first key or value that is not valid in JSON."""
+    _check_keys(value, name)
+    for path, item in walk(value, once=True):
+        if isinstance(item, list | tuple):
+            continue
+        leaf = dict.fromkeys(item) if isinstance(item, dict) else item
+        try:
+            json.dumps(leaf, cls=encoder, ensure_ascii=False, allow_nan=False).encode()
+        except (TypeError, ValueError) as error:
+            where = path_text(name, path)
+            if isinstance(item, int):
+                raise ValueError(f"{where} has too many digits: {error}") from error
+            kind = TypeError if isinstance(error, TypeError) else ValueError
+            text = f"{where} is {safe_repr(item)}, which JSON cannot represent{hint_for(item)}"
+            raise kind(text) from error

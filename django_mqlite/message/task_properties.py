@@ -1,0 +1,31 @@
+"""The properties of a task's message that workers and the broker use without the task backend."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from ..timing import MAX_DURATION_MS
+from .body_encoding import TASK
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+ORIGIN, FROM_OUTSIDE = "origin", "http"
+"""The property, and its value, with which the broker marks a task that a client has sent."""
+
+
+def stored_timeout_ms(value: object) -> int | None:
+    """Return the timeout that a task's property `timeout_ms` stores, or None if it is not valid."""
+    if (
+        not isinstance(value, str)
+        or not value.isdecimal()
+        or len(value) > len(str(MAX_DURATION_MS))
+    ):
+        return None
+    return int(value) or None
+
+
+def timeout_ms_of(message: "Message") -> int | None:
+    """Return the timeout that was stored with a task's message, or None for its queue's."""
+    if message.content_type != TASK or not isinstance(message.properties, Mapping):
+        return None
+    return stored_timeout_ms(message.properties.get("timeout_ms"))
