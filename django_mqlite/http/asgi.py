@@ -32,8 +32,11 @@ from .keys import Key
 from .limits import BULK, count_items
 from .metrics import process_counts
 from .polls import Polls
-from .sending import Postponed
-from .verbs import RECEIVE, Context, Rpc, can_send_together, send_together, wait_seconds
+from .rpcs import RECEIVE
+from .rpcs.context import Context
+from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
+from .rpcs.send import Postponed, can_send_together, send_together
+from .rpcs.services import Rpc
 from .writer import Job, Merge, Writer
 
 Scope = MutableMapping[str, Any]
@@ -319,8 +322,8 @@ class MqliteBroker:
             merge = None
 
     async def _receive(
-        self, request: wire.ReceiveRequest, context: Context, receive: Receive, authorization: bytes
-    ) -> wire.MessagesResponse:
+        self, request: ReceiveRequest, context: Context, receive: Receive, authorization: bytes
+    ) -> MessagesResponse:
         """Claim messages; if there are none, wait until there are some, or for the given time."""
         runtime = self._started()
         polls = runtime.polls
@@ -331,7 +334,7 @@ class MqliteBroker:
             while True:
                 woken = runtime.loop.create_future()
                 with polls.waiting(request.queue, partial(_finish_from_thread, woken)) as waiter:
-                    response: wire.MessagesResponse = await runtime.write(claim)
+                    response: MessagesResponse = await runtime.write(claim)
                     if response.messages or (left := ends_at - time.monotonic()) <= 0:
                         break
                     polls.watch()
@@ -402,7 +405,7 @@ def _signaled(
 
 
 def _claim_if_connected(
-    request: wire.ReceiveRequest, context: Context, disconnect: "asyncio.Future[None]"
+    request: ReceiveRequest, context: Context, disconnect: "asyncio.Future[None]"
 ) -> Any:
     """Claim, unless the client has disconnected while the request waited for the writer."""
     if disconnect.done():

@@ -15,7 +15,6 @@ from ..formatting import printable
 from ..routers import queue_alias
 from ..utils.foreign_code import get_logger
 from . import wire
-from .additions import RPCS
 from .errors import Refusal, invalid_argument, refusal_of
 from .keys import Key, Keyring, configured_keyring
 from .limits import check_items, check_json
@@ -23,8 +22,9 @@ from .metrics import process_counts, render
 from .openapi import document
 from .origins import check_origin
 from .rights import check_right
-from .verbs import RPCS as MQLITE_RPCS
-from .verbs import Context, Rpc
+from .rpcs import MQLITE_METHODS, RPCS
+from .rpcs.context import Context
+from .rpcs.services import Rpc
 
 logger = get_logger("django_mqlite.http")
 
@@ -164,7 +164,7 @@ class Broker:
             status="ok",
             auth="none" if self.keyring.is_open else "bearer",
             docs="https://github.com/mqlitehq/mqlite",
-            endpoints=list(MQLITE_RPCS),
+            endpoints=[path + name for path, names in MQLITE_METHODS.items() for name in names],
             health="/healthz",
             metrics="/metrics",
         )

@@ -8,9 +8,8 @@ import msgspec
 
 from .. import __version__
 from . import wire
-from .additions import RPCS
-from .openapi_examples import EXAMPLES
-from .verbs import Rpc
+from .rpcs import RPCS
+from .rpcs.services import SERVICES, Rpc
 
 DESCRIPTION = """\
 A durable message queue in the database of a Django project.
@@ -202,7 +201,7 @@ def _document() -> dict[str, Any]:
         },
         "servers": [{"url": "."}],
         "security": [{"accessKey": []}],
-        "tags": [{"name": name} for name in dict.fromkeys(_service_of(path) for path in RPCS)],
+        "tags": [{"name": _service_of(path)} for path in SERVICES],
         "paths": {**_other_paths(), **{path: _rpc_path(rpc) for path, rpc in RPCS.items()}},
         "components": {
             "schemas": _schemas(),
@@ -224,7 +223,7 @@ def _schemas() -> dict[str, Any]:
     kinds = {kind for rpc in RPCS.values() for kind in _kinds_of(rpc) if kind is not None}
     kinds |= {wire.ErrorBody, wire.DiscoveryCard}
     _, schemas = msgspec.json.schema_components(
-        sorted(kinds, key=lambda kind: str(kind.__name__)),
+        sorted(kinds, key=lambda kind: kind.__name__),
         ref_template="#/components/schemas/{name}",
     )
     del schemas["Message"]["additionalProperties"]  # responses may get more fields
@@ -251,11 +250,10 @@ def _adapt_for_generators(value: dict[str, Any]) -> None:
             _adapt_for_generators(inner)
 
 
-def _kinds_of(rpc: Rpc) -> tuple[Any, Any]:
+def _kinds_of(rpc: Rpc) -> tuple[type | None, type]:
     """Return the types of the request, None if it is ignored, and of the response."""
     hints = get_type_hints(rpc.run)
-    request = hints["request"]
-    return None if request is type(None) else request, hints["return"]
+    return None if rpc.decode is None else hints["request"], hints["return"]
 
 
 def _service_of(path: str) -> str:
@@ -281,12 +279,12 @@ def _rpc_path(rpc: Rpc) -> dict[str, Any]:
     }
     if request is not None:
         content = _json_content(request)
-        content["application/json"]["example"] = EXAMPLES[rpc.path]
+        content["application/json"]["example"] = rpc.example
         operation["requestBody"] = {"required": True, "content": content}
     return {"post": operation}
 
 
-def _json_content(kind: Any) -> dict[str, Any]:
+def _json_content(kind: type) -> dict[str, Any]:
     reference = {"$ref": f"#/components/schemas/{kind.__name__}"}
     return {"application/json": {"schema": reference}}
 
@@ -303,7 +301,7 @@ def _other_paths() -> dict[str, Any]:
     }
 
 
-def _get(name: str, summary: str, content: Any, *rights: str) -> dict[str, Any]:
+def _get(name: str, summary: str, content: object, *rights: str) -> dict[str, Any]:
     responses: dict[str, Any] = {"200": {"description": "Success.", "content": content}}
     if rights:
         responses["4XX"] = {"$ref": "#/components/responses/error"}

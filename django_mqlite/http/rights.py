@@ -3,6 +3,9 @@
 from collections.abc import Iterable
 from typing import Any
 
+from django.db.models import QuerySet
+
+from ..models import DeadLetter
 from ..types import Right
 from .errors import Refusal
 from .keys import Key
@@ -26,6 +29,11 @@ def denied(key: Key, right: Right, where: str) -> Refusal:
     )
 
 
+def is_listed(key: Key, name: str) -> bool:
+    """Return whether the key may see the queue in a list."""
+    return key.allows("manage", name) or key.allows("monitor", name)
+
+
 def is_reserved(content_type: str) -> bool:
     """Return whether the content type is reserved, however it is spelled."""
     return RESERVED in content_type.lower()
@@ -37,7 +45,7 @@ def check_sent_tasks(key: Key, name: str, messages: Iterable[Any]) -> None:
         check_right(key, "tasks", name)
 
 
-def check_stored_tasks(key: Key, name: str, messages: Any) -> None:
+def check_stored_tasks(key: Key, name: str, messages: QuerySet[DeadLetter]) -> None:
     """Raise Refusal if the query set contains a task, and the key may not send tasks there."""
     if not key.allows("tasks", name) and messages.filter(content_type__icontains=RESERVED).exists():
         raise denied(key, "tasks", repr(name))

@@ -31,7 +31,9 @@ from .broker import (
 from .errors import invalid_argument
 from .keys import Key
 from .polls import Polls
-from .verbs import RECEIVE, Context, wait_seconds
+from .rpcs import RECEIVE
+from .rpcs.context import Context
+from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
 
 MAX_WAIT = 5.0
 """Seconds that a request waits for messages at most."""
@@ -99,15 +101,15 @@ def _authenticate(broker: Broker, request: HttpRequest) -> Key:
 
 
 def _receive(
-    request: wire.ReceiveRequest, context: Context, authenticate: Callable[[], Key]
-) -> wire.MessagesResponse:
+    request: ReceiveRequest, context: Context, authenticate: Callable[[], Key]
+) -> MessagesResponse:
     """Claim messages; if there are none, wait until there are some, or for the given time."""
     polls = _polls()
     ends_at = time.monotonic() + min(wait_seconds(request), MAX_WAIT)
     while True:
         woken = Event()
         with polls.waiting(request.queue, woken.set) as waiter:
-            response: wire.MessagesResponse = RECEIVE.call(request, context)
+            response: MessagesResponse = RECEIVE.call(request, context)
             if response.messages or (left := ends_at - time.monotonic()) <= 0:
                 break
             polls.watch()

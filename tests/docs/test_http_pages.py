@@ -10,15 +10,16 @@ from contextlib import closing
 import pytest
 
 from django_mqlite.http import openapi, wire
-from django_mqlite.http.additions import RPCS
 from django_mqlite.http.expr.parser import translate
-from django_mqlite.http.openapi_examples import ADMIN, OWN, QUEUE
+from django_mqlite.http.rpcs import RPCS
+from django_mqlite.http.rpcs.services import SERVICES
 from tests.http.serving import TOKEN, Server, start_server
 from tests.support.pages import blocks_of, calls_of
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 from tests.support.walk import fits
 
+QUEUE, ADMIN, OWN = SERVICES
 PAGE = ROOT / "docs" / "http-api.md"
 LEASE = re.compile(r'"seq_number": (\d+), "lock_token": "5f0c…"')
 

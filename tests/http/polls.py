@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from django_mqlite.http import verbs
 from django_mqlite.http.polls import Polls, Waiter
+from django_mqlite.http.rpcs import receive
 from tests.support.waiting import wait_until
 
 ENDLESS_MS = 3_600_000
@@ -27,7 +27,7 @@ def observe_polls(patch: Callable[[Any, str, Any], None], log: Callable[[str], N
         log(f"poll of {queue} ended")
 
     patch(Polls, "waiting", logged)
-    patch(verbs, "MAX_WAIT_MS", ENDLESS_MS)
+    patch(receive, "MAX_WAIT_MS", ENDLESS_MS)
 
 
 def count_polls(server: Any, queue: str, event: str = "started") -> int:

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from django_mqlite.http.additions import RPCS
+from django_mqlite.http.rpcs import RPCS
 from django_mqlite.message import TASK
 from django_mqlite.models import AccessKey
 from tests.http.serving import lease_of

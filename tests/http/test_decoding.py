@@ -3,6 +3,9 @@
 import pytest
 
 from django_mqlite.http import wire
+from django_mqlite.http.rpcs.queues import CreateQueueRequest
+from django_mqlite.http.rpcs.send import SendRequest
+from django_mqlite.http.rpcs.topics import SubscribeRequest
 
 pytestmark = pytest.mark.rule("19.2")
 
@@ -61,7 +64,7 @@ def facts_of(request):
 
 @pytest.mark.parametrize(("body", "facts"), ACCEPTED)
 def test_lenient_body_is_decoded_as_by_go(body, facts):
-    decoded = facts_of(wire.Decoder(wire.SendRequest)(body))
+    decoded = facts_of(wire.Decoder(SendRequest)(body))
 
     assert {name: decoded[name] for name in facts} == facts
 
@@ -69,12 +72,12 @@ def test_lenient_body_is_decoded_as_by_go(body, facts):
 @pytest.mark.parametrize("body", REFUSED, ids=lambda body: repr(body[:40]))
 def test_invalid_body_is_refused(body):
     with pytest.raises(ValueError, match=r"\w"):
-        wire.Decoder(wire.SendRequest)(body)
+        wire.Decoder(SendRequest)(body)
 
 
 def test_optional_parts_may_be_null_and_in_any_case():
-    subscribe = wire.Decoder(wire.SubscribeRequest)
-    create = wire.Decoder(wire.CreateQueueRequest)
+    subscribe = wire.Decoder(SubscribeRequest)
+    create = wire.Decoder(CreateQueueRequest)
 
     assert subscribe(b'{"filter":null}').filter is None
     assert subscribe(b'{"Filter":{"EXPR":"x"}}').filter.expr == "x"
@@ -98,4 +101,4 @@ def test_some_rpcs_do_not_read_their_body(client, method):
 @pytest.mark.parametrize("body", [b"[true]", b'"YWJj="', b'"YWJj===="'])
 def test_body_that_only_python_would_decode_is_refused(body):
     with pytest.raises(ValueError, match="base64"):
-        wire.Decoder(wire.SendRequest)(b'{"messages":[{"body":%s}]}' % body)
+        wire.Decoder(SendRequest)(b'{"messages":[{"body":%s}]}' % body)

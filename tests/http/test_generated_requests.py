@@ -13,7 +13,7 @@ import pytest
 from django.db import connections
 from hypothesis import HealthCheck, Phase, given, settings
 
-from django_mqlite.http.additions import RPCS
+from django_mqlite.http.rpcs import RPCS
 from django_mqlite.models import AccessKey
 from django_mqlite.store.move import KEYS
 from django_mqlite.types import RIGHTS

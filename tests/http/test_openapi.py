@@ -3,7 +3,7 @@
 import pytest
 
 from django_mqlite.http import openapi
-from django_mqlite.http.additions import RPCS
+from django_mqlite.http.rpcs import RPCS
 
 
 @pytest.fixture

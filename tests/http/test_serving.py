@@ -329,6 +329,7 @@ def test_request_that_does_not_arrive_in_time_is_refused(serve):
 
 MISSING = {
     "msgspec": ("[http]", ["runbroker"]),
+    "msgspec+prometheus_client": ("[http]", ["runbroker"]),
     "uvicorn": ("[http]", ["runbroker"]),
     "prometheus_client": ("[metrics]", ["runbroker", "runworker", "runreaper"]),
 }
@@ -342,7 +343,7 @@ MISSING = {
 def test_command_without_its_extra_names_it(database, module, command):
     options = [] if command == "runbroker" else ["--metrics-port=9108"]
     code = (
-        f"import sys, django; sys.modules[{module!r}] = None; django.setup();"
+        f"import sys, django; sys.modules |= dict.fromkeys({module.split('+')}); django.setup();"
         "from django.core.management import execute_from_command_line;"
         f"execute_from_command_line(['manage.py', {command!r}, '--skip-checks', *{options}])"
     )

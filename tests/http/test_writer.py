@@ -13,7 +13,8 @@ from django_mqlite.http import wire
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.keys import ROOT, Keyring
-from django_mqlite.http.verbs import RPCS
+from django_mqlite.http.rpcs import RPCS
+from django_mqlite.http.rpcs.send import SendRequest
 from django_mqlite.http.writer import Job, Writer
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
@@ -174,7 +175,7 @@ def send_all(requests):
 
 
 def request(body, queue="jobs", **fields):
-    return wire.SendRequest(queue=queue, messages=[wire.Message(body=body, **fields)])
+    return SendRequest(queue=queue, messages=[wire.Message(body=body, **fields)])
 
 
 def test_concurrent_sends_share_a_statement(queue, monkeypatch):

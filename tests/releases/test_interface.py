@@ -14,8 +14,8 @@ from django.test import override_settings
 
 import django_mqlite
 from django_mqlite import conf
-from django_mqlite.http.additions import RPCS
 from django_mqlite.http.openapi import document
+from django_mqlite.http.rpcs import RPCS
 from django_mqlite.management.commands import runreaper
 from django_mqlite.sqlite3.options import with_defaults
 from django_mqlite.task_backend import MqliteBackend
