@@ -27,8 +27,6 @@ from example_project.postgresql import running_server
 NOT_SCENARIOS = {
     *(
         "__main__",
-        "bare_asgi",
-        "bare_worker",
         "floor",
         "handlers",
         "http_load",
@@ -43,10 +41,8 @@ NOT_SCENARIOS = {
 
 BY_NAME_ONLY = {
     "peers",
-    "postgresql",
     "postgresql_bloat",
     "postgresql_peers",
-    "postgresql_retention",
     "revisions",
     "slow_disk",
 }

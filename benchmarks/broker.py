@@ -1,4 +1,4 @@
-"""How many requests does the broker answer, beside a bare application on the same server?"""
+"""How many requests per second does the broker answer, on 1, 8 and 64 connections?"""
 
 import json
 import statistics
@@ -9,15 +9,14 @@ from dataclasses import asdict
 
 from benchmarks.http_load import TOKEN, Load, Result
 from benchmarks.measure import Row, spread
-from benchmarks.processes import ROOT, running_server
+from benchmarks.processes import ROOT, running_broker
 from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
 
 ROUNDS = 3
 SECONDS = 1.0
 CONNECTIONS = (1, 8, 64)
-BARE = "bare application"
-SINGLE = {BARE: ("send", 1), "Send": ("send", 1), "Receive + Complete": ("cycle", 1)}
+SINGLE = {"Send": ("send", 1), "Receive + Complete": ("cycle", 1)}
 QUIET_SEND = "Send without the access log"
 BATCHES = {"Send of 64": ("send", 64), "Receive + CompleteBatch of 64": ("cycle", 64)}
 BACKLOG = {1: 4_000, 64: 20_000}
@@ -39,7 +38,7 @@ def run() -> list[Row]:
 def measure(
     level: str, parser: str, operations: dict[str, tuple[str, int]], *, log_level: str = "NOTSET"
 ) -> Iterator[Row]:
-    """Measure every operation in rounds, beside the bare application."""
+    """Measure every operation in rounds."""
     environment = {
         "MQLITE_TOKENS": TOKEN,
         "MQLITE_BENCHMARK_SYNCHRONOUS": level,
@@ -47,15 +46,12 @@ def measure(
         "MQLITE_BENCHMARK_LOG_LEVEL": log_level,
     }
     results: dict[tuple[str, int], list[Result]] = {}
-    with (
-        running_server("django", "runbroker", "--skip-checks", **environment) as (broker, _),
-        running_server("benchmarks.bare_asgi", **environment) as (bare, _),
-    ):
+    with running_broker(**environment) as (port, _):
         for _ in range(ROUNDS):
             for connections in CONNECTIONS:
                 for name, (kind, batch) in operations.items():
                     load = Load(
-                        port=bare if name == BARE else broker,
+                        port=port,
                         kind=kind,
                         queue=queue_of(kind, batch),
                         batch=batch,
@@ -78,7 +74,7 @@ def row(name: str, connections: int, batch: int, loads: list[Result]) -> Row:
         "connections": connections,
         "requests/s": round(statistics.median(rates)),
         "spread": spread(rates),
-        "messages/s": "–" if name.startswith(BARE) else round(statistics.median(rates) * each),
+        "messages/s": round(statistics.median(rates) * each),
         "client's CPU %": round(client * 100),
     }
 

@@ -17,7 +17,7 @@ from benchmarks.http_load import TOKEN, Load
 from benchmarks.idle import cost
 from benchmarks.latency import bare_commits, measure_start
 from benchmarks.measure import Row, percentiles
-from benchmarks.processes import ROOT, running_server, wait_until
+from benchmarks.processes import ROOT, running_broker, wait_until
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
 
@@ -34,7 +34,7 @@ def run() -> list[Row]:
     rows: list[Row] = []
     with (
         bare_commits() as commit,
-        running_server("django", "runbroker", "--skip-checks", MQLITE_TOKENS=TOKEN) as (port, pid),
+        running_broker(MQLITE_TOKENS=TOKEN) as (port, pid),
     ):
         broker = psutil.Process(pid)
         for polls in POLLS:

@@ -4,9 +4,8 @@ import json
 import re
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
 
 from django.db import connection
 
@@ -41,7 +40,7 @@ class Floor:
 
     def __init__(self) -> None:
         name = connection.settings_dict["NAME"]
-        self._driver: Any = connection.Database.connect(name, isolation_level=None, timeout=5)
+        self._driver = connection.Database.connect(name, isolation_level=None, timeout=5)
         self._driver.execute("PRAGMA foreign_keys = ON")
 
     def synchronous(self, level: str) -> None:
@@ -51,7 +50,7 @@ class Floor:
         self._driver.close()
 
     @contextmanager
-    def _transaction(self) -> Any:
+    def _transaction(self) -> Iterator[None]:
         self._driver.execute("BEGIN IMMEDIATE")
         yield
         self._driver.execute("COMMIT")
@@ -83,21 +82,6 @@ class Floor:
             self._driver.execute(ENQUEUE_MANY, {**values, "bodies": b"".join(bodies)}).fetchall()
 
     def claim(self, queue: str, limit: int) -> list[BareLease]:
-        with self._transaction():
-            return self._claim(queue, limit)
-
-    def complete(self, leases: list[BareLease]) -> None:
-        with self._transaction():
-            self._complete(leases)
-
-    def settle_and_claim(self, leases: list[BareLease], queue: str, limit: int) -> list[BareLease]:
-        """Complete messages and claim up to `limit` others in one transaction, as a worker does."""
-        with self._transaction():
-            if leases:
-                self._complete(leases)
-            return self._claim(queue, limit)
-
-    def _claim(self, queue: str, limit: int) -> list[BareLease]:
         values = {
             "queue": queue,
             "now": now_ms(),
@@ -108,9 +92,11 @@ class Floor:
             "at_least": 0,
             "within_limits": False,
         }
-        return [(row[0], row[11], row[1]) for row in self._driver.execute(CLAIM, values).fetchall()]
+        with self._transaction():
+            rows = self._driver.execute(CLAIM, values).fetchall()
+            return [(row[0], row[11], row[1]) for row in rows]
 
-    def _complete(self, leases: list[BareLease]) -> None:
+    def complete(self, leases: list[BareLease]) -> None:
         now = now_ms()
         values = {
             "tokens": json.dumps({id: token for id, token, _ in leases}),
@@ -121,8 +107,9 @@ class Floor:
             "arguments": "",
             "expires_at": now + settle.RECEIPT_LIFE_MS,
         }
-        completed = self._driver.execute(COMPLETE, values).fetchall()
-        self._driver.execute(WRITE_RECEIPTS, values)
+        with self._transaction():
+            completed = self._driver.execute(COMPLETE, values).fetchall()
+            self._driver.execute(WRITE_RECEIPTS, values)
         if len(completed) != len(leases):
             raise RuntimeError(f"completed {len(completed)} messages, expected {len(leases)}")
 
@@ -132,7 +119,7 @@ def now_ms() -> int:
 
 
 @contextmanager
-def at_each_level(floor: Floor) -> Any:
+def at_each_level(floor: Floor) -> Iterator[Callable[[str], None]]:
     """Yield a function that sets `synchronous` on both connections."""
 
     def set_level(level: str) -> None:
@@ -145,8 +132,3 @@ def at_each_level(floor: Floor) -> Any:
     finally:
         set_level("FULL")
         floor.close()
-
-
-def repeated(times: int, work: Callable[[], int]) -> Callable[[], int]:
-    """Return a function that repeats `work` and returns the total number of messages."""
-    return lambda: sum(work() for _ in range(times))

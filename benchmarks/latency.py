@@ -1,17 +1,16 @@
 """How soon after a commit does an idle worker start the handler, and how long is a commit?"""
 
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from subprocess import PIPE, Popen
+from subprocess import Popen
 from threading import Event
 
 from django.db import connection, transaction
 
 from benchmarks.measure import Row, percentiles, timed
-from benchmarks.processes import ROOT, count_workers, running_worker, wait_until
+from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
 
 TIMES = 500
@@ -23,7 +22,6 @@ def run() -> list[Row]:
     return [
         {"name": f"commit to handler start, {TIMES} times", **percentiles(starts)},
         {"name": "a bare commit at FULL, measured alternately", **percentiles(commits)},
-        {"name": "the floor: commit to the end of a bare claim", **percentiles(measure_floor())},
     ]
 
 
@@ -34,16 +32,6 @@ def measure_worker(times: int) -> tuple[list[float], list[float]]:
         with bare_commits() as commit:
             pairs = [(measure_start(worker), commit()) for _ in range(times)]
     return [start for start, _ in pairs], [commit for _, commit in pairs]
-
-
-def measure_floor() -> list[float]:
-    command = [sys.executable, "-m", "benchmarks.bare_worker"]
-    with Popen(command, cwd=ROOT, stdout=PIPE, text=True) as worker:
-        try:
-            worker.stdout.readline()
-            return [measure_start(worker) for _ in range(TIMES)]
-        finally:
-            worker.terminate()
 
 
 @contextmanager

@@ -2,8 +2,7 @@
 
 from functools import partial
 
-from benchmarks.floor import repeated
-from benchmarks.measure import ROUNDS, Row, spread, timed
+from benchmarks.measure import ROUNDS, Row, repeated, spread, timed
 from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
 

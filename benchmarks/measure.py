@@ -52,6 +52,11 @@ Contender = Callable[[], int]
 """A function that does its work once and returns the number of messages."""
 
 
+def repeated(times: int, work: Contender) -> Contender:
+    """Return a function that repeats `work` and returns the total number of messages."""
+    return lambda: sum(work() for _ in range(times))
+
+
 def against_floor(name: str, ours: Contender, floor: Contender) -> Row:
     """Return the rates of both in alternating rounds: medians, spreads and the median ratio."""
     rates: dict[str, list[float]] = {"ours": [], "floor": []}

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -21,12 +21,11 @@ from tempfile import TemporaryDirectory
 
 from django.db import connection
 
-from benchmarks.claim_complete import claim_and_complete, fill
-from benchmarks.floor import Floor
+from benchmarks.limits import claim_and_complete
 from benchmarks.measure import Row, spread
 from benchmarks.peer_packages import PEERS, SCRIPTS, Peer, prepare, versions
 from benchmarks.worker import drain, drain_tasks
-from django_mqlite.models import Queue
+from django_mqlite.models import Message, Queue
 
 ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "3"))
 LEVELS = ("default", "FULL", "NORMAL")
@@ -99,7 +98,6 @@ def own_contenders() -> list[Contender]:
         "runworker, 64 threads": partial(worker, 64),
         "runworker, 8 threads, tasks with results": task_worker,
         "a loop of claim(limit=64) and complete_many()": loop,
-        "the floor of that loop": bare_loop,
     }
     version = versions(sys.executable, "django-mqlite")
     return [
@@ -129,24 +127,15 @@ def task_worker(level: str) -> Drained:
 
 
 def loop(level: str) -> Drained:
-    fill(LOOP)
+    for start in range(0, LOOP, 1_000):
+        Message.objects.enqueue_many("claim", [b"x" * 256] * min(1_000, LOOP - start))
     with connection.cursor() as cursor:
         cursor.execute(f"PRAGMA synchronous = {'FULL' if level == 'default' else level}")
         started = time.perf_counter()
-        done = sum(iter(partial(claim_and_complete, 64), 0))
+        done = sum(claim_and_complete("claim", 64) for _ in range(LOOP // 64))
         spent = time.perf_counter() - started
         cursor.execute("PRAGMA synchronous = FULL")
     return Drained(rate=done / spent)
-
-
-def bare_loop(level: str) -> Drained:
-    fill(LOOP)
-    with closing(Floor()) as floor:
-        floor.synchronous("FULL" if level == "default" else level)
-        started = time.perf_counter()
-        while leases := floor.claim("claim", 64):
-            floor.complete(leases)
-        return Drained(rate=LOOP / (time.perf_counter() - started))
 
 
 def drain_peer(peer: Peer, level: str) -> Drained:

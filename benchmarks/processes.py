@@ -40,14 +40,14 @@ def running_worker(*arguments: str, quiet: bool = True) -> Iterator[Popen[str]]:
 
 
 @contextmanager
-def running_server(module: str, *arguments: str, **environment: str) -> Iterator[tuple[int, int]]:
-    """Run a server with `--port` as its last argument; yield its port and its process id.
+def running_broker(**environment: str) -> Iterator[tuple[int, int]]:
+    """Run `manage.py runbroker`; yield its port and its process id.
 
     Its log is written as by default, to nowhere.
     """
     port = free_port()
     with Popen(
-        [sys.executable, "-m", module, *arguments, f"--port={port}"],
+        [sys.executable, "-m", "django", "runbroker", "--skip-checks", f"--port={port}"],
         cwd=ROOT,
         env={**os.environ, "MQLITE_BENCHMARK_LOG_LEVEL": "NOTSET", **environment},
         stdin=subprocess.DEVNULL,

@@ -258,7 +258,7 @@ def test_figures_of_a_busy_machine_stay_out_of_the_docs(page, monkeypatch, load,
 
 
 @pytest.mark.parametrize(
-    "name", ["enqueue", pytest.param("claim_complete", marks=pytest.mark.exhaustive)]
+    "name", ["enqueue", pytest.param("cycle", marks=pytest.mark.exhaustive)]
 )
 def test_scenario_with_a_floor_prints_only_its_table(subprocesses, name):
     process = subprocess.run(
