@@ -70,7 +70,7 @@ crash: $(INSTALLED) ## Run the tests that kill real processes, with 200 kills ea
 		-o faulthandler_timeout=0
 
 soak: $(INSTALLED) ## Run a producer and a worker for MINUTES=30, and measure their growth
-	@$(BIN)/python -m benchmarks.soak --minutes $${MINUTES:-30}
+	@$(BIN)/python -m benchmarks.workers.soak --minutes $${MINUTES:-30}
 
 screenshots: $(INSTALLED) ## Rewrite the screenshots of docs/admin.md; needs chromium
 	@MQLITE_SCREENSHOTS=docs/screenshots $(PYTEST) tests/browser

@@ -1,7 +1,8 @@
 """`python -m benchmarks list` and `python -m benchmarks run NAME… [--compare]`; `run all`.
 
-Several scenarios report a floor: the queue's own statements on the bare driver, with the same file
-and pragmas, without Django, validation or model instances. Ratios are calculated within a round.
+`enqueue` and `cycle` report a floor: the queue's own statements on the bare driver, with the same
+file and pragmas, without Django, validation or model instances.
+Ratios are calculated within a round.
 To profile a scenario, run `python -m cProfile -m benchmarks run enqueue --here`.
 """
 
@@ -10,7 +11,6 @@ import ast
 import importlib
 import json
 import os
-import pkgutil
 import subprocess
 import sys
 import time
@@ -24,25 +24,11 @@ from rich.table import Table
 import benchmarks
 from example_project.postgresql import running_server
 
-NOT_SCENARIOS = {
-    *(
-        "__main__",
-        "floor",
-        "handlers",
-        "http_load",
-        "measure",
-        "processes",
-        "settings",
-        "soak",
-    ),
-    *("peer_packages", "peer_scripts", "revision_process", "urls", "writer"),
-}
-
-
 BY_NAME_ONLY = {
     "peers",
     "postgresql_bloat",
     "postgresql_peers",
+    "postgresql_revisions",
     "revisions",
     "slow_disk",
 }
@@ -59,15 +45,15 @@ DOCS_HELP = (
 )
 
 
-def scenarios() -> list[str]:
-    modules = pkgutil.iter_modules(benchmarks.__path__)
-    return [module.name for module in modules if module.name not in NOT_SCENARIOS]
+def scenarios() -> dict[str, Path]:
+    """Return the file of each scenario by its name, without importing it."""
+    paths = sorted(Path(benchmarks.__file__).parent.glob("*/*.py"))
+    return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
 
 
-def question(name: str) -> str:
-    """Return the first line of a scenario's docstring without importing it."""
-    source = Path(benchmarks.__file__).with_name(f"{name}.py").read_text(encoding="utf-8")
-    return (ast.get_docstring(ast.parse(source)) or "").splitlines()[0]
+def question(path: Path) -> str:
+    """Return the first line of a scenario's docstring."""
+    return (ast.get_docstring(ast.parse(path.read_text(encoding="utf-8"))) or "").splitlines()[0]
 
 
 def prepare(directory: str) -> None:
@@ -133,7 +119,8 @@ def run(name: str) -> dict[str, object]:
         from benchmarks.measure import environment
 
         facts = environment()
-        return {"environment": facts, "rows": importlib.import_module(f"benchmarks.{name}").run()}
+        scenario = importlib.import_module(f"benchmarks.{scenarios()[name].parent.name}.{name}")
+        return {"environment": facts, "rows": scenario.run()}
 
 
 def run_in_subprocess(name: str) -> dict[str, object]:
@@ -197,8 +184,8 @@ def main() -> None:
     )
     arguments = parser.parse_args()
     if arguments.command == "list":
-        for name in scenarios():
-            print(f"{name:14} {question(name)}")
+        for name, path in scenarios().items():
+            print(f"{name:20} {question(path)}")
     else:
         names = expand_names(arguments.names, compare=arguments.compare)
         if arguments.here and len(names) > 1:

@@ -8,7 +8,11 @@ from django.conf import settings
 
 from django_mqlite import handler
 from django_mqlite.models import Message, Queue
-from django_mqlite.task_backend.compat import task
+
+try:
+    from django.tasks import task
+except ImportError:  # before Django 6.0
+    from django_tasks import task
 
 
 @handler("noop")

@@ -95,7 +95,7 @@ def writers(processes: int, seconds: float) -> list[dict[str, Any]]:
 
 def started_writer(seconds: float) -> Popen[str]:
     return Popen(
-        [sys.executable, "-m", "benchmarks.writer", str(seconds)],
+        [sys.executable, "-m", "benchmarks.write_lock.writer", str(seconds)],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

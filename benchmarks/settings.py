@@ -26,7 +26,7 @@ if "MQLITE_BENCHMARK_POSTGRESQL" in os.environ:
     DATABASES["default"] = {
         "ENGINE": "django.db.backends.postgresql",
         "HOST": os.environ["MQLITE_BENCHMARK_POSTGRESQL"],
-        "NAME": "postgres",
+        "NAME": os.environ.get("MQLITE_BENCHMARK_DATABASE", "postgres"),
         "USER": "mqlite",
         "CONN_MAX_AGE": None,
     }

@@ -11,9 +11,17 @@ from dataclasses import replace
 import psutil
 import pytest
 
-from benchmarks.__main__ import BY_NAME_ONLY, DOCS, expand_names, fill_docs, main, run_all
-from benchmarks.peer_packages import PEERS, SCRIPTS, prepare, pythons
-from benchmarks.peers import Contender, Drained, peer_contender, run_and_kill_children
+from benchmarks.__main__ import (
+    BY_NAME_ONLY,
+    DOCS,
+    expand_names,
+    fill_docs,
+    main,
+    run_all,
+    scenarios,
+)
+from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
+from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
@@ -47,6 +55,19 @@ def test_scenarios_in_the_docs_are_listed(listed):
 
     assert all([named, tables, rows])
     assert named | tables | rows <= listed | {"all"}
+
+
+def test_scenarios_are_cited_or_compare_revisions(listed):
+    cited = set(re.findall(r"`(\w+)`", DOCS.read_text(encoding="utf-8")))
+
+    assert listed - cited == {"revisions", "postgresql_revisions"}
+
+
+def test_scenarios_can_be_imported(subprocesses, tmp_path):
+    imports = [f"import benchmarks.{path.parent.name}.{name}" for name, path in scenarios().items()]
+    script = ["import sys, benchmarks.__main__ as main", "main.prepare(sys.argv[1])", *imports]
+
+    subprocess.run([sys.executable, "-c", "\n".join(script), tmp_path], cwd=ROOT, check=True)
 
 
 def test_scenario_all_has_no_peers_unless_compared(listed):
@@ -115,8 +136,8 @@ def making(monkeypatch, tmp_path):
             (command[-1] / "bin" / "python").touch()
         return subprocess.CompletedProcess(command, code, "", "")
 
-    monkeypatch.setattr("benchmarks.peer_packages.ENVIRONMENTS", tmp_path)
-    monkeypatch.setattr("benchmarks.peer_packages.subprocess.run", run)
+    monkeypatch.setattr("benchmarks.peers.packages.ENVIRONMENTS", tmp_path)
+    monkeypatch.setattr("benchmarks.peers.packages.subprocess.run", run)
     return made, codes
 
 
@@ -173,7 +194,7 @@ def has_ended(pid: int) -> bool:
 
 
 def test_peer_without_a_suitable_python_is_not_measured(monkeypatch, tmp_path):
-    monkeypatch.setattr("benchmarks.peer_packages.ENVIRONMENTS", tmp_path)
+    monkeypatch.setattr("benchmarks.peers.packages.ENVIRONMENTS", tmp_path)
     contender = peer_contender(replace(PEERS[0], min_python=(3, 99)))
 
     contender.measure("default")
@@ -257,9 +278,7 @@ def test_figures_of_a_busy_machine_stay_out_of_the_docs(page, monkeypatch, load,
     assert ("17" in page.read_text()) == is_written
 
 
-@pytest.mark.parametrize(
-    "name", ["enqueue", pytest.param("cycle", marks=pytest.mark.exhaustive)]
-)
+@pytest.mark.parametrize("name", ["enqueue", pytest.param("cycle", marks=pytest.mark.exhaustive)])
 def test_scenario_with_a_floor_prints_only_its_table(subprocesses, name):
     process = subprocess.run(
         [sys.executable, "-m", "benchmarks", "run", name, "--here"],
@@ -272,3 +291,18 @@ def test_scenario_with_a_floor_prints_only_its_table(subprocesses, name):
 
     assert process.stderr == ""
     assert "of floor" in process.stdout
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("name", ["revisions", "postgresql_revisions"])
+def test_revisions_compare_worker_enqueue_and_loop(subprocesses, name):
+    smallest = {"MQLITE_BENCHMARK_ROUNDS": "1", "MQLITE_BENCHMARK_BACKLOG": "50"}
+
+    table = subprocess.check_output(
+        [sys.executable, "-m", "benchmarks", "run", name],
+        cwd=ROOT,
+        env={**os.environ, **smallest, "MQLITE_BENCHMARK_BEFORE": "HEAD"},
+        text=True,
+    )
+
+    assert all(row in table for row in ("a worker", "enqueue a message", "claim and complete"))

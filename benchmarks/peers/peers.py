@@ -21,10 +21,10 @@ from tempfile import TemporaryDirectory
 
 from django.db import connection
 
-from benchmarks.limits import claim_and_complete
 from benchmarks.measure import Row, spread
-from benchmarks.peer_packages import PEERS, SCRIPTS, Peer, prepare, versions
-from benchmarks.worker import drain, drain_tasks
+from benchmarks.peers.packages import PEERS, SCRIPTS, Peer, prepare, versions
+from benchmarks.verbs.limits import claim_and_complete
+from benchmarks.workers.worker import drain, drain_tasks
 from django_mqlite.models import Message, Queue
 
 ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "3"))

@@ -2,8 +2,8 @@
 
 from functools import partial
 
-from benchmarks.floor import Floor, at_each_level
 from benchmarks.measure import Row, against_floor, repeated
+from benchmarks.verbs.floor import Floor, at_each_level
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Iterator
 from dataclasses import asdict
 
-from benchmarks.http_load import TOKEN, Load, Result
 from benchmarks.measure import Row, spread
 from benchmarks.processes import ROOT, running_broker
+from benchmarks.web.http_load import TOKEN, Load, Result
 from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
 
@@ -93,7 +93,7 @@ def queue_of(kind: str, batch: int) -> str:
 def run_load(load: Load) -> Result:
     """Run the load in a process of its own."""
     ended = subprocess.run(
-        [sys.executable, "-m", "benchmarks.http_load"],
+        [sys.executable, "-m", "benchmarks.web.http_load"],
         cwd=ROOT,
         input=json.dumps(asdict(load)),
         capture_output=True,

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import gettempdir
 
-SCRIPTS = Path(__file__).with_name("peer_scripts")
+SCRIPTS = Path(__file__).with_name("scripts")
 ENVIRONMENTS = Path(gettempdir()) / "mqlite-benchmark-peers"
 
 # Prints the versions of the given package, of Django if installed, and of Python.

@@ -5,12 +5,13 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import django_mqlite
 from benchmarks.__main__ import prepare
 
 BODY = b"x" * 256
-BACKLOG = 5_000
 
 
 def mean_us(
@@ -23,43 +24,54 @@ def mean_us(
 
 
 def operations() -> dict[str, Callable[[], float]]:
+    from django.db import connection
+
     from benchmarks.handlers import nothing
-    from benchmarks.latency import measure_worker
-    from benchmarks.worker import DRAFT, drain, drain_tasks
+    from benchmarks.verbs.limits import claim_and_complete
+    from benchmarks.workers.latency import measure_worker
+    from benchmarks.workers.worker import analyze, drain, drain_tasks
     from django_mqlite import enqueue, enqueue_many
-    from django_mqlite.models import Message, Queue
+    from django_mqlite.models import Queue
+    from django_mqlite.task_backend import Draft
 
     for queue in ("default", "enqueue", "loop", "noop", "stamp"):
         Queue.objects.create_queue(queue)
-    messages, result = Message.objects, nothing.enqueue()
+    result = nothing.enqueue()
     enqueue_one = partial(enqueue, "enqueue", BODY)
 
-    def loop() -> float:
-        enqueue_many("loop", [BODY] * 64 * 40)
-        return mean_us(lambda: messages.complete_many(messages.claim("loop", limit=64)), 40) / 64
+    def loop(limit: int, times: int) -> float:
+        enqueue_many("loop", [BODY] * limit * times)
+        analyze()
+        return mean_us(partial(claim_and_complete, "loop", limit), times) / limit
 
     def latency() -> float:
         starts, commits = measure_worker(25)
         return (statistics.median(starts) - statistics.median(commits)) * 1e3
 
-    return {
-        "a worker of 8 threads, FULL": lambda: 1e6 / drain(1, 8, "FULL", backlog=BACKLOG)[0],
-        "a worker of 8 threads, NORMAL": lambda: 1e6 / drain(1, 8, "NORMAL", backlog=BACKLOG)[0],
-        # Before other operations fill its queue.
-        "a worker of 8 threads, tasks": lambda: 1e6 / drain_tasks(8, "FULL", backlog=BACKLOG),
+    on_sqlite = {
+        "a worker of 8 threads, NORMAL": lambda: 1e6 / drain(1, 8, "NORMAL")[0],
         "commit to handler start, beyond a bare commit": latency,
+    }
+    return {
+        "a worker of 8 threads": lambda: 1e6 / drain(1, 8, "FULL")[0],
+        # Before other operations fill its queue.
+        "a worker of 8 threads, tasks": lambda: 1e6 / drain_tasks(8, "FULL"),
+        **(on_sqlite if connection.vendor == "sqlite" else {}),
         "enqueue a message": partial(mean_us, enqueue_one, 300),
         "enqueue a message, processor time": partial(mean_us, enqueue_one, 300, time.process_time),
         "enqueue a task": partial(mean_us, nothing.enqueue, 200),
         "enqueue tasks by 64": lambda: (
-            mean_us(partial(nothing.enqueue_many, [DRAFT] * 64), 10) / 64
+            mean_us(partial(nothing.enqueue_many, [Draft()] * 64), 10) / 64
         ),
         "get_result()": partial(mean_us, partial(nothing.get_result, result.id), 200),
-        "claim and complete by 64": loop,
+        "claim and complete by 1": partial(loop, 1, 200),
+        "claim and complete by 64": partial(loop, 64, 40),
     }
 
 
 if __name__ == "__main__":
+    if Path(django_mqlite.__file__).parent.parent != Path.cwd():
+        raise SystemExit(f"{django_mqlite.__file__} is not the revision in {Path.cwd()}.")
     with TemporaryDirectory(prefix="mqlite-benchmark-") as directory:
         prepare(directory)
         measures = operations()

@@ -1,7 +1,7 @@
 """A load generator for the broker: connections that each send a request after every answer.
 
 It runs in a process of its own, without Django and without an HTTP library, so that it needs less
-of the processor than the server: `python -m benchmarks.http_load` reads one Load as JSON from
+of the processor than the server: `python -m benchmarks.web.http_load` reads one Load as JSON from
 standard input, and writes a Result.
 """
 

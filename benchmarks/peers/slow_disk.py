@@ -13,9 +13,9 @@ from pathlib import Path
 from django.conf import settings
 
 from benchmarks.measure import Row
-from benchmarks.peer_packages import PEERS, Peer, prepare
-from benchmarks.peers import ROUNDS, cell, drain_peer
-from benchmarks.worker import drain, drain_tasks
+from benchmarks.peers.packages import PEERS, Peer, prepare
+from benchmarks.peers.peers import ROUNDS, cell, drain_peer
+from benchmarks.workers.worker import drain, drain_tasks
 from django_mqlite.models import Queue
 
 JOBS = {2: 200, 10: 80}

@@ -122,7 +122,7 @@ def wait_until_empty(worker: subprocess.Popen[str]) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.soak", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.workers.soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=30.0, help="duration (30)")
     parser.add_argument("--rate", type=int, default=50, help="messages per second (50)")
     parser.add_argument("--output", type=Path, help="write the result to this file as JSON")

@@ -9,9 +9,9 @@ from django.test import Client, override_settings
 from django.urls import path
 
 from benchmarks.measure import Row, percentiles, timed
-from django_mqlite.checks.sqlite import DEFERRED_READS
 from django_mqlite.models import Queue
 
+DEFERRED_READS = "django_mqlite.middleware.DeferredReadsMiddleware"
 SETUPS = {
     "without ATOMIC_REQUESTS": (False, []),
     "ATOMIC_REQUESTS": (True, []),

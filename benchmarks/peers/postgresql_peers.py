@@ -9,8 +9,8 @@ from tempfile import TemporaryDirectory
 from django.db import connection
 
 from benchmarks.measure import Row
-from benchmarks.peer_packages import SCRIPTS, Peer, prepare, versions
-from benchmarks.peers import ROUNDS, run_and_kill_children
+from benchmarks.peers.packages import SCRIPTS, Peer, prepare, versions
+from benchmarks.peers.peers import ROUNDS, run_and_kill_children
 from benchmarks.processes import ROOT
 
 PEERS = ("procrastinate", "django-ox", "dj-queue")

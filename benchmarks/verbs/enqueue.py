@@ -1,7 +1,7 @@
 """What does an enqueue cost, 1 or 64 per commit, compared with bare statements?"""
 
-from benchmarks.floor import Floor, at_each_level
 from benchmarks.measure import Row, against_floor, repeated
+from benchmarks.verbs.floor import Floor, at_each_level
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Queue
 

@@ -13,11 +13,11 @@ from threading import Event
 
 import psutil
 
-from benchmarks.http_load import TOKEN, Load
-from benchmarks.idle import cost
-from benchmarks.latency import bare_commits, measure_start
 from benchmarks.measure import Row, percentiles
 from benchmarks.processes import ROOT, running_broker, wait_until
+from benchmarks.web.http_load import TOKEN, Load
+from benchmarks.workers.idle import cost
+from benchmarks.workers.latency import bare_commits, measure_start
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
 
@@ -81,7 +81,7 @@ def waiting_polls(port: int, count: int) -> Iterator[Popen[str]]:
     """Run a client with this number of polls on the queue "stamp" inside the block."""
     load = Load(port=port, kind="poll", queue="stamp", batch=1, connections=count, seconds=600)
     with Popen(
-        [sys.executable, "-m", "benchmarks.http_load"],
+        [sys.executable, "-m", "benchmarks.web.http_load"],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

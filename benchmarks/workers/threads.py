@@ -5,7 +5,7 @@ from itertools import product
 from statistics import median
 
 from benchmarks.measure import Row
-from benchmarks.worker import drain
+from benchmarks.workers.worker import drain
 from django_mqlite.models import Queue
 
 PER_THREAD = {0: 300, 5: 100, 50: 15}

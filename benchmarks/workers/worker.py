@@ -11,21 +11,19 @@ from django.db import connection
 
 from benchmarks.measure import Row, spread
 from benchmarks.processes import count_workers, running_worker, wait_until
-from django_mqlite import task_backend
 from django_mqlite.models import Message, Queue
+from django_mqlite.task_backend import Draft
 
 BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "5000"))
 ROUNDS = 3
 SETUPS = ((1, 1), (1, 8), (1, 64), (2, 8))
 """Processes and threads of each setup."""
 
-DRAFT = getattr(task_backend, "Draft", task_backend.Call)()  # early revisions have only Call
-
 # Not through the ORM, which would take processor time from the worker.
 LEFT = """
-    SELECT 1 FROM mqlite_messages WHERE queue = :queue AND state = 'active'
+    SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
      UNION ALL
-    SELECT 1 FROM mqlite_messages WHERE queue = :queue AND state = 'locked'
+    SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
      LIMIT 1
 """
 
@@ -69,7 +67,7 @@ def drain_tasks(threads: int, synchronous: str, *, backlog: int = BACKLOG) -> fl
     """Drain a backlog of tasks, whose results are kept; return tasks per second."""
     from benchmarks.handlers import nothing  # noqa: PLC0415 - the import registers handlers
 
-    nothing.enqueue_many([DRAFT] * backlog)
+    nothing.enqueue_many([Draft()] * backlog)
     return backlog / drain_queue("default", 1, threads, synchronous)[0]
 
 
@@ -78,26 +76,41 @@ def drain_queue(name: str, processes: int, threads: int, synchronous: str) -> tu
     os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = synchronous
     queue = Queue.objects.get(name=name)
     queue.pause()
+    analyze()
     options = (f"--threads={threads}", f"--processes={processes}", f"--queues={name}")
     with running_worker(*options) as worker:
         wait_until(lambda: count_workers() == processes, worker)
         before = commits()
         started = time.perf_counter()
         queue.resume()
-        wait_until(
-            lambda: not connection.connection.execute(LEFT, {"queue": name}).fetchall(), worker
-        )
+        wait_until(lambda: is_empty(name), worker)
         spent = time.perf_counter() - started
         committed = commits() - before - 1  # without the commit of resume()
     os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = "FULL"
     return spent, committed
 
 
+def analyze() -> None:
+    """On PostgreSQL, vacuum and analyze now, so that no round depends on autovacuum's timing."""
+    if connection.vendor == "postgresql":
+        with connection.cursor() as cursor:
+            cursor.execute("VACUUM ANALYZE")
+
+
+def is_empty(queue: str) -> bool:
+    if connection.vendor == "postgresql":
+        time.sleep(0.01)  # each query takes processor time from the worker's server
+    with connection.cursor() as cursor:
+        return not cursor.execute(LEFT, {"queue": queue}).fetchall()
+
+
 def commits() -> int:
-    """Return the number of commits since the file was first opened.
+    """Return the number of commits since the file was first opened, or 0 on PostgreSQL.
 
     Another process reads it, because closing the file here would drop SQLite's locks.
     """
+    if connection.vendor == "postgresql":
+        return 0
     index = f"{connection.settings_dict['NAME']}-shm"
     header = subprocess.run(
         [sys.executable, "-c", COUNT_COMMITS, index], capture_output=True, check=True
