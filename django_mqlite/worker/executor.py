@@ -32,6 +32,7 @@ from ..transactions import is_in_transaction, leave_standby, write_transaction
 from ..types import Abandonment, Completion, HandlerResult, Outcome, State
 from ..utils.error_text import ErrorDetails, describe_error
 from ..utils.foreign_code import get_logger
+from ..verbs.settle import Settlement
 from .activity import Activity, current_activity
 from .delivery_context import DeliveryContexts, DeliveryThread, close_old_connections
 from .forks import ForkGuard, end_forked_children
@@ -76,6 +77,9 @@ class DeliveryResult:
     def settled(self) -> bool:
         """True if the handler settled the message itself, or in its atomic transaction."""
         return self.message.state != State.LOCKED
+
+    def settlement(self) -> Settlement:
+        return Settlement(self.message, self.outcome, self.error, self.details)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,7 +4,9 @@ import time
 from collections.abc import Sequence
 
 from ..models import Message
+from ..types import Abandonment
 from ..utils.error_text import is_interruption, stored_failures
+from ..verbs.settle import Settlement
 
 DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
 """The errors of a delivery whose worker died. Another machine only sees the lease expire."""
@@ -19,6 +21,13 @@ def is_suspect(message: Message) -> bool:
         return False
     failures = [error for error in stored_failures(message.errors) if not is_interruption(error)]
     return [error.get("class") in DEATHS for error in failures[-2:]] == [True, True]
+
+
+def give_back(suspect: Message) -> Settlement:
+    """Return the settlement that postpones a suspect without counting its delivery."""
+    uncounted = Abandonment(delay_ms=round(MAX_WAIT * 1_000), counts=False)
+    reason = "its worker has died twice, so it waits until it can run alone"
+    return Settlement(suspect, uncounted, reason)
 
 
 class Isolation:

@@ -139,19 +139,31 @@ class LeaseRenewer:
         self._version: int | None = None
         self._failing = False
         self._due = time.monotonic()
-        self._longest_stall = 0.0
+        self.longest_stall = 0.0
+        """The longest delay of a renewal so far, in seconds."""
+        self._stall_is_logged = False
         self._progress_at = 0
         self._thread = Thread(target=self._run, name="mqlite-lease-renewer", daemon=True)
 
     @property
-    def longest_stall(self) -> float:
-        """The longest delay of a renewal so far, in seconds."""
-        return self._longest_stall
-
-    @property
     def minimum_lease_ms(self) -> int:
         """The shortest lease, in ms, that would survive the longest stall so far."""
-        return min(round(self._longest_stall * 1_000 * LEASE_PER_STALL), MAX_MINIMUM_LEASE_MS)
+        return min(round(self.longest_stall * 1_000 * LEASE_PER_STALL), MAX_MINIMUM_LEASE_MS)
+
+    def log_stall(self, messages: Sequence[Message], at_least_ms: int) -> None:
+        """Log once that and why leases are longer than the lock_duration of their queue."""
+        if self._stall_is_logged:
+            return
+        extended = timing.MILLISECOND * at_least_ms
+        if any(message.locked_until - message.locked_at == extended for message in messages):
+            self._stall_is_logged = True
+            logger.warning(
+                "no lease was renewed for %.1f s, because a handler held the interpreter or a "
+                "transaction held the database; the minimum lease of this worker is now %.1f s. "
+                "Run such handlers with --processes, or give their queue a longer lock_duration",
+                self.longest_stall,
+                at_least_ms / 1_000,
+            )
 
     def start(self) -> None:
         self._due = time.monotonic()
@@ -206,7 +218,7 @@ class LeaseRenewer:
             self._version = None  # a new connection counts from another number
             return MAX_CHECK_INTERVAL
         self._failing = False
-        self._longest_stall = max(self._longest_stall, time.monotonic() - self._due)
+        self.longest_stall = max(self.longest_stall, time.monotonic() - self._due)
         next_renewals = [self._renew_in(message) for message in self._running_under_lease()]
         seconds = max(MIN_CHECK_INTERVAL, min([MAX_CHECK_INTERVAL, *next_renewals]))
         self._due = time.monotonic() + seconds

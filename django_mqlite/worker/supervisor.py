@@ -21,7 +21,6 @@ from ..handlers import Handler
 from ..models import Message
 from ..transactions import service_connection
 from ..utils.foreign_code import get_logger
-from ..verbs.settle import Settlement
 from ..verbs.sweeps import interrupt
 from ..verbs.workers import registered_workers, unregister
 from .database_errors import DatabaseErrors, advice
@@ -200,8 +199,7 @@ class Supervisor:
         try:
             for message in self._leases.timed_out(child.name):
                 if (result := self._executor.timed_out(message)) is not None:
-                    settlement = Settlement(message, result.outcome, result.error, result.details)
-                    messages.settle_and_claim([settlement], [], limit=0, worker=child.name)
+                    messages.settle_and_claim([result.settlement()], [], limit=0, worker=child.name)
             leases = self._leases.within_timeout(child.name)
             interrupt(self._options.using, leases, reason="its worker process was killed")
         except Error as error:

@@ -15,13 +15,16 @@ from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.worker import consumer as consumer_module
-from django_mqlite.worker.consumer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT, Consumer
+from django_mqlite.worker import pending_settles, queue_choice, sweep_timer
+from django_mqlite.worker.consumer import Consumer
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.executor import DeliveryResult
+from django_mqlite.worker.leases import LeaseRenewer
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.registry import release_all
 from django_mqlite.worker.shutdown import Shutdown
+from django_mqlite.worker.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
 from django_mqlite.worker.wakeup import Wakeup
 from tests.support.statements import writes_of
 from tests.support.transactions import connect_driver, lock_tables
@@ -85,7 +88,8 @@ def make_consumer(pool, shutdown, clock, monkeypatch):
     """Make a consumer of the queue `jobs`, or of what the options say, on the test's clock."""
     start = clock.now_ms()
     time = SimpleNamespace(monotonic=lambda: 1_000 + (clock.now_ms() - start) / 1_000)
-    monkeypatch.setattr(consumer_module, "time", time)
+    for module in (consumer_module, pending_settles, queue_choice, sweep_timer):
+        monkeypatch.setattr(module, "time", time)
     with closing(Wakeup("default")) as wakeup:
 
         def make(*, reaper=False, entry=None, renewer=None, **options):
@@ -349,7 +353,7 @@ def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, 
     for _ in range(2):
         Message.objects.claim("jobs", worker="gone")
         release_all("default", "gone", "it was killed")
-    consumer._version = -1  # as if another connection had committed
+    consumer._queues._version = -1  # as if another connection had committed
 
     consumer.poll()
     consumer.poll()
@@ -377,14 +381,13 @@ def test_finished_message_is_settled_at_the_end(make_consumer, pool, shutdown, q
     assert [state_of(finished), state_of(running)] == ["gone", "active"]
 
 
-@pytest.mark.parametrize(
-    ("least_ms", "stall", "lease"), [(90_000, 30.0, 90), (3_000, 1.0, 30)], ids=["long", "short"]
-)
+@pytest.mark.parametrize(("stall", "lease"), [(30.0, 90), (1.0, 30)], ids=["long", "short"])
 def test_leases_are_longer_after_a_long_stall_which_is_logged_once(
-    start_one, pool, queue, caplog, least_ms, stall, lease
+    start_one, pool, queue, caplog, stall, lease
 ):
     pool.threads = 1
-    renewer = SimpleNamespace(minimum_lease_ms=least_ms, longest_stall=stall)
+    renewer = LeaseRenewer("default", pool)
+    renewer.longest_stall = stall
     consumer, first = start_one(renewer=renewer)
     enqueue(queue, 1)
     pool.end(first)
@@ -470,10 +473,10 @@ def test_claims_delay_a_sweep_that_is_due_for_a_short_time(
     events = []
     consumer = make_consumer()
     monkeypatch.setattr(pool, "start", lambda message: events.append("started"))
-    consumer._reaper = SimpleNamespace(poll=lambda: events.append("reaped") or 60)
-    consumer._version = consumer._messages.data_version()
+    consumer._sweeps.reaper = SimpleNamespace(poll=lambda: events.append("reaped") or 60)
+    consumer._queues.notice_commit()
     enqueue(queue, 1)
-    consumer._reap_at = consumer_module.time.monotonic() - late_by
+    consumer._sweeps.due_at = consumer_module.time.monotonic() - late_by
 
     consumer.poll()
 

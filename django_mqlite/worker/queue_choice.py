@@ -1,0 +1,103 @@
+"""The choice of the queues that a worker claims from: their order, limits and backlog."""
+
+import math
+import time
+from collections.abc import Sequence
+
+from .. import timing
+from ..models import Message
+from .options import WorkerOptions
+from .reaper import MAX_POLL_INTERVAL
+
+EMPTY_CLAIM_PAUSE = 0.005
+MAX_EMPTY_CLAIM_PAUSE = 0.1
+"""Seconds by which the pause grows with each empty claim in a row, and its maximum."""
+
+
+class QueueChoice:
+    """Choose the queues for the next claim, and query only when the answer may have changed."""
+
+    def __init__(self, options: WorkerOptions) -> None:
+        self.may_have_work = True
+        self.limits_open_at = math.inf
+        """The monotonic time at which queues that have reached a limit are checked again."""
+        self._options = options
+        self._version = -1
+        self._rotation = 0
+        self._empty_claims = 0
+        self._has_backlog = False
+        self._messages = Message.objects.db_manager(options.using)
+
+    @property
+    def is_due(self) -> bool:
+        """True if claimable() may return a queue."""
+        return self.may_have_work or time.monotonic() >= self.limits_open_at
+
+    @property
+    def is_exhausted(self) -> bool:
+        """True if no message is claimable or waits for a limit."""
+        return not self.may_have_work and self.limits_open_at == math.inf
+
+    @property
+    def pause(self) -> float:
+        """The seconds until the next claim.
+
+        Claims find nothing while another transaction holds the messages or their queue.
+        """
+        return min(max(0, self._empty_claims - 1) * EMPTY_CLAIM_PAUSE, MAX_EMPTY_CLAIM_PAUSE)
+
+    def notice_commit(self) -> bool:
+        """Return True if another connection has committed since the last call."""
+        version = self._messages.data_version()
+        if version == self._version:
+            return False
+        self._version = version
+        self.may_have_work = True
+        return True
+
+    def claimable(self) -> list[str]:
+        """Return the served queues with claimable messages, in order.
+
+        A queue that has reached a limit is not among them. It is checked again after a commit, such
+        as a settle by another worker, or once the limit has a token or a lease has expired.
+        Without this read, every idle worker would take the write lock for other queues' messages.
+        """
+        limits = self._messages.claimable_limits()
+        waits = {
+            queue: limits[queue].opens_at - timing.now_ms()
+            for queue in self._queues_in_order()
+            if queue in limits
+        }
+        queues = [queue for queue, wait in waits.items() if wait <= 0]
+        self.may_have_work = bool(queues)
+        self._empty_claims = self._empty_claims if queues else 0
+        self._wait_for_limits([wait for wait in waits.values() if wait > 0])
+        return queues
+
+    def _wait_for_limits(self, waits_ms: list[int]) -> None:
+        """Check limited queues again after the shortest wait, and each second for clock changes."""
+        seconds = min(min(waits_ms) / 1_000, MAX_POLL_INTERVAL) if waits_ms else math.inf
+        self.limits_open_at = time.monotonic() + seconds
+
+    def _queues_in_order(self) -> Sequence[str]:
+        queues = self._options.queues
+        if not self._options.round_robin:
+            return queues
+        self._rotation = (self._rotation + 1) % len(queues)
+        return (*queues[self._rotation :], *queues[: self._rotation])
+
+    def record_claim(self, *, is_empty: bool) -> None:
+        """Record a transaction; it is empty if it neither settled nor claimed a message."""
+        self._empty_claims = self._empty_claims + 1 if is_empty else 0
+        self.may_have_work = True  # settling the head of a group makes the next message claimable
+
+    def record_full_claim(self, last_queue: str) -> None:
+        """Record a claim that filled every thread, and the queue of its last message."""
+        first, *others = self._options.queues
+        takes_turns = self._options.round_robin and others
+        self._has_backlog = last_queue == first and not takes_turns
+
+    def take_backlog(self) -> bool:
+        """Return True, once, if the first queue alone filled the last claim and is next again."""
+        has_backlog, self._has_backlog = self._has_backlog, False
+        return has_backlog
