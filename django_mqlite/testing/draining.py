@@ -11,7 +11,6 @@ from ..exceptions import TransactionLeftOpen, TransactionRefused
 from ..handlers import Handler, get_handlers, handler_of, queues_of_kinds
 from ..handlers.periodic import all_schedules
 from ..logs import CurrentMessage, current_message
-from ..message import timeout_ms_of
 from ..models import Message, Queue
 from ..schedules import Schedule
 from ..timing import EPOCH, clock_in_use, epoch_ms
@@ -20,15 +19,12 @@ from ..transactions import in_callers_transaction
 from ..types import State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer
+from ..worker.cleanup import sync_state_from_database
+from ..worker.delivery_result import DeliveryResult, delivery_result, failed
 from ..worker.dispatcher import Dispatcher
-from ..worker.executor import (
-    DeliveryResult,
-    delivery_result,
-    failed,
-    run_handler,
-    sync_state_from_database,
-)
+from ..worker.handler_calls import run_handler
 from ..worker.reaper import URGENT, run_round
+from ..worker.timeouts import timeout_ms
 from .connections import worker_connections
 from .fake_clock import FakeClock
 from .timeouts import with_timeout
@@ -188,9 +184,7 @@ def _next_retry(queues: Sequence[str], using: str) -> int | None:
 
 def _deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
     """Run and settle one message; return the error of a failed delivery."""
-    registered = handlers.get(message.queue)  # its timeout limits tasks that have none
-    limit_ms = timeout_ms_of(message) or (registered.timeout_ms if registered else None)
-    handler = with_timeout(handler_of(message, handlers), limit_ms, message)
+    handler = with_timeout(handler_of(message, handlers), timeout_ms(message, handlers), message)
     with worker_connections() as left_open:
         # In a context of its own, so that the next delivery does not see its language, for example.
         result = copy_context().run(_run, message, handler, using)

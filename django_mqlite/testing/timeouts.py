@@ -13,7 +13,8 @@ from ..handlers import Handler
 from ..models import Message
 from ..timing import epoch_ms
 from ..types import HandlerResult, State
-from ..worker.executor import call, overdue_error
+from ..worker.handler_calls import call
+from ..worker.timeouts import overdue_error
 
 CHECK_INTERVAL = 0.01
 """Seconds between two checks of a coroutine's deadline."""

@@ -9,7 +9,7 @@ from ..exceptions import QueueNotFound
 from ..models import Message
 from ..utils.foreign_code import get_logger
 from .database_errors import DatabaseErrors
-from .executor import DeliveryResult
+from .delivery_result import DeliveryResult
 from .isolation import Isolation, give_back
 from .leases import LeaseRenewer
 from .options import WorkerOptions

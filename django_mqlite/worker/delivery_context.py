@@ -5,11 +5,9 @@ thread. Deliveries would share that thread and its connections: one could roll b
 of another, and would have to wait while another uses the thread.
 """
 
-import time
 from collections import deque
 from collections.abc import Callable
 from concurrent import futures
-from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,13 +16,14 @@ from threading import Lock, Thread, local
 from typing import Any, TypeVar
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
-from django.db import Error, connections
+from django.db import connections
 from django.utils import timezone, translation
 
 from ..exceptions import HandlerThreadDied
 from ..logs import CurrentMessage, current_message
 from ..models import Message
-from .activity import interruptible
+from .cancellation import interruptible
+from .cleanup import close_old_connections
 from .forks import end_forked_children
 
 T = TypeVar("T")
@@ -179,19 +178,6 @@ class SyncThread:
         for call in self._unfinished:
             if not call.future.done():
                 call.future.set_exception(HandlerThreadDied())
-
-
-def close_old_connections() -> None:
-    """Close this thread's connections that have outlived CONN_MAX_AGE, except those to SQLite.
-
-    A server or a firewall may have ended them while the thread was idle.
-    """
-    for connection in connections.all(initialized_only=True):
-        if connection.vendor != "sqlite" and not connection.in_atomic_block:
-            close_at = getattr(connection, "close_at", None)
-            if close_at is not None and time.monotonic() >= close_at:
-                with suppress(Error):
-                    connection.close()
 
 
 def _first_call(call: Callable[[], T]) -> T:

@@ -14,7 +14,7 @@ from typing import Any
 
 from ..models import Message
 from ..utils.foreign_code import get_logger
-from .executor import DeliveryResult
+from .delivery_result import DeliveryResult
 from .forks import new_event_loop
 
 logger = get_logger("django_mqlite.worker")

@@ -25,8 +25,29 @@ from .pool import Pool
 from .shutdown import Shutdown
 from .timeouts import Timeouts
 
+logger = get_logger("django_mqlite.worker")
+
+MAX_CHECK_INTERVAL = 0.1
+"""Maximum seconds until a new message is checked: a third of the shortest renewable lease."""
+
+MIN_CHECK_INTERVAL = 0.01
+
 MAX_SUPERVISED_INTERVAL = 1.0
 """Maximum seconds between two checks by the supervisor; short leases are checked more often."""
+
+IDLE_CHECK_INTERVAL = 1.0
+"""Seconds between two checks while no handler runs; starting a message ends the wait."""
+
+CANCEL_GRACE_MS = 5_000
+"""Milliseconds that a handler has to end after its timeout, or after its message was discarded.
+
+After that time, the handler is stuck, and its process ends."""
+
+LEASE_PER_STALL = 3
+"""Minimum lease as a multiple of the longest stall, so that it can be renewed after one."""
+
+MAX_MINIMUM_LEASE_MS = 10 * 60_000
+"""Upper limit of the minimum lease: a suspended machine must not cause day-long leases."""
 
 
 class SupervisedLeases:
@@ -84,28 +105,6 @@ class SupervisedLeases:
         handler = self._handlers.get(lease.lease.queue)
         limit_ms = lease.timeout_ms or (None if handler is None else handler.timeout_ms)
         return limit_ms is not None and lease.ran_ms > limit_ms + grace_ms
-
-
-logger = get_logger("django_mqlite.worker")
-
-MAX_CHECK_INTERVAL = 0.1
-"""Maximum seconds until a new message is checked: a third of the shortest renewable lease."""
-
-MIN_CHECK_INTERVAL = 0.01
-
-IDLE_CHECK_INTERVAL = 1.0
-"""Seconds between two checks while no handler runs; starting a message ends the wait."""
-
-CANCEL_GRACE_MS = 5_000
-"""Milliseconds that a handler has to end after its timeout, or after its message was discarded.
-
-After that time, the handler is stuck, and its process ends."""
-
-LEASE_PER_STALL = 3
-"""Minimum lease as a multiple of the longest stall, so that it can be renewed after one."""
-
-MAX_MINIMUM_LEASE_MS = 10 * 60_000
-"""Upper limit of the minimum lease: a suspended machine must not cause day-long leases."""
 
 
 class LeaseRenewer:

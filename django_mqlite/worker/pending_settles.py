@@ -19,7 +19,7 @@ from ..utils.foreign_code import get_logger
 from ..verbs.settle import POSTPONED_LEASE_MS, Settlement
 from ..verbs.sweeps import interrupt
 from .database_errors import concerns_some_rows, summary
-from .executor import DeliveryResult
+from .delivery_result import DeliveryResult
 from .options import WorkerOptions
 from .pool import Pool
 from .registry import WorkerEntry

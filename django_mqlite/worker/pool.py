@@ -12,8 +12,8 @@ from django.db import connections
 from ..exceptions import HandlerThreadDied
 from ..models import Message
 from ..utils.foreign_code import get_logger
+from .delivery_result import DeliveryResult
 from .event_loop import EventLoop
-from .executor import DeliveryResult
 
 logger = get_logger("django_mqlite.worker")
 

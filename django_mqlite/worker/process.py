@@ -14,7 +14,7 @@ from ..handlers import Handler
 from ..models import Message, Queue
 from ..transactions import service_connection
 from ..utils.foreign_code import get_logger
-from .activity import track_subprocesses
+from .cancellation import track_subprocesses
 from .consumer import Consumer
 from .dispatcher import Dispatcher
 from .event_loop import EventLoop

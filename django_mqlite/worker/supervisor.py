@@ -23,13 +23,13 @@ from ..transactions import service_connection
 from ..utils.foreign_code import get_logger
 from ..verbs.sweeps import interrupt
 from ..verbs.workers import registered_workers, unregister
+from .child_process import work
 from .database_errors import DatabaseErrors, advice
 from .executor import Executor
 from .leases import SupervisedLeases
 from .options import WorkerOptions, unique_part, worker_name
 from .registry import release_all
 from .shutdown import Shutdown
-from .spawned import work
 from .subprocesses import MARK, children_of, kill, mark_subprocesses, marked_by, with_descendants
 from .watchdogs import watched
 

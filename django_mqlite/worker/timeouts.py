@@ -5,17 +5,48 @@ from collections.abc import Callable, Mapping
 from threading import Thread
 
 from .. import timing
+from ..handlers import Handler
 from ..logs import CurrentMessage
 from ..message import timeout_ms_of
 from ..models import Message
 from ..types import State
 from ..utils.foreign_code import get_logger
-from .executor import overdue_error
+from .handler_calls import call
 from .pool import Pool
 
 logger = get_logger("django_mqlite.worker")
 
 CHECK_INTERVAL = 0.1
+
+
+def timeout_ms(message: Message, handlers: Mapping[str, Handler]) -> int | None:
+    """Return the task's own timeout, or that of the queue's handler."""
+    handler = handlers.get(message.queue)
+    return timeout_ms_of(message) or (None if handler is None else handler.timeout_ms)
+
+
+def overdue_error(limit_ms: int) -> TimeoutError:
+    """Return the error of a delivery that exceeded its handler's timeout."""
+    return TimeoutError(f"the handler ran longer than its timeout, {limit_ms / 1000:g} s")
+
+
+def is_overdue(message: Message, limit_ms: int) -> bool:
+    """Return True if the handler exceeded its timeout and has not settled the message."""
+    ran_ms = timing.now_ms() - timing.epoch_ms(message.locked_at)
+    return message.state == State.LOCKED and ran_ms > limit_ms
+
+
+def call_within(limit_ms: int, handler: Handler, message: Message) -> object:
+    """Call the handler; raise TimeoutError if it returns or raises after its timeout."""
+    try:
+        returned = call(handler, message)
+    except BaseException as error:
+        if is_overdue(message, limit_ms):
+            raise overdue_error(limit_ms) from error
+        raise
+    if is_overdue(message, limit_ms):
+        raise overdue_error(limit_ms)
+    return returned
 
 
 class Timeouts:

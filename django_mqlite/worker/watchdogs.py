@@ -1,12 +1,10 @@
-"""Checks before a worker starts, and watchdogs for its parent, its memory and its files."""
+"""Watchdogs for a worker's parent process, its memory and its database files."""
 
-import fnmatch
 import os
 import signal
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event, Thread
@@ -15,16 +13,22 @@ import psutil
 from django.db import Error, connections
 
 from ..doorbell import database_path, sidecar
-from ..exceptions import MqliteError, QueueNotFound
-from ..handlers import Handler, queues_of_kinds
-from ..models import Queue
-from ..schema import check_schema, schema_differences
 from ..sqlite3.paths import absolute_name
 from ..store import for_connection
-from ..transactions import write_transaction
 from ..utils.foreign_code import get_logger
-from .database_errors import advice
 from .shutdown import Shutdown
+from .startup import NotReady as NotReady  # noqa: PLC0414
+from .startup import check_writable as check_writable  # noqa: PLC0414
+from .startup import served_queues as served_queues  # noqa: PLC0414
+
+logger = get_logger("django_mqlite.worker")
+
+CHECK_INTERVAL = 1.0
+"""Seconds between two checks."""
+
+SIDECARS = ("-wal", "-shm")
+
+Identity = tuple[int, int]
 
 
 class Parent:
@@ -49,12 +53,6 @@ def _is_detached() -> bool:
     return ignores_hangup or os.getsid(0) == os.getpid()
 
 
-logger = get_logger("django_mqlite.worker")
-
-CHECK_INTERVAL = 1.0
-"""Seconds between two checks."""
-
-
 class Memory:
     """The resident memory of this process, compared with `limit_mb` if it is set."""
 
@@ -76,11 +74,6 @@ class Memory:
                 )
                 self._exceeded = True
         return self._exceeded
-
-
-SIDECARS = ("-wal", "-shm")
-
-Identity = tuple[int, int]
 
 
 @contextmanager
@@ -132,9 +125,8 @@ def _watch(
                 "open, move or remove its files",
                 gone,
             )
-            shutdown.exit_now(
-                1
-            )  # without closing, or SQLite would write the removed WAL into the new file
+            # Without closing, or SQLite would write the removed WAL into the new file.
+            shutdown.exit_now(1)
 
 
 class DatabaseFiles:
@@ -168,83 +160,3 @@ def _identity(path: Path) -> Identity | None:
     except OSError:
         return None
     return facts.st_dev, facts.st_ino
-
-
-class NotReady(MqliteError):
-    """The worker cannot start. The message contains the solution."""
-
-
-def check_writable(using: str) -> None:
-    """Acquire the write lock once, so that a read-only or locked database fails at startup.
-
-    Also check that the tables are as their migrations created them: without the triggers, an
-    ordered message would be stored and never delivered.
-    """
-    try:
-        check_schema(connections[using])
-        with write_transaction(using) as (connection, _):
-            # On a read-only file BEGIN IMMEDIATE alone does not fail.
-            store = for_connection(connection)
-            store.base.ACQUIRE_WRITE_LOCK.run(connection)
-            differences = schema_differences(connection)
-    except Error as error:
-        raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
-    if differences:
-        raise NotReady(
-            f"The queue's tables in database {using!r} differ from what their migrations created: "
-            f"{'; '.join(differences)}. Restore a backup, or create what is missing: "
-            "`manage.py mqlite doctor` explains how."
-        )
-
-
-def served_queues(
-    using: str, handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
-) -> tuple[str, ...]:
-    """Return the queues to serve, in order: `included`, or all with a handler or a tasks backend.
-
-    A name with `*` is a pattern: it means the others of these that it matches. Those that do not
-    exist in the database are skipped with a warning.
-
-    Raises NotReady if a named queue does not exist or has no handler, or if a pattern matches none.
-    """
-    known = set(Queue.objects.db_manager(using).values_list("name", flat=True))
-    handled = handlers.keys() | queues_of_kinds()
-    left_out = set(_expand_patterns(handled, excluded))
-    selected = dict.fromkeys(_expand_patterns(handled, included or ["*"]))
-    missing = handled - known - {*included, *excluded}
-    for queue in sorted(missing.intersection(selected) - left_out):
-        logger.warning(
-            "queue %s has a handler and is not served, because it is not in database %r; create "
-            "it, for example with MQLITE['QUEUES'] and `manage.py migrate`, and restart the worker",
-            queue,
-            using,
-        )
-    queues = tuple(queue for queue in selected if queue not in left_out | missing)
-    for queue in [*queues, *sorted(left_out - missing)]:
-        if queue not in known:
-            raise NotReady(str(QueueNotFound(queue, known)))
-    for queue in queues:
-        if queue not in handled:
-            raise NotReady(
-                f"Queue {queue!r} has no handler. Write one with @handler({queue!r}) in the "
-                "`handlers` module of an installed app or one of MQLITE['HANDLERS'], name the "
-                "queue in the QUEUES of a tasks backend in TASKS, or exclude it."
-            )
-    if not queues:
-        raise NotReady(
-            "There is no queue to serve: each queue is excluded, missing or without a handler. "
-            "Write one with @handler('queue') in the `handlers` module of an installed app or one "
-            "of MQLITE['HANDLERS']."
-        )
-    return queues
-
-
-def _expand_patterns(handled: AbstractSet[str], given: Sequence[str]) -> Iterator[str]:
-    for pattern in given:
-        if "*" not in pattern:
-            yield pattern
-            continue
-        matching = sorted(fnmatch.filter(handled - set(given), pattern))
-        if not matching and pattern != "*":
-            raise NotReady(f"No queue with a handler matches {pattern!r}.")
-        yield from matching

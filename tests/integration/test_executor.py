@@ -15,7 +15,7 @@ from django.db import OperationalError, connection, connections
 
 from django_mqlite import Reject
 from django_mqlite.handlers import Handler
-from django_mqlite.worker import executor
+from django_mqlite.worker import cleanup
 from django_mqlite.worker.executor import Executor
 from tests.support.steps import HANDLER_FLAVOURS, function_of
 from tests.support.transactions import another_connection
@@ -174,7 +174,7 @@ def test_connection_to_another_vendor_follows_djangos_rule(message, monkeypatch,
         close_if_unusable_or_obsolete=fail if fails else lambda: closed.append(True),
     )
     by_alias = Connections(other=other)
-    monkeypatch.setattr(executor, "connections", by_alias)
+    monkeypatch.setattr(cleanup, "connections", by_alias)
 
     result = run(work, message)
 

@@ -16,7 +16,7 @@ from django_mqlite.exceptions import HandlerThreadDied
 from django_mqlite.logs import current_message
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.worker import executor
+from django_mqlite.worker import cleanup
 from django_mqlite.worker.pool import Pool
 from django_mqlite.worker.shutdown import Shutdown
 from tests.integration.tasks import calls
@@ -262,7 +262,7 @@ def test_killed_idle_threads_are_replaced_and_cost_no_delivery(jobs):
 @pytest.mark.parametrize("threads", [1, 2])
 def test_thread_that_dies_fails_its_delivery_and_is_replaced(jobs, threads, monkeypatch):
     """It dies in the worker's own code, after the handler, where no delivery catches errors."""
-    clean_up = executor.clean_up_connections
+    clean_up = cleanup.clean_up_connections
     is_bad = [False, False, True]
 
     def die():
@@ -270,7 +270,7 @@ def test_thread_that_dies_fails_its_delivery_and_is_replaced(jobs, threads, monk
             raise SystemExit
         return clean_up()
 
-    monkeypatch.setattr(executor, "clean_up_connections", die)
+    monkeypatch.setattr(cleanup, "clean_up_connections", die)
     messages = enqueue_many("jobs", range(3))
 
     assert run_handler(lambda message: None, threads=threads).code == 0

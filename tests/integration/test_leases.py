@@ -16,7 +16,7 @@ from django_mqlite.handlers import Handler
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.worker import leases
-from django_mqlite.worker.executor import DeliveryResult
+from django_mqlite.worker.delivery_result import DeliveryResult
 from django_mqlite.worker.leases import (
     MAX_CHECK_INTERVAL,
     MIN_CHECK_INTERVAL,

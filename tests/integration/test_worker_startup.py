@@ -10,7 +10,7 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_mqlite.handlers import Handler
-from django_mqlite.worker.watchdogs import NotReady, served_queues
+from django_mqlite.worker.startup import NotReady, served_queues
 from tests.support import engines
 from tests.support.files import create_database
 from tests.support.launchers import needs_file_modes

@@ -6,7 +6,7 @@ from queue import SimpleQueue
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.worker.executor import DeliveryResult
+from django_mqlite.worker.delivery_result import DeliveryResult
 from django_mqlite.worker.pool import Pool, Slot
 from tests.support.waiting import PATIENCE, wait_until
 

@@ -1,0 +1,98 @@
+"""Call a handler: a function or a coroutine, and an atomic one in its transaction."""
+
+import inspect
+from collections.abc import Awaitable
+from functools import partial
+from typing import cast
+
+from asgiref.sync import async_to_sync
+from django.db import transaction
+
+from ..exceptions import LockLost
+from ..handlers import Handler, check_has_run
+from ..models import Message
+from ..transactions import write_transaction
+from ..types import HandlerResult, Outcome, State
+from .delivery_result import COMPLETION, DeliveryResult, delivery_result, failed
+from .forks import ForkGuard, end_forked_children
+
+# The frames of these two functions are in the traceback of the error, so their locals must not
+# refer to it: such a cycle would keep all objects in the handler's frames alive.
+
+
+def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
+    """Run the handler in this thread; an exception becomes the error of the result."""
+    try:
+        return delivery_result(message, run_handler(handler, message, using))
+    except BaseException as error:  # noqa: BLE001 - SystemExit ends the delivery, not the worker
+        return failed(handler, message, error)
+
+
+async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
+    """Await a coroutine handler; an exception becomes the error of the result."""
+    try:
+        returned = await ForkGuard(_call_async(handler, message))
+        check_has_run(returned)
+        return delivery_result(message, returned)
+    except BaseException as error:  # noqa: BLE001 - see handle()
+        return failed(handler, message, error)
+
+
+async def _call_async(handler: Handler, message: Message) -> object:
+    return await cast(Awaitable[object], handler.function(message))
+
+
+def run_handler(handler: Handler, message: Message, using: str) -> object:
+    """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
+    if handler.atomic:
+        return _run_atomic(handler, message, using)
+    return call(handler, message)
+
+
+def _run_atomic(handler: Handler, message: Message, using: str) -> object:
+    committed: list[bool] = []
+    try:
+        with write_transaction(using):
+            # Registered first, so that a hook of the handler that raises runs after it.
+            transaction.on_commit(partial(committed.append, True), using=using)
+            returned = call(handler, message)
+            if message.state == State.LOCKED:
+                _settle_as(message, returned)
+    except BaseException:
+        if not committed:
+            message.state = State.LOCKED  # the completion, if any, was rolled back
+        raise
+    return returned
+
+
+def _settle_as(message: Message, returned: object) -> None:
+    """Complete the message in the handler's transaction; raise the error of a failed task."""
+    outcome: Outcome = COMPLETION
+    if isinstance(returned, HandlerResult):
+        if returned.error is not None:
+            raise returned.error
+        outcome = returned.outcome
+    if not Message.objects.db_manager(message._state.db).settle(message, outcome):
+        raise LockLost(message.queue, message.pk, "complete")
+
+
+def call(handler: Handler, message: Message) -> object:
+    """Call the handler and return its result; awaitables are run to completion."""
+    result = end_forked_children(_call, handler, message)
+    check_has_run(result)
+    return result
+
+
+def _call(handler: Handler, message: Message) -> object:
+    result = handler.function(message)
+    if result is not None and inspect.isawaitable(result):
+        return async_to_sync(_wait_for)(result)
+    return result
+
+
+async def _wait_for(result: Awaitable[object]) -> object:
+    return await ForkGuard(_awaited(result))
+
+
+async def _awaited(result: Awaitable[object]) -> object:
+    return await result
