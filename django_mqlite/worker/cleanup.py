@@ -20,6 +20,7 @@ from ..transactions import is_in_transaction, leave_standby
 from ..types import State
 from ..utils.foreign_code import get_logger
 from .delivery_result import DeliveryResult, failed
+from .sqlite_cursors import close_cursors
 
 logger = get_logger("django_mqlite.worker")
 
@@ -129,7 +130,7 @@ def _clean_up(connection: BaseDatabaseWrapper) -> None:
     elif connection.errors_occurred or _left_open(connection):
         _close(connection)
     else:
-        _end_queries(connection)
+        close_cursors(connection)
 
 
 def _left_open(connection: BaseDatabaseWrapper) -> bool:
@@ -146,31 +147,5 @@ def _left_open(connection: BaseDatabaseWrapper) -> bool:
 def _close(connection: BaseDatabaseWrapper) -> None:
     if connection.vendor == "sqlite" and connection.connection is not None:
         connection.connection.rollback()
-        _end_queries(connection)  # otherwise SQLite keeps the closed connection open
+        close_cursors(connection)  # otherwise SQLite keeps the closed connection open
     connection.close()
-
-
-def _end_queries(connection: BaseDatabaseWrapper) -> None:
-    """Close cursors with unread rows. Call this outside a transaction.
-
-    The snapshot of an unfinished query would prevent checkpoints of the WAL and make the next
-    write transaction fail.
-    """
-    driver = connection.connection
-    if driver is not None and _is_half_read(connection):
-        # Only the package's own engine keeps track of its cursors.
-        for referrer in list(getattr(driver, "cursors", ())) or gc.get_referrers(driver):
-            if isinstance(referrer, connection.Database.Cursor):
-                referrer.close()
-
-
-def _is_half_read(connection: BaseDatabaseWrapper) -> bool:
-    """Return True if a query has unread rows: SQLite then rejects VACUUM with its own error.
-
-    After a timeout, it rejects every statement as interrupted until that query has ended.
-    """
-    try:
-        connection.connection.execute("VACUUM INTO 0")
-    except connection.Database.Error as error:
-        return "in progress" in str(error) or "interrupted" in str(error)
-    return False

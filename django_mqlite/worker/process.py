@@ -26,6 +26,7 @@ from .progress import progress_bar
 from .reaper import Reaper
 from .registry import WorkerEntry
 from .shutdown import Shutdown
+from .sqlite_cursors import tracked_cursors
 from .subprocesses import children_of, kill, mark_subprocesses, marked_by, with_descendants
 from .timeouts import Timeouts
 from .wakeup import Wakeup
@@ -80,6 +81,7 @@ def run_worker_process(
             watched(options.using, shutdown, supervised=options.supervised),
             _burst_progress(options) as show_claimed,
             service_connection(options.using),
+            tracked_cursors(),
         ):
             logger.info("worker %s serves %s", options.name, ", ".join(options.queues))
             consumer.on_claimed = show_claimed

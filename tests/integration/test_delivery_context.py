@@ -12,12 +12,13 @@ from contextvars import ContextVar
 import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.utils import timezone, translation
 
 from django_mqlite.logs import current_message
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.worker.pool import Pool
+from tests.settings import OWN_ENGINE
 from tests.support.steps import (
     EVERY_FLAVOUR,
     HANDLER_FLAVOURS,
@@ -27,6 +28,7 @@ from tests.support.steps import (
 )
 from tests.support.subsets import cross_product, variations
 from tests.support.waiting import PATIENCE
+from tests.support.workers import ALIAS, at_alias
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -324,6 +326,51 @@ def test_half_read_query_ends_with_its_delivery(jobs, flavour, end_of_first, beg
     assert checkpoints == [None if flavour == "atomic" else 0]
     assert Group.objects.filter(name="effect").exists()
     assert not DeadLetter.objects.filter(pk=second).exists()
+
+
+class OwnConnection(sqlite3.Connection):
+    """A project's connection class."""
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"ENGINE": OWN_ENGINE, "OPTIONS": {}},
+        {"ENGINE": "django.db.backends.sqlite3", "OPTIONS": {}},
+        {"ENGINE": "django.db.backends.sqlite3", "OPTIONS": {"factory": OwnConnection}},
+    ],
+    ids=["own engine", "Django's engine", "factory"],
+)
+@pytest.mark.parametrize("flavour", ["plain", "async"])
+def test_cursors_of_each_engine_end_with_their_delivery(
+    jobs, tmp_path, django_db_blocker, flavour, settings
+):
+    path, kept, locks = str(tmp_path / "other.sqlite3"), [], []
+
+    def act(message):
+        other = connections[ALIAS]
+        if kept:
+            with closing(sqlite3.connect(path, timeout=0)) as writer:
+                locks.append(writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0])
+            kept.clear()
+            return
+        kept.append(other.cursor())
+        kept[0].executescript("PRAGMA journal_mode = WAL; CREATE TABLE t AS VALUES (1), (2), (3)")
+        assert isinstance(other.connection, settings["OPTIONS"].get("factory", object))
+        query = "SELECT * FROM t"
+        kept[0].execute(query)
+        kept.extend([other.connection.cursor().execute(query), other.connection.execute(query)])
+
+    work = Work(flavour, act)
+    work.enqueue()
+    work.enqueue()
+
+    with django_db_blocker.unblock(), at_alias(path, tmp_path, **settings):
+        connections[ALIAS].ensure_connection()
+        work.run()
+        assert connections[ALIAS].settings_dict["OPTIONS"] == settings["OPTIONS"]
+
+    assert (locks, DeadLetter.objects.count()) == ([0], 0)
 
 
 variable = ContextVar("variable", default="of nothing")
