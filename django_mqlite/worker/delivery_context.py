@@ -5,7 +5,6 @@ thread. Deliveries would share that thread and its connections: one could roll b
 of another, and would have to wait while another uses the thread.
 """
 
-from collections import deque
 from collections.abc import Callable
 from concurrent import futures
 from contextvars import Context, copy_context
@@ -19,7 +18,6 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import connections
 from django.utils import timezone, translation
 
-from ..exceptions import HandlerThreadDied
 from ..logs import CurrentMessage, current_message
 from ..models import Message
 from .cancellation import interruptible
@@ -32,12 +30,14 @@ T = TypeVar("T")
 class DeliveryContexts:
     """The context variables, language and time zone of the worker, and its idle threads."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, on_thread_died: Callable[[BaseException], None] = lambda error: None
+    ) -> None:
         self._context = copy_context()
         self._language = translation.get_language()
         self._time_zone = timezone.get_current_timezone()
         self._of_thread = local()
-        self._threads = SyncThreads()
+        self._threads = SyncThreads(on_thread_died)
 
     def new_context(self) -> Context:
         """Return a copy of the worker's context for one delivery to run in, in this thread."""
@@ -60,6 +60,7 @@ class DeliveryContexts:
         """Prepare the current context for a delivery; return the thread for synchronous calls."""
         current_message.set(CurrentMessage.of(message))
         own_thread = DeliveryThread(self._threads)
+        # asgiref 3.9 has no public way to choose the executor; see tests/private_apis.
         context = ThreadSensitiveContext()
         SyncToAsync.thread_sensitive_context.set(context)
         SyncToAsync.context_to_thread_executor[context] = own_thread
@@ -73,7 +74,8 @@ class DeliveryContexts:
 class SyncThreads:
     """A pool of idle threads with open connections, for later deliveries."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_died: Callable[[BaseException], None]) -> None:
+        self._on_died = on_died
         self._idle: list[SyncThread] = []
 
     def take(self) -> "SyncThread":
@@ -81,13 +83,11 @@ class SyncThreads:
         try:
             return self._idle.pop()
         except IndexError:
-            return SyncThread()
+            return SyncThread(self._on_died)
 
     def put_back(self, thread: "SyncThread") -> None:
-        """Keep the thread for another delivery, unless it has died."""
-        if not thread.has_died:
-            thread.has_begun = False
-            self._idle.append(thread)
+        """Keep the thread for another delivery."""
+        self._idle.append(thread)
 
     def close(self) -> None:
         """End the idle threads and close their connections."""
@@ -116,68 +116,35 @@ def _make(call: _Call) -> None:
 class SyncThread:
     """A thread that makes synchronous calls in their order.
 
-    If an exception from outside ends the thread, calls of a delivery that has not begun are made in
-    another one. Those of a delivery that has begun fail, because its connection, perhaps with an
-    open transaction, has ended with the thread. In a ThreadPoolExecutor both would wait forever.
+    A ThreadPoolExecutor would keep the process alive for a stuck call, and hide a dead thread.
     """
 
-    def __init__(self) -> None:
-        self.has_begun = False
-        """True once a call of the current delivery has begun."""
-        self.has_died = False
-        self._is_closed = False
-        self._guard = Lock()
-        self._unfinished: deque[_Call] = deque()
-        self._start()
-
-    def _start(self) -> None:
-        self._unfinished = deque(call for call in self._unfinished if not call.future.done())
+    def __init__(self, on_died: Callable[[BaseException], None]) -> None:
+        self._on_died = on_died
         self._inbox: SimpleQueue[_Call | None] = SimpleQueue()
-        for call in self._unfinished:
-            self._inbox.put(call)
-        if self._is_closed:
-            self._inbox.put(None)
         self._thread = Thread(target=self._work, name="mqlite-sync", daemon=True)
         self._thread.start()
 
     def submit(self, function: Callable[[], T]) -> futures.Future[T]:
-        """Make the call after all earlier ones; raise HandlerThreadDied in a thread that died."""
-        with self._guard:
-            if self.has_died:
-                raise HandlerThreadDied
-            call = _Call(function)
-            self._unfinished.append(call)
-            self._inbox.put(call)
-            return call.future
+        """Make the call after all earlier ones."""
+        call = _Call(function)
+        self._inbox.put(call)
+        return call.future
 
     def close(self) -> None:
         """Close the connections and end the thread."""
         self.submit(connections.close_all)
-        with self._guard:
-            self._is_closed = True
-            self._inbox.put(None)
+        self._inbox.put(None)
         self._thread.join(timeout=5)
 
     def _work(self) -> None:
         try:
             while (call := self._inbox.get()) is not None:
-                self.has_begun = True
                 _make(call)
-                self._unfinished.popleft()
                 del call
-        except BaseException:  # noqa: BLE001 - raised from outside, at any moment
-            self._replace()
-
-    def _replace(self) -> None:
-        """Start the next thread, or fail the unfinished calls of a delivery that has begun."""
-        with self._guard:
-            if not self.has_begun:
-                self._start()
-                return
-            self.has_died = True
-        for call in self._unfinished:
-            if not call.future.done():
-                call.future.set_exception(HandlerThreadDied())
+        except BaseException as error:  # raised from outside, at any moment
+            self._on_died(error)
+            raise
 
 
 def _first_call(call: Callable[[], T]) -> T:

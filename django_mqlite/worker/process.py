@@ -16,6 +16,7 @@ from ..transactions import service_connection
 from ..utils.foreign_code import get_logger
 from .cancellation import track_subprocesses
 from .consumer import Consumer
+from .delivery_context import DeliveryContexts
 from .dispatcher import Dispatcher
 from .event_loop import EventLoop
 from .executor import Executor
@@ -60,7 +61,8 @@ def run_worker_process(
     shutdown.on_request(wakeup.notify)
     end_subprocesses = _watch_subprocesses(options.name)
     shutdown.on_exit_now(end_subprocesses)
-    executor = Executor(handlers=handlers, using=options.using)
+    contexts = DeliveryContexts(on_thread_died=partial(_exit_after_thread_died, shutdown))
+    executor = Executor(handlers=handlers, using=options.using, contexts=contexts)
     pool = _pool(options, executor, wakeup, shutdown)
     renewer = _renewer(options, executor, pool, shutdown)
     renewer.start()
@@ -93,7 +95,7 @@ def run_worker_process(
             end_subprocesses()
         renewer.stop()
         pool.close()
-        executor.contexts.close()
+        contexts.close()
         wakeup.close()
         # Stale entries are recognized by their age.
         with contextlib.suppress(Error), service_connection(options.using):
@@ -114,6 +116,22 @@ def _watch_subprocesses(worker: str) -> Callable[[], None]:
         kill(marked_by(worker))
 
     return end_subprocesses
+
+
+def _exit_after_thread_died(shutdown: Shutdown, error: BaseException) -> None:
+    """Exit as in a crash, without settling: the state of the thread's delivery is unknown.
+
+    Libraries that enforce a timeout raise an exception in a thread, sometimes after the handler.
+    """
+    try:
+        logger.error(
+            "a handler thread was ended by %s outside its handler; this process is exiting, so "
+            "that it can be restarted",
+            type(error).__name__,
+            exc_info=error,
+        )
+    finally:
+        shutdown.exit_now(1)
 
 
 def _reaper(options: WorkerOptions) -> Reaper | None:
@@ -147,6 +165,7 @@ def _pool(options: WorkerOptions, executor: Executor, wakeup: Wakeup, shutdown: 
         on_finished=wakeup.notify,
         is_async=executor.is_async,
         loop=loop,
+        on_thread_died=partial(_exit_after_thread_died, shutdown),
     )
 
 

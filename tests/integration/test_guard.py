@@ -1,8 +1,6 @@
 """Code of the project that raises anything, anywhere, fails only its own delivery."""
 
 import asyncio
-import contextlib
-import ctypes
 import logging
 import threading
 from contextlib import contextmanager
@@ -12,12 +10,9 @@ from django.db import connection
 from django.db.models.signals import post_init
 
 from django_mqlite import Reject, enqueue, enqueue_many, handler, handlers, signals
-from django_mqlite.exceptions import HandlerThreadDied
 from django_mqlite.logs import current_message
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.worker import cleanup
-from django_mqlite.worker.pool import Pool
 from django_mqlite.worker.shutdown import Shutdown
 from tests.integration.tasks import calls
 from tests.support.odd_errors import ODD_ERRORS, DelayRaises, TextInterrupts
@@ -66,7 +61,6 @@ class Deliveries:
         letter = DeadLetter.objects.get()
         assert letter.pk == self.bad
         (error,) = letter.errors
-        assert "HandlerThreadDied" not in error["class"]
         return error
 
 
@@ -226,115 +220,13 @@ def test_unreadable_message_fails_and_the_others_are_handled(jobs, error, flavou
     assert deliveries.error_of_bad()["message"] == "unreadable"
 
 
-# Threads that die
-
-
-def kill(thread: threading.Thread) -> None:
-    """Raise SystemExit in the thread, as libraries do to enforce a timeout."""
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(
-        ctypes.c_ulong(thread.ident), ctypes.py_object(SystemExit)
-    )
+# Coroutines that disturb the event loop
 
 
 @pytest.fixture
 def quiet(monkeypatch):
     """Threads may die without a report."""
     monkeypatch.setattr(threading, "excepthook", lambda arguments: None)
-
-
-@pytest.mark.usefixtures("quiet")
-def test_killed_idle_threads_are_replaced_and_cost_no_delivery(jobs):
-    messages = enqueue_many("jobs", [0])  # alone at first, so that the other thread is idle
-    killed = []
-
-    def handle(message):
-        if message.data == 0:
-            killed.extend(kill_threads("mqlite-handler"))
-            messages.extend(enqueue_many("jobs", range(1, 20)))
-
-    assert run_handler(handle, threads=2).code == 0
-
-    assert killed
-    assert {state_of(message) for message in messages} == {"completed"}
-
-
-@pytest.mark.usefixtures("quiet")
-@pytest.mark.parametrize("threads", [1, 2])
-def test_thread_that_dies_fails_its_delivery_and_is_replaced(jobs, threads, monkeypatch):
-    """It dies in the worker's own code, after the handler, where no delivery catches errors."""
-    clean_up = cleanup.clean_up_connections
-    is_bad = [False, False, True]
-
-    def die():
-        if is_bad.pop():
-            raise SystemExit
-        return clean_up()
-
-    monkeypatch.setattr(cleanup, "clean_up_connections", die)
-    messages = enqueue_many("jobs", range(3))
-
-    assert run_handler(lambda message: None, threads=threads).code == 0
-
-    states = sorted(state_of(message) for message in messages)
-    assert states == ["completed", "completed", "dead_lettered"]
-    letter = DeadLetter.objects.get()
-    assert letter.errors[0]["class"] == "django_mqlite.exceptions.HandlerThreadDied"
-
-
-def kill_threads(name: str) -> list[threading.Thread]:
-    """Kill the other threads whose name starts so, and return them."""
-    others = [t for t in threading.enumerate() if t is not threading.current_thread()]
-    killed = [thread for thread in others if thread.name.startswith(name)]
-    for thread in killed:
-        kill(thread)
-    return killed
-
-
-@pytest.mark.parametrize("flavour", ASYNC)
-def test_killed_idle_thread_of_coroutines_costs_no_delivery(jobs, flavour, monkeypatch):
-    killed = []
-    finish = Pool._finish
-
-    def kill_and_finish(pool, result):
-        killed.extend(kill_threads("mqlite-sync"))
-        finish(pool, result)
-
-    async def count(message):
-        await Message.objects.acount()
-
-    monkeypatch.setattr(Pool, "_finish", kill_and_finish)
-    work = Work(flavour, count)
-    delivered = {work.enqueue() for _ in range(4)}
-
-    assert work.run().code == 0
-
-    assert killed
-    assert {m.pk for m in Message.objects.filter(state="completed")} == delivered
-
-
-@pytest.mark.parametrize("flavour", ASYNC)
-def test_thread_that_dies_between_calls_of_a_coroutine_fails_its_delivery(jobs, flavour):
-    """Its connection, perhaps with an open transaction, has ended with it."""
-
-    async def call_and_kill(message):
-        await Message.objects.acount()
-        if current_message.get().id == bad:
-            kill_threads("mqlite-sync")
-        with contextlib.suppress(HandlerThreadDied):
-            await Message.objects.acount()
-
-    work = Work(flavour, call_and_kill)
-    bad, good = work.enqueue(), work.enqueue()
-
-    assert work.run().code == 0
-
-    assert Message.objects.get(pk=good).state == "completed"
-    letter = DeadLetter.objects.get()
-    assert (letter.pk, len(letter.errors)) == (bad, 1)
-    assert letter.errors[0]["class"] == "django_mqlite.exceptions.HandlerThreadDied"
-
-
-# Coroutines that disturb the event loop
 
 
 async def exit_at_once(error):

@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.worker.delivery_result import DeliveryResult
-from django_mqlite.worker.pool import Pool, Slot
+from django_mqlite.worker.pool import Pool
 from tests.support.waiting import PATIENCE, wait_until
 
 
@@ -193,21 +193,22 @@ def test_no_message_waits_behind_a_handler_that_blocks():
     pool.close()
 
 
-def test_message_runs_once_if_its_thread_dies_before_it_begins(handlers, monkeypatch):
-    take, deaths = Slot.take, [SystemExit]
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_thread_that_dies_is_reported_until_the_pool_is_closed(monkeypatch, is_closed):
+    go_on, deaths, ended = threading.Event(), [], SimpleQueue()
 
-    def take_or_die(slot, thread):
-        if deaths:
-            raise deaths.pop()
-        return take(slot, thread)
+    def die(message):
+        go_on.wait(PATIENCE)
+        raise SystemExit
 
-    monkeypatch.setattr(Slot, "take", take_or_die)
-    monkeypatch.setattr(threading, "excepthook", lambda arguments: None)
-    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
-    handlers.end.release(2)
-
+    monkeypatch.setattr(threading, "excepthook", ended.put)
+    pool = Pool(die, threads=1, on_finished=lambda: None, on_thread_died=deaths.append)
     pool.start(Message(id=1))
-    (finished,) = wait_until(pool.take_finished, "the delivery")
-    pool.close()
+    if is_closed:
+        pool.close()
 
-    assert (finished.error, handlers.started.qsize()) == (None, 1)
+    go_on.set()
+    ended.get(timeout=PATIENCE)
+
+    assert [type(error) for error in deaths] == ([] if is_closed else [SystemExit])
+    assert pool.take_finished() == []
