@@ -30,6 +30,7 @@ LOCK = """
      WHERE id BETWEEN %s AND %s
 """
 DELETE = "DELETE FROM mqlite_messages WHERE id BETWEEN %s AND %s"
+EXPLAIN_POLL = f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {claim.CLAIMABLE.sql}"
 SIZES = "SELECT pg_table_size('mqlite_messages'), pg_indexes_size('mqlite_messages')"
 
 
@@ -67,9 +68,7 @@ def row(name: str, passed: int) -> Row:
     with connection.cursor() as cursor:
         table, indexes = cursor.execute(SIZES).fetchone()
         for _ in range(2):  # the first read marks the entries of dead rows
-            cursor.execute(
-                f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {claim.CLAIMABLE.sql}", {"now": 1}
-            )
+            cursor.execute(EXPLAIN_POLL, {"now": 1})
         plan = cursor.fetchone()[0][0]["Plan"]
     return {
         "name": name,
