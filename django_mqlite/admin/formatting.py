@@ -1,4 +1,4 @@
-"""Bodies, JSON and failed deliveries as text and HTML."""
+"""Times, bodies, JSON and failed deliveries as text and HTML."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
 from .. import message, timing
-from ..formatting import format_time
+from ..formatting import format_duration, format_time
 from ..timing import epoch_ms, moment
 from ..utils.error_text import format_error
 
@@ -43,14 +43,21 @@ def preformatted(text: str) -> SafeString:
 
 def time_with_age(at: datetime | None) -> str:
     """Return the time with its seconds and its age, and the whole date as a tooltip; "" if None."""
+    return _time_element(at, format_time(epoch_ms(at), now=timing.now_ms())) if at else ""
+
+
+def age(at: datetime | None) -> str | None:
+    """Return how long ago or ahead the time is, with the time as a tooltip."""
     if at is None:
-        return ""
-    return format_html(
-        '<time datetime="{}" title="{}">{}</time>',
-        at.isoformat(),
-        f"{localtime(at):%Y-%m-%d %H:%M:%S %Z}",
-        format_time(epoch_ms(at), now=timing.now_ms()),
-    )
+        return None
+    ms = timing.now_ms() - epoch_ms(at)
+    text = gettext("%(time)s ago") if ms >= 0 else gettext("in %(time)s")
+    return _time_element(at, text % {"time": format_duration(ms)})
+
+
+def _time_element(at: datetime, text: str) -> SafeString:
+    title = f"{localtime(at):%Y-%m-%d %H:%M:%S %Z}"
+    return format_html('<time datetime="{}" title="{}">{}</time>', at.isoformat(), title, text)
 
 
 SEQUENCE_NUMBER = re.compile(r"(?<![&\w])#(\d+)\b")

@@ -1,29 +1,26 @@
 """The columns of the lists of messages, which depend on the state that a list is filtered by."""
 
 from collections.abc import Sequence
-from datetime import datetime
 from typing import Any
 
 from django.contrib import admin
 from django.db.models import Model
 from django.http import HttpRequest
 from django.utils.html import format_html
-from django.utils.timezone import localtime
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from .. import timing
 from ..conf import get_settings
-from ..formatting import format_duration, short_error, state_label
+from ..formatting import format_duration, listed_state_label, short_error
 from ..models import Message
 from ..timing import epoch_ms
 from ..types import State
 from ..verbs.find import PARTS, LastErrorText
-from .formatting import printable, shortened
+from .formatting import age, shortened
 from .message_content import content_of
 from .message_page import MessagePage
-
-EMPTY = "–"
+from .message_rows import EMPTY
 
 COLUMNS: dict[str, Sequence[str]] = {
     "": ("listed_state", "short_subject", "group_id", "delivery_count", "enqueued"),
@@ -56,20 +53,6 @@ FIELDS = {
     "died": ("finished_at",),
 }
 """The fields that a column reads, unless it is a field."""
-
-
-def age(at: datetime | None) -> str | None:
-    """Return how long ago or ahead the time is, with the time as a tooltip."""
-    if at is None:
-        return None
-    ms = timing.now_ms() - epoch_ms(at)
-    text = gettext("%(time)s ago") if ms >= 0 else gettext("in %(time)s")
-    return format_html(
-        '<time datetime="{}" title="{}">{}</time>',
-        at.isoformat(),
-        f"{localtime(at):%Y-%m-%d %H:%M:%S %Z}",
-        text % {"time": format_duration(ms)},
-    )
 
 
 class MessageColumns(MessagePage):
@@ -110,12 +93,7 @@ class MessageColumns(MessagePage):
 
     @admin.display(description=_("state"))
     def listed_state(self, message: Message) -> str:
-        """Return the state, or that the message waits for a retry or behind another message."""
-        if message.state == State.SCHEDULED and message.delivery_count:
-            return gettext("retrying")
-        if message.state == State.ACTIVE and message.blocked:
-            return gettext("blocked")
-        return state_label(message.state)
+        return listed_state_label(message)
 
     @admin.display(description=_("subject"), empty_value=EMPTY)
     def short_subject(self, message: Message) -> str | None:
@@ -148,11 +126,6 @@ class MessageColumns(MessagePage):
         if message.locked_until and epoch_ms(message.locked_until) <= now:
             return gettext("%(time)s, expired") % {"time": text}
         return text
-
-    @admin.display(description=_("progress"), empty_value=EMPTY)
-    def shown_progress(self, message: Message) -> str | None:
-        text = content_of(message).progress()
-        return printable(text) if text else None
 
     @admin.display(description=_("completed"))
     def completed(self, message: Message) -> str | None:

@@ -1,88 +1,24 @@
-"""The page of a message: its rows, its links, and the answer for a message that is gone."""
+"""The page of a message: its permissions, its download, and the answer for one that is gone."""
 
-import json
 from typing import Any
 
-from django.contrib import admin
 from django.core.exceptions import PermissionDenied
 from django.http import Http404, HttpRequest, HttpResponse
-from django.template.defaultfilters import filesizeformat
-from django.utils.html import format_html
-from django.utils.http import urlencode
 from django.utils.translation import gettext
-from django.utils.translation import gettext_lazy as _
 
-from .. import timing
-from ..formatting import format_duration, format_time, state_label
-from ..models import Message, Queue
-from ..task_facts import NotATask, is_task, task_facts
-from ..timing import epoch_ms
-from ..types import State
-from ..utils.error_text import stored_failures
+from ..models import Message
 from .actions import ACTIONS
-from .formatting import (
-    failed_deliveries,
-    preformatted,
-    printable,
-    readable_json,
-    time_with_age,
-    with_links,
-)
+from .formatting import with_links
 from .message_content import ContentView, content_of
 from .message_forms import EDIT_PERMISSION, may_edit
-from .model_admin import BaseAdmin
+from .message_rows import MessageRows
 from .single_actions import offered_actions
 
-TASK = (_("Task"), ("task_call", "task_status", "task_attempts"), "")
-FACTS = "mqlite-facts"
-"""The class of sections with short values, which are shown in two columns if there is space."""
 
-SECTIONS = (
-    (_("Failed deliveries"), ("shown_errors",), ""),
-    (_("Content"), ("shown_body", "shown_properties", "shown_result", "content_type"), ""),
-    (_("Message"), (
-        "shown_queue", "shown_state", "subject", "shown_group", "priority", "message_id",
-        "shown_unique_key", "shown_correlation_id", "reply_to",
-    ), FACTS),
-    (_("Delivery"), (
-        "shown_enqueued_at", "shown_visible_at", "shown_expires_at", "deliveries", "interruptions",
-        "uncounted_retries", "lease", "shown_progress",
-    ), FACTS),
-    (_("Outcome"), (
-        "shown_finished_at", "dead_letter_reason", "shown_description", "shown_kept_until",
-    ), FACTS),
-)  # fmt: skip
-"""The sections of the page with their rows and CSS class; a row without a value is not shown."""
-
-ALWAYS_SHOWN = {"shown_body", "deliveries", *TASK[1]}
-COLUMNS = {
-    "shown_group": "group_id",
-    "shown_description": "dead_letter_description",
-    "lease": "lock_token",
-}
-"""The column of a row that is not called as its column with the prefix `shown_`."""
-
-
-def _has_value(message: Message, field: str) -> bool:
-    if field in ALWAYS_SHOWN:
-        return True
-    value = getattr(message, COLUMNS.get(field, field.removeprefix("shown_")))
-    return value is not None if field == "shown_result" else bool(value)
-
-
-def _time_row(name: str) -> Any:
-    @admin.display(description=Message._meta.get_field(name).verbose_name)  # type: ignore[union-attr]
-    def shown_time(self: Any, message: Message) -> str:
-        return time_with_age(getattr(message, name))
-
-    return shown_time
-
-
-class MessagePage(BaseAdmin):
-    """The page of one message; shows every field that has a value, except the lock token."""
+class MessagePage(MessageRows):
+    """The page of one message, with its explanation and its buttons."""
 
     change_form_template = "admin/django_mqlite/message.html"
-    readonly_fields = [field for _name, fields, _class in (*SECTIONS, TASK) for field in fields]
 
     def content_view(self, request: HttpRequest, obj: Message) -> ContentView:
         """Return what the user may see of the message's content."""
@@ -136,18 +72,6 @@ class MessagePage(BaseAdmin):
             return None
         message.content_view = self.content_view(request, message)
         return message
-
-    def get_fieldsets(self, request: HttpRequest, obj: Message | None = None) -> Any:
-        """Return the sections with the rows that have a value."""
-        first, *others = SECTIONS
-        is_readable_task = obj is not None and _is_readable_task(obj)
-        sections = [first, TASK, *others] if is_readable_task else [first, *others]
-        fieldsets = []
-        for name, fields, css_class in sections:
-            shown = [field for field in fields if obj is None or _has_value(obj, field)]
-            if shown:
-                fieldsets.append((name, {"fields": shown, "classes": [css_class]}))
-        return fieldsets
 
     def change_view(
         self,
@@ -241,120 +165,6 @@ class MessagePage(BaseAdmin):
             },
         )
 
-    # Rows
-
-    def linked(self, text: str | None, **filters: str) -> str:
-        """Return the text as a link to the list of messages with these filters."""
-        url = f"{self.url('changelist')}?{urlencode(filters)}"
-        return format_html('<a href="{}">{}</a>', url, printable(text or ""))
-
-    @admin.display(description=_("queue"))
-    def shown_queue(self, message: Message) -> str:
-        return self.linked(message.queue, queue=message.queue)
-
-    @admin.display(description=_("state"))
-    def shown_state(self, message: Message) -> str:
-        return state_label(message.state)
-
-    @admin.display(description=_("group id"))
-    def shown_group(self, message: Message) -> str:
-        return self.linked(message.group_id, queue=message.queue, group=message.group_id or "")
-
-    @admin.display(description=_("unique key"))
-    def shown_unique_key(self, message: Message) -> str:
-        """Return the unique key; that of a task is made of its arguments."""
-        is_hidden = is_task(message) and not content_of(message).is_unmasked
-        return gettext("hidden") if is_hidden else printable(message.unique_key or "")
-
-    @admin.display(description=_("correlation id"))
-    def shown_correlation_id(self, message: Message) -> str:
-        return self.linked(message.correlation_id, q=message.correlation_id or "")
-
-    @admin.display(description=_("body"))
-    def shown_body(self, message: Message) -> str:
-        text = content_of(message).body()
-        if text is None:
-            return gettext("Hidden: you do not have the permission “view_body”.")
-        return format_html(
-            '<div>{}<p><a href="{}" download>{}</a></p></div>',
-            preformatted(text),
-            self.url("body", message.pk),
-            gettext("Download the body (%(size)s)") % {"size": filesizeformat(len(message.body))},
-        )
-
-    @admin.display(description=_("properties"))
-    def shown_properties(self, message: Message) -> str:
-        return preformatted(content_of(message).properties())
-
-    @admin.display(description=_("result"))
-    def shown_result(self, message: Message) -> str:
-        text = content_of(message).result()
-        return gettext("hidden") if text is None else preformatted(text)
-
-    shown_enqueued_at = _time_row("enqueued_at")
-    shown_visible_at = _time_row("visible_at")
-    shown_expires_at = _time_row("expires_at")
-    shown_finished_at = _time_row("finished_at")
-    shown_kept_until = _time_row("kept_until")
-
-    @admin.display(description=_("dead-letter description"))
-    def shown_description(self, message: Message) -> str:
-        text = content_of(message).error(message.dead_letter_description or "")
-        return gettext("hidden") if text is None else printable(text)
-
-    @admin.display(description=_("deliveries"))
-    def deliveries(self, message: Message) -> str:
-        """Return the delivery count and its limit, the message's own or its queue's."""
-        limit = message.max_delivery_count or (
-            Queue.objects.filter(name=message.queue)
-            .values_list("max_delivery_count", flat=True)
-            .first()
-        )
-        return gettext("%(count)s of %(limit)s") % {"count": message.delivery_count, "limit": limit}
-
-    @admin.display(description=_("lease"))
-    def lease(self, message: Message) -> str:
-        now = timing.now_ms()
-        until = epoch_ms(message.locked_until) if message.locked_until else now
-        since = epoch_ms(message.locked_at) if message.locked_at else now
-        facts = {"until": format_time(until, now=now), "held": format_duration(now - since)}
-        text = (
-            gettext("until %(until)s, held for %(held)s")
-            if until > now
-            else gettext("expired at %(until)s, waiting for the reaper")
-        )
-        return format_html("{}, {}", self.linked_worker(message), text % facts)
-
-    def linked_worker(self, message: Message) -> str:
-        """Return the worker as a link to the messages that it has under a lease."""
-        if not message.locked_by:
-            return gettext("unnamed worker")
-        return self.linked(message.locked_by, state=State.LOCKED, worker=message.locked_by)
-
-    @admin.display(description=_("progress"))
-    def shown_progress(self, message: Message) -> str | None:
-        text = content_of(message).progress()
-        return printable(text) if text else None
-
-    @admin.display(description=_("failed deliveries"))
-    def shown_errors(self, message: Message) -> str:
-        return failed_deliveries(stored_failures(message.errors), content_of(message).error)
-
-    @admin.display(description=_("call"))
-    def task_call(self, message: Message) -> str:
-        """Return the task's path and its arguments, one per line."""
-        return preformatted(f"{message.subject or ''}({_arguments(content_of(message).body())})")
-
-    @admin.display(description=_("status"))
-    def task_status(self, message: Message) -> str:
-        return str(task_facts(message).status)
-
-    @admin.display(description=_("attempts"))
-    def task_attempts(self, message: Message) -> str:
-        """Return the number of attempts and their workers."""
-        workers = task_facts(message).worker_ids
-        return printable(f"{len(workers)}: {', '.join(workers)}" if workers else "0")
-
 
 def sequence_number(object_id: str) -> int | None:
     """Return the number that the text of a URL or of a search is, or None."""
@@ -368,22 +178,3 @@ def _downloaded(message: Message) -> bytes:
     if content.is_unmasked:
         return bytes(message.body)
     return (content.body() or "").encode(errors="backslashreplace")
-
-
-def _arguments(shown_body: str | None) -> str:
-    """Return the arguments of a task from its body as it is shown, so that the masks apply."""
-    try:
-        call = json.loads(shown_body or "")
-        arguments = [readable_json(value) for value in call["args"]]
-        arguments += [f"{name} = {readable_json(value)}" for name, value in call["kwargs"].items()]
-    except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
-        return "…"
-    return "".join(f"\n    {argument}," for argument in arguments) + ("\n" if arguments else "")
-
-
-def _is_readable_task(message: Message) -> bool:
-    """Return True for a message whose content is a valid task."""
-    try:
-        return is_task(message) and task_facts(message) is not None
-    except NotATask:
-        return False

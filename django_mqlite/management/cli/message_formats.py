@@ -4,11 +4,12 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from django_mqlite.formatting import short_error, state_label
+from django_mqlite.formatting import listed_state_label, short_error
+from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
-from django_mqlite.types import State
+from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
 
 from .output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
@@ -16,11 +17,12 @@ from .table import Column
 
 # JSON
 
-DOCUMENT = (
+FIRST_KEYS = (
     "queue", "state", "priority", "blocked", "delivery_count", "interruptions",
     "uncounted_retries", "enqueued_at", "visible_at", "expires_at", "finished_at", "message_id",
     "unique_key", "correlation_id", "reply_to", "group_id", "subject", "content_type", "properties",
 )  # fmt: skip
+"""The order of the keys before the body. All other shown fields follow the body."""
 SUMMARY = (
     "id", "queue", "state", "priority", "blocked", "group_id", "subject", "message_id",
     "correlation_id", "delivery_count", "enqueued_at", "visible_at", "locked_until", "finished_at",
@@ -32,15 +34,15 @@ ERROR_TIMES = ("started_at", "failed_at")
 
 def document(message: Message) -> dict[str, Any]:
     """Return a message as JSON, without the lock token, which grants the right to settle it."""
-    return {
-        "id": message.pk,
-        **{name: getattr(message, name) for name in DOCUMENT},
-        **_body_document(message),
-        "errors": _errors(message.errors or []),
-        "dead_letter_reason": message.dead_letter_reason,
-        "dead_letter_description": message.dead_letter_description,
-        "error_class": message.error_class,
-    }
+    values = {name: getattr(message, name) for name in shown_fields(View.JSON)}
+    first = {name: values.pop(name) for name in FIRST_KEYS}
+    errors = _errors(values.pop("errors") or [])
+    return {"id": message.pk, **first, **_body_document(message), "errors": errors, **values}
+
+
+def explanation_document(explanation: Explanation) -> dict[str, Any]:
+    """Return the explanation of a message or of a schedule as JSON."""
+    return {"code": explanation.code, "text": explanation.text, "facts": dict(explanation.facts)}
 
 
 def _body_document(message: Message) -> dict[str, Any]:
@@ -76,15 +78,10 @@ Value = Callable[[Message], Any]
 
 
 def _marked_state(message: Message) -> Marked:
-    """Return the state in its color; with the views on it: retrying, and blocked."""
-    match message.state:
-        case State.DEAD_LETTERED:
-            return Marked(state_label(message.state), ERROR)
-        case State.SCHEDULED if message.delivery_count:
-            return Marked("retrying", WARNING)
-        case State.ACTIVE if message.blocked:
-            return Marked("blocked", "")
-    return Marked(state_label(message.state), "")
+    """Return the state in its color."""
+    is_retrying = message.state == State.SCHEDULED and message.delivery_count
+    level = ERROR if message.state == State.DEAD_LETTERED else WARNING if is_retrying else ""
+    return Marked(listed_state_label(message), level)
 
 
 def _cause(message: Message, description: str | None, error: str | None) -> str:

@@ -9,9 +9,10 @@ from django.core.management.base import CommandError
 from django_mqlite.formatting import printable, state_label
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
-from django_mqlite.types import ScheduleStatus
+from django_mqlite.types import Explanation, ScheduleStatus
 
 from .arguments import Options, Subcommand
+from .message_formats import explanation_document
 from .output import ERROR, WARNING, Marked, Output, age, ago, as_command_error, cell
 from .table import text_column
 
@@ -48,7 +49,7 @@ def _schedules(options: Options, output: Output) -> None:
             _list(schedules, output)
 
 
-def _list(schedules: ScheduleManager[Any], output: Output) -> None:
+def _list(schedules: ScheduleManager[Schedule], output: Output) -> None:
     statuses = schedules.statuses()
     output.answer_table(
         {"schedules": [document(status) for status in statuses]},
@@ -73,7 +74,7 @@ def _row(status: ScheduleStatus) -> list[Any]:
     ]
 
 
-def _became(outcome: Any) -> str:
+def _became(outcome: Explanation) -> str:
     """Return the state of the last message in a word or two."""
     state = outcome.facts["state"]
     return state_label(state) if state else outcome.code.replace("_", " ")
@@ -81,7 +82,7 @@ def _became(outcome: Any) -> str:
 
 def document(status: ScheduleStatus) -> dict[str, Any]:
     """Return a schedule as JSON."""
-    outcome, why = status.last_outcome, status.explanation
+    outcome = status.last_outcome
     return {
         "schedule": status.name,
         "definition": status.definition,
@@ -91,7 +92,7 @@ def document(status: ScheduleStatus) -> dict[str, Any]:
         "last_run": status.last_run,
         "last_message": status.last_message,
         "last_outcome": outcome and {"code": outcome.code, "text": outcome.text},
-        "why": {"code": why.code, "text": why.text, "facts": dict(why.facts)},
+        "why": explanation_document(status.explanation),
     }
 
 
@@ -115,7 +116,7 @@ def explained(status: ScheduleStatus) -> str:
     return printable(f"schedule {status.name}: {status.explanation.text}")
 
 
-def _run(schedules: ScheduleManager[Any], name: str, output: Output) -> None:
+def _run(schedules: ScheduleManager[Schedule], name: str, output: Output) -> None:
     message = schedules.run_now(name)
     if message is None:
         facts = schedules.status(name).explanation.facts
@@ -128,12 +129,12 @@ def _run(schedules: ScheduleManager[Any], name: str, output: Output) -> None:
     )
 
 
-def _pause(schedules: ScheduleManager[Any], name: str, output: Output) -> None:
+def _pause(schedules: ScheduleManager[Schedule], name: str, output: Output) -> None:
     changed = schedules.pause(name)
     _answer(name, output, changed, paused=True, text="paused" if changed else "was already paused")
 
 
-def _resume(schedules: ScheduleManager[Any], name: str, output: Output) -> None:
+def _resume(schedules: ScheduleManager[Schedule], name: str, output: Output) -> None:
     changed = schedules.resume(name)
     _answer(name, output, changed, paused=False, text="resumed" if changed else "was not paused")
 
@@ -143,7 +144,7 @@ def _answer(name: str, output: Output, changed: bool, *, paused: bool, text: str
     output.answer(document, f"Schedule {name} {text}.")
 
 
-ACTIONS: dict[str, Callable[[ScheduleManager[Any], str, Output], None]] = {
+ACTIONS: dict[str, Callable[[ScheduleManager[Schedule], str, Output], None]] = {
     "run": _run,
     "pause": _pause,
     "resume": _resume,

@@ -11,6 +11,7 @@ from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.formatting import format_progress, printable, state_label
+from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
 from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
@@ -18,16 +19,10 @@ from django_mqlite.utils.validation import MAX_TEXT
 
 from . import schedules
 from .arguments import Options, Subcommand, add_id, sequence_number
-from .message_formats import document
+from .message_formats import document, explanation_document
 from .output import Output, cell, lines
 
 MAX_BODY = 4_000
-FACTS = (
-    "queue", "state", "subject", "priority", "group_id", "message_id", "unique_key",
-    "correlation_id", "reply_to", "enqueued_at", "visible_at", "expires_at", "delivery_count",
-    "interruptions", "uncounted_retries", "locked_by", "locked_until", "progress", "finished_at",
-    "dead_letter_reason", "dead_letter_description", "content_type",
-)  # fmt: skip
 
 
 def _show(options: Options, output: Output) -> None:
@@ -40,15 +35,8 @@ def _show(options: Options, output: Output) -> None:
     full_document = {
         **document(message),
         "max_delivery_count": explanation.facts.get("max_delivery_count"),
-        "locked_by": message.locked_by,
-        "locked_until": message.locked_until,
-        "progress": message.progress,
-        "result": message.result,
-        "why": {
-            "code": explanation.code,
-            "text": explanation.text,
-            "facts": dict(explanation.facts),
-        },
+        **{name: getattr(message, name) for name in shown_fields(View.SHOW_JSON)},
+        "why": explanation_document(explanation),
     }
     output.answer(full_document, "\n".join(_full_text(message, explanation)))
 
@@ -60,23 +48,14 @@ def _add_why_arguments(parser: ArgumentParser) -> None:
 
 def _why(options: Options, output: Output) -> None:
     if (status := _schedule(options)) is not None:
-        why = status.explanation
-        facts = {"code": why.code, "text": why.text, "facts": dict(why.facts)}
-        output.answer({"schedule": status.name, **facts}, schedules.explained(status))
+        why = explanation_document(status.explanation)
+        output.answer({"schedule": status.name, **why}, schedules.explained(status))
         return
     messages = Message.objects.db_manager(options["database"])
     other_names = ", and no recurring schedule has this name"
     id = sequence_number(messages, options["id"], other_names=other_names)
     explanation = messages.explain(id)
-    output.answer(
-        {
-            "id": id,
-            "code": explanation.code,
-            "text": explanation.text,
-            "facts": dict(explanation.facts),
-        },
-        _explained(id, explanation),
-    )
+    output.answer({"id": id, **explanation_document(explanation)}, _explained(id, explanation))
 
 
 def _schedule(options: Options) -> ScheduleStatus | None:
@@ -101,7 +80,7 @@ def _explained(id: int, explanation: Explanation) -> str:
 
 def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
     yield _explained(message.pk, explanation)
-    for name in FACTS:
+    for name in shown_fields(View.TEXT):
         value = getattr(message, name)
         if value not in (None, ""):
             yield f"  {_fact_label(name, message)}: {cell(_fact_text(name, value))}"

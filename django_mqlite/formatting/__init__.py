@@ -1,14 +1,17 @@
 """Format states, times and durations for people, in the active language and time zone."""
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from django.utils.timezone import localtime
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from .limits import Bucket, QueueLimits
-from .timing import EPOCH, moment
-from .types import State
+from ..limits import Bucket, QueueLimits
+from ..timing import EPOCH, moment
+from ..types import State
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 STATES = {
     State.ACTIVE: gettext_lazy("active"),
@@ -25,6 +28,15 @@ SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
 def state_label(state: str) -> str:
     """Return the label of a state; return an unknown value unchanged."""
     return str(STATES[State(state)]) if state in STATES else state
+
+
+def listed_state_label(message: "Message") -> str:
+    """Return the state for a list, or that the message waits for a retry or behind another one."""
+    if message.state == State.SCHEDULED and message.delivery_count:
+        return _("retrying")
+    if message.state == State.ACTIVE and message.blocked:
+        return _("blocked")
+    return state_label(message.state)
 
 
 def format_duration(ms: int, *, units: int = 2) -> str:
@@ -79,7 +91,7 @@ def short_error(error_class: str | None, message: str | None) -> str | None:
     return ": ".join(filter(None, (error_class, message))) or None
 
 
-def format_progress(progress: Any) -> str | None:
+def format_progress(progress: object) -> str | None:
     """Return the progress of a message, such as `40 %, page 12 of 30`; None if there is none."""
     if not isinstance(progress, dict):
         return None if progress is None else str(progress)
