@@ -13,6 +13,7 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from django_mqlite.managers import MessageManager
+from django_mqlite.models import Message
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
 from django_mqlite.types import UNFINISHED, State
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
@@ -222,7 +223,7 @@ def check_selection(options: Options, *others: str) -> None:
 MAX_LISTED = 10
 
 
-def sequence_number(messages: MessageManager[Any], given: str, *, other_names: str = "") -> int:
+def sequence_number(messages: MessageManager[Message], given: str, *, other_names: str = "") -> int:
     """Return the sequence number: `given` itself if it is a number, otherwise a message id.
 
     `#17` is 17, as the commands print it, unless a message has that message id. Raises CommandError
@@ -251,6 +252,6 @@ def sequence_number(messages: MessageManager[Any], given: str, *, other_names: s
     )
 
 
-def sequence_numbers(messages: MessageManager[Any], given: Iterable[str]) -> list[int]:
+def sequence_numbers(messages: MessageManager[Message], given: Iterable[str]) -> list[int]:
     """Return the sequence number of each of these, once. Raises as sequence_number() does."""
     return list(dict.fromkeys(sequence_number(messages, id) for id in given))

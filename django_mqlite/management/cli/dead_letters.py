@@ -143,14 +143,18 @@ def checked_ids(
 
 def _answer_bulk(queue: str, done: str, count: BulkCount, output: Output) -> None:
     text = f"{plural(count, 'dead letter')} of queue {queue} {done}."
-    if count.referenced:
-        text += f"\nKept because other tables refer to them: {format_ids(count.referenced)}"
-    if count.duplicates:
-        text += (
-            "\nKept because an unfinished message has their unique key: "
-            f"{format_ids(count.duplicates)}"
-        )
-    output.answer({"queue": queue, done: count, "kept": list(count.kept)}, text)
+    output.answer({"queue": queue, done: count, "kept": list(count.kept)}, text + kept_lines(count))
+
+
+def kept_lines(count: BulkCount) -> str:
+    """Return the lines to append about the messages that a command has kept; "" if none."""
+    reasons = {
+        "other tables refer to them": count.referenced,
+        "an unfinished message has their unique key": count.duplicates,
+    }
+    return "".join(
+        f"\nKept because {reason}: {format_ids(ids)}" for reason, ids in reasons.items() if ids
+    )
 
 
 # fmt: off

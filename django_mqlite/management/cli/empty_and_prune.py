@@ -4,20 +4,18 @@ from argparse import ArgumentParser
 
 from django.core.management.base import CommandError
 
+from django_mqlite.formatting import state_label
 from django_mqlite.models import Message
 from django_mqlite.types import BulkCount, State
-from django_mqlite.verbs.support.references import format_ids
 
 from .arguments import Options, Subcommand, add_yes, count, duration
+from .dead_letters import kept_lines
 from .message_actions import counts_of_queue
 from .output import Output, plural, require_terminal
 
 # empty
 
-DELETED = {
-    State.ACTIVE: "active", State.SCHEDULED: "scheduled", State.DEFERRED: "deferred",
-    State.DEAD_LETTERED: "dead-lettered",
-}  # fmt: skip
+DELETED = (State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED)
 
 
 def _add_empty_arguments(parser: ArgumentParser) -> None:
@@ -32,7 +30,7 @@ def _empty(options: Options, output: Output) -> None:
     total = sum(counts[state] for state in DELETED)
     deleted = BulkCount()
     if total:
-        parts = [f"{counts[state]:,} {name}" for state, name in DELETED.items() if counts[state]]
+        parts = [f"{counts[state]:,} {state_label(state)}" for state in DELETED if counts[state]]
         question = (
             f"Delete {plural(total, 'message')} of queue {queue} ({', '.join(parts)})? "
             "This is permanent."
@@ -49,14 +47,8 @@ def _empty(options: Options, output: Output) -> None:
         text += f"\nKept because they are being handled: {plural(locked, 'message')}"
     output.answer(
         {"queue": queue, "deleted": deleted, "kept": list(deleted.kept), "locked": locked},
-        text + _kept(deleted),
+        text + kept_lines(deleted),
     )
-
-
-def _kept(count: BulkCount) -> str:
-    if not count.referenced:
-        return ""
-    return f"\nKept because other tables refer to them: {format_ids(count.referenced)}"
 
 
 # prune
@@ -104,7 +96,7 @@ def _prune(options: Options, output: Output) -> None:
             "dry_run": options["dry_run"],
             "kept": list(pruned.kept),
         },
-        f"{plural(pruned, 'completed message')} of {where} {done}.{_kept(pruned)}",
+        f"{plural(pruned, 'completed message')} of {where} {done}.{kept_lines(pruned)}",
     )
 
 

@@ -198,7 +198,7 @@ def _data(options: Options) -> Any:
         raise CommandError(f"DATA is not valid JSON: {error}. To enqueue {advice}.") from error
 
 
-def _data_of_lines(options: Options) -> list[Any]:
+def _data_of_lines(options: Options) -> list[object]:
     """Return the data of each line; raise CommandError for a line that cannot be enqueued."""
     for name in ("message_id", "unique_key"):
         if options[name] is not None:

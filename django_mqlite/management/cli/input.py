@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import Any, TextIO
+from typing import Any, BinaryIO, TextIO
 
 from django.core.management.base import CommandError
 
@@ -78,7 +78,7 @@ def _encoding_of(start: bytes, given: str | None) -> str:
     return given or "utf-8"
 
 
-def _seekable(path: str, stack: ExitStack) -> Any:
+def _seekable(path: str, stack: ExitStack) -> BinaryIO:
     """Return the file, or a temporary copy of what can be read only once."""
     source = sys.stdin.buffer if path == STDIN else stack.enter_context(Path(path).open("rb"))  # noqa: SIM115
     if path != STDIN and source.seekable():

@@ -64,7 +64,7 @@ def _keys(options: Options, output: Output) -> None:
 
 
 @sensitive_variables()
-def _create(keys: AccessKeyManager[Any], options: Options, output: Output) -> None:
+def _create(keys: AccessKeyManager[AccessKey], options: Options, output: Output) -> None:
     rights = {right: names(",".join(options[right] or ())) for right in RIGHTS}
     key, secret = keys.create_key(options["name"], **rights, expires_in=options["expires"])
     if not output.as_json:
@@ -72,13 +72,13 @@ def _create(keys: AccessKeyManager[Any], options: Options, output: Output) -> No
     output.answer({**document(key), "secret": secret}, secret)
 
 
-def _revoke(keys: AccessKeyManager[Any], name: str, output: Output) -> None:
+def _revoke(keys: AccessKeyManager[AccessKey], name: str, output: Output) -> None:
     changed = keys.revoke(name)
     text = "revoked; requests with it are refused within 5 s" if changed else "was already revoked"
     output.answer({"key": name, "revoked": True, "changed": changed}, f"Access key {name} {text}.")
 
 
-def _list(keys: AccessKeyManager[Any], output: Output) -> None:
+def _list(keys: AccessKeyManager[AccessKey], output: Output) -> None:
     rows = list(keys.order_by("name"))
     output.answer_table(
         {"keys": [document(key) for key in rows]},

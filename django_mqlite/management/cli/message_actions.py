@@ -3,7 +3,6 @@
 from argparse import ArgumentParser
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from django_mqlite.formatting import printable, state_label
 from django_mqlite.managers import MessageManager
@@ -33,7 +32,7 @@ class Action:
     name: str
     help: str
     example: str
-    verb: Callable[[MessageManager[Any], Options], Callable[[int], bool]]
+    verb: Callable[[MessageManager[Message], Options], Callable[[int], bool]]
     done: str
     refused: Callable[[Explanation], str]
     confirm: str = ""
@@ -124,7 +123,7 @@ class InQueue:
 
     def _count(
         self,
-        messages: MessageManager[Any],
+        messages: MessageManager[Message],
         options: Options,
         *,
         state: State | None = None,
@@ -171,7 +170,7 @@ def _release_refused(explanation: Explanation) -> str:
     return f"{_state(explanation)}, so it has no lease"
 
 
-def _release(messages: MessageManager[Any], options: Options) -> Callable[[int], bool]:
+def _release(messages: MessageManager[Message], options: Options) -> Callable[[int], bool]:
     """Release the current leases, and no later ones."""
     held = messages.using(messages.database).only("lock_token").in_bulk(options["ids"])
     seen = {id: message.lease_fingerprint or "" for id, message in held.items()}

@@ -55,7 +55,7 @@ def _body_document(message: Message) -> dict[str, Any]:
     return {"data": data, "body_base64": None}
 
 
-def _errors(stored: Any) -> Any:
+def _errors(stored: object) -> object:
     """Return the stored errors with ISO times; keep values from other programs unchanged."""
     if not isinstance(stored, list):
         return stored
@@ -73,7 +73,7 @@ GENERAL_REASONS = ("MaxDeliveryCountExceeded", "NotRetried")
 """Reasons for which the last error says more."""
 
 
-Value = Callable[[Message], Any]
+Value = Callable[[Message], object]
 """Return a value of a message for a table; long texts are shortened."""
 
 
@@ -125,6 +125,6 @@ def columns(names: Iterable[str]) -> list[Column]:
     return [Column(name, is_text=name in TEXTS) for name in names]
 
 
-def row(message: Message, names: Iterable[str]) -> list[Any]:
+def row(message: Message, names: Iterable[str]) -> list[object]:
     """Return values of a message for a table; long texts are shortened."""
     return [(COLUMNS | TEXTS)[name](message) for name in names]

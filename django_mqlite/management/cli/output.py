@@ -38,7 +38,7 @@ class OutputFailed(Exception):
 class Marked(NamedTuple):
     """A value of a table in the color of a level."""
 
-    value: Any
+    value: object
     level: str
 
 
@@ -51,22 +51,22 @@ class Output:
     style: Style
     as_json: bool = False
 
-    def answer(self, document: Any, text: str, *, failed: bool = False) -> None:
+    def answer(self, document: object, text: str, *, failed: bool = False) -> None:
         """Write the document as JSON, or the text; exit with code 1 if the command failed."""
         self._write(_json(document, indent=2) if self.as_json else text)
         if failed:
             sys.exit(1)
 
-    def line(self, document: Any, text: str) -> None:
+    def line(self, document: object, text: str) -> None:
         """Write one answer of a stream: JSON on a single line, or the text."""
         self._write(_json(document) if self.as_json else text)
         self.stdout.flush()
 
     def answer_table(
         self,
-        document: Any,
+        document: object,
         columns: Sequence[Column | str],
-        rows: Iterable[Sequence[Any]],
+        rows: Iterable[Sequence[object]],
         *,
         empty: str,
         parts: int = 1,
@@ -138,7 +138,7 @@ class Output:
         encoding = getattr(self.stdout, "encoding", None) or "utf-8"
         return text.encode(encoding, "backslashreplace").decode(encoding)
 
-    def _cell(self, value: Any) -> Cell:
+    def _cell(self, value: object) -> Cell:
         if isinstance(value, Marked):
             level = "" if value.value is None else value.level
             return replace(self._cell(value.value), level=level)
@@ -205,7 +205,7 @@ def lines(text: str) -> str:
     return "\n".join(map(printable, text.removesuffix("\n").split("\n")))
 
 
-def cell(value: Any) -> str:
+def cell(value: object) -> str:
     """Return a value as printable text on one line."""
     match value:
         case None | "":
@@ -218,7 +218,7 @@ def cell(value: Any) -> str:
             return printable(str(value))
 
 
-def _json(document: Any, indent: int | None = None) -> str:
+def _json(document: object, indent: int | None = None) -> str:
     return json.dumps(document, indent=indent, default=datetime.isoformat)
 
 

@@ -73,7 +73,7 @@ def _configuration(queue: Queue) -> dict[str, Any]:
     return {**configuration, "rate": None if queue.rate is None else str(queue.rate)}
 
 
-def _value(queue: Queue, name: str) -> Any:
+def _value(queue: Queue, name: str) -> object:
     match name:
         case "paused":
             return Marked(queue.paused or None, WARNING)

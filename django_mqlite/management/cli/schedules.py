@@ -59,7 +59,7 @@ def _list(schedules: ScheduleManager[Schedule], output: Output) -> None:
     )
 
 
-def _row(status: ScheduleStatus) -> list[Any]:
+def _row(status: ScheduleStatus) -> list[object]:
     outcome = status.last_outcome
     last = f"#{status.last_message} {_became(outcome)}" if outcome else None
     code = status.explanation.code

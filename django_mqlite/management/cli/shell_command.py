@@ -5,7 +5,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, TextIO
 
 from django.core.management.base import BaseCommand, OutputWrapper
 from django.core.management.color import no_style
@@ -93,7 +93,7 @@ class ShellCommand(BaseCommand):
             self.stderr = Stderr(sys.stderr)
 
 
-def _null_device(mode: str = "w") -> Any:
+def _null_device(mode: Literal["r", "w"] = "w") -> TextIO:
     return Path(os.devnull).open(mode, encoding="utf-8")
 
 

@@ -96,10 +96,10 @@ def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
         yield from _failure(error)
 
 
-def _fact_text(name: str, value: Any) -> Any:
+def _fact_text(name: str, value: object) -> object:
     match name:
         case "state":
-            return state_label(value)
+            return state_label(str(value))
         case "progress":
             return format_progress(value)
         case _:
@@ -123,7 +123,7 @@ def _body_text(message: Message) -> Iterator[str]:
     yield from _block(f"body, {len(body):,} bytes{cut}", text[:MAX_BODY])
 
 
-def _pretty(value: Any) -> str:
+def _pretty(value: object) -> str:
     return json.dumps(value, indent=2, ensure_ascii=False, allow_nan=True)
 
 

@@ -81,14 +81,14 @@ def _seconds(times: DeliveryTimes | None) -> dict[str, float] | None:
     return {"median": times.median_ms / 1000, "p95": times.p95_ms / 1000}
 
 
-def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[Any]]:
+def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[object]]:
     problems = health_of(queues, (), using=using).queue_problems
     for queue in queues:
         name = queue.stats.queue
         yield _row(queue, {problem.code for problem in problems if problem.queue == name})
 
 
-def _row(queue: QueueOverview, problems: AbstractSet[str]) -> list[Any]:
+def _row(queue: QueueOverview, problems: AbstractSet[str]) -> list[object]:
     stats, counts = queue.stats, queue.stats.counts
     is_late = not problems.isdisjoint((LATE, UNSERVED))
     busy = f"{queue.busy}/{queue.slots}" if queue.slots else None
@@ -113,7 +113,7 @@ def _row(queue: QueueOverview, problems: AbstractSet[str]) -> list[Any]:
     ]
 
 
-def _marked(value: Any, level: str, is_wrong: bool) -> Marked:
+def _marked(value: object, level: str, is_wrong: bool) -> Marked:
     return Marked(value, level if is_wrong else "")
 
 

@@ -1,7 +1,6 @@
 """The command that lists the registered workers: workers."""
 
 from argparse import ArgumentParser
-from typing import Any
 
 from django_mqlite import timing
 from django_mqlite.models import Queue
@@ -24,7 +23,7 @@ WORKER_COLUMNS: tuple[Column | str, ...] = (
 )  # fmt: skip
 
 
-def _worker_row(worker: WorkerRecord, *, now: int) -> list[Any]:
+def _worker_row(worker: WorkerRecord, *, now: int) -> list[object]:
     live = is_live(worker, now=now)
     return [
         worker.worker,

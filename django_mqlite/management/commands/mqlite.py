@@ -3,10 +3,15 @@
 import re
 import shutil
 import textwrap
-from argparse import SUPPRESS, ArgumentParser, RawDescriptionHelpFormatter
+from argparse import SUPPRESS, Action, ArgumentParser, RawDescriptionHelpFormatter
 from typing import Any
 
-from django.core.management.base import CommandError, DjangoHelpFormatter, no_translations
+from django.core.management.base import (
+    CommandError,
+    CommandParser,
+    DjangoHelpFormatter,
+    no_translations,
+)
 from django.db import connections
 
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
@@ -22,6 +27,19 @@ class HelpFormatter(RawDescriptionHelpFormatter, DjangoHelpFormatter):
     """Django's order of the options, and a description of several paragraphs."""
 
 
+class SubcommandParser(CommandParser):
+    """A parser that records the name of each argument on the command line."""
+
+    def __init__(self, **options: Any) -> None:
+        self.argument_names: dict[str, str] = {}
+        super().__init__(**options)
+
+    def add_argument(self, *names: str, **options: Any) -> Action:
+        action = super().add_argument(*names, **options)
+        self.argument_names[action.dest] = next(iter(action.option_strings), action.dest.upper())
+        return action
+
+
 class Command(ShellCommand):
     help = "Inspect and operate the queues, and maintain their database."
     # A project that fails its checks must still be open to inspection.
@@ -31,7 +49,11 @@ class Command(ShellCommand):
         parser.formatter_class = HelpFormatter
         parser.description = _description()
         subparsers = parser.add_subparsers(
-            dest="subcommand", required=True, metavar="COMMAND", help="one of these commands"
+            dest="subcommand",
+            required=True,
+            metavar="COMMAND",
+            help="one of these commands",
+            parser_class=SubcommandParser,
         )
         for name, subcommand in SUBCOMMANDS.items():
             subparser = subparsers.add_parser(
@@ -41,7 +63,7 @@ class Command(ShellCommand):
                 epilog=f"example:\n  manage.py {subcommand.example}",
             )
             subcommand.add_arguments(subparser)
-            subparser.set_defaults(argument_names=_argument_names(subparser))
+            subparser.set_defaults(argument_names=subparser.argument_names.copy())
             if subcommand.prints_json:
                 text = "print JSON, for scripts"
                 subparser.add_argument("--json", action="store_true", help=text)
@@ -66,14 +88,6 @@ class Command(ShellCommand):
                 text = re.sub(r"^\w+", lambda word: names.get(word[0], word[0]), text)
             error.args = (lines(text),)
             raise
-
-
-def _argument_names(parser: ArgumentParser) -> dict[str, str]:
-    """Return the name of each argument on the command line, by its name in Python."""
-    return {
-        action.dest: next(iter(action.option_strings), action.dest.upper())
-        for action in parser._actions  # noqa: SLF001 - argparse has no public list
-    }
 
 
 def _description() -> str:
