@@ -12,6 +12,8 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any
 
+from ..utils.json_walk import walk
+
 MASK = "********"
 
 MIN_SECRET_LENGTH = 4
@@ -34,14 +36,16 @@ class KeyMask:
             rf"""((?:{key})[\w-]{{0,64}}[\\"'\]]{{0,4}} *[:=>]+[ \t]*)({QUOTED}|.+)""",
             re.IGNORECASE,
         )
-        self._body, secrets = body, []
+        self._body = body
+        secrets: list[object] = []
         if task is not None and isinstance(body, dict) and isinstance(body.get("args"), list):
             hidden = self._hidden_positions(task, len(body["args"]))
             secrets = [body["args"][index] for index in sorted(hidden)]
             args = [MASK if index in hidden else item for index, item in enumerate(body["args"])]
             self._body = {**body, "args": args}
         secrets += self._values_of_keys(body)
-        texts = (text for text in map(str, _leaves(secrets)) if len(text) >= MIN_SECRET_LENGTH)
+        leaves = (item for _, item in walk(secrets) if type(item) in (str, int, float))
+        texts = (text for text in map(str, leaves) if len(text) >= MIN_SECRET_LENGTH)
         spellings = {form for text in islice(texts, MAX_SECRETS) for form in _spellings(text)}
         self._secrets = sorted(spellings, key=len, reverse=True)
 
@@ -76,24 +80,19 @@ class KeyMask:
         names = _argument_names(task, count)
         return {i for i in range(count) if i >= len(names) or self._key.search(names[i])}
 
-    def _values_of_keys(self, value: Any) -> Iterator[Any]:
-        if isinstance(value, dict):
-            for key, item in value.items():
-                yield from [item] if self._key.search(key) else self._values_of_keys(item)
-        elif isinstance(value, list):
-            for item in value:
-                yield from self._values_of_keys(item)
-        elif isinstance(value, str):
-            for _key, text in self._assignment.findall(value):
-                yield re.split("[&<]", text)[0].strip("\"' \r")
-
-
-def _leaves(value: Any) -> Iterator[Any]:
-    if isinstance(value, dict | list):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _leaves(item)
-    elif not (value is None or isinstance(value, bool)):
-        yield value
+    def _values_of_keys(self, body: object) -> Iterator[object]:
+        """Yield the values of the keys, and what follows a key in the texts outside of them."""
+        depth = 0  # of the last value of a key, while the walk is inside it
+        for path, item in walk(body):
+            if 0 < depth < len(path):
+                continue
+            is_of_key = path and isinstance(path[-1], str) and self._key.search(path[-1])
+            depth = len(path) if is_of_key else 0
+            if is_of_key:
+                yield item
+            elif isinstance(item, str):
+                for _key, text in self._assignment.findall(item):
+                    yield re.split("[&<]", text)[0].strip("\"' \r")
 
 
 def _spellings(text: str) -> set[str]:
