@@ -8,9 +8,11 @@ from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
 
+from ..models import Message
 from ..types import BulkCount
 from ..verbs.support.references import format_ids
 from .actions import Action
+from .formatting import LazyText
 from .model_admin import BaseAdmin
 
 
@@ -20,8 +22,8 @@ def confirmation(
     action: Action,
     *,
     question: str,
-    button: Any,
-    hidden: Sequence[tuple[str, Any]],
+    button: LazyText,
+    hidden: Sequence[tuple[str, object]],
     back: str,
     **context: Any,
 ) -> TemplateResponse:
@@ -64,3 +66,11 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
     for text, ids in texts.items():
         if ids:
             model_admin.message_user(request, text % {"ids": format_ids(ids)}, messages.WARNING)
+
+
+def warn_of_gone(
+    model_admin: BaseAdmin, request: HttpRequest, model: type[Message], id: int
+) -> None:
+    text = gettext("There is no %(kind)s #%(id)d any more.")
+    text %= {"kind": model._meta.verbose_name, "id": id}
+    model_admin.message_user(request, text, messages.WARNING)

@@ -10,7 +10,7 @@ from typing import Any
 from django import forms
 from django.contrib.admin.models import CHANGE, DELETION
 from django.db.models import Q
-from django.http import HttpRequest
+from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext_lazy as _
 from django.utils.translation import ngettext_lazy
 
@@ -18,13 +18,14 @@ from ..models import DeadLetter, Message
 from ..types import UNFINISHED, BulkCount, State
 from ..verbs.support.base import BATCH
 from ..verbs.support.references import referenced
+from .formatting import LazyText
 from .model_admin import BaseAdmin
 
 
 class ActionForm(forms.Form):
     """The options of an action: none, unless a subclass adds fields."""
 
-    def __init__(self, data: Any, *, queues: Sequence[str]) -> None:
+    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
         """`queues` are the names of the queues that the user may see."""
         super().__init__(data)
 
@@ -39,7 +40,7 @@ class RedriveForm(ActionForm):
         help_text=_("Spreads the messages out. Leave empty to make all of them due immediately."),
     )
 
-    def __init__(self, data: Any, *, queues: Sequence[str]) -> None:
+    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
         super().__init__(data, queues=queues)
         choices = [("", _("their own queues")), *((name, name) for name in queues)]
         self.fields["into"].choices = choices  # type: ignore[attr-defined]
@@ -63,17 +64,17 @@ class Action:
     verb: Callable[[Sequence[Message], Options], BulkCount]
     batch: int = BATCH
     """Maximum messages in one transaction."""
-    label: Any
-    label_for_selected: Any
-    label_for_all: Any
-    question: Any
-    confirm: Any
+    label: LazyText
+    label_for_selected: LazyText
+    label_for_all: LazyText
+    question: LazyText
+    confirm: LazyText
     """The label of the button that confirms the question."""
     confirm_single: bool = True
     """True if the action on one message needs a confirmation; bulk actions always do."""
-    done: Any
-    done_single: Any
-    refused: Any
+    done: LazyText
+    done_single: LazyText
+    refused: LazyText
     log_flag: int = CHANGE
     log_text: Callable[[Options], str]
     form: type[ActionForm] = ActionForm
@@ -114,14 +115,6 @@ def _redrive_log_text(options: Options) -> str:
     return f"Redriven{into}{rate}."
 
 
-def _purge(rows: Sequence[Message], options: Options) -> BulkCount:
-    return DeadLetter.objects.purge(_ids(rows))
-
-
-def _run_now(rows: Sequence[Message], options: Options) -> BulkCount:
-    return BulkCount(sum(map(Message.objects.run_now, _ids(rows))))
-
-
 def _cancel(rows: Sequence[Message], options: Options) -> BulkCount:
     kept = referenced(Message.objects.connection, _ids(rows))
     count = sum(Message.objects.cancel(id) for id in _ids(rows) if id not in kept)
@@ -136,22 +129,6 @@ def _release(rows: Sequence[Message], options: Options) -> BulkCount:
             for row in rows
         )
     )
-
-
-def _discard(rows: Sequence[Message], options: Options) -> BulkCount:
-    return BulkCount(Message.objects.discard_many(_ids(rows)))
-
-
-def _empty(rows: Sequence[Message], options: Options) -> BulkCount:
-    return Message.objects.delete_waiting(_ids(rows))
-
-
-def _prune(rows: Sequence[Message], options: Options) -> BulkCount:
-    return Message.objects.prune(_ids(rows))
-
-
-def _activate(rows: Sequence[Message], options: Options) -> BulkCount:
-    return BulkCount(Message.objects.activate_many(_ids(rows)))
 
 
 REDRIVE = Action(
@@ -182,7 +159,7 @@ PURGE = Action(
     name="purge",
     permission="purge_message",
     states=(State.DEAD_LETTERED,),
-    verb=_purge,
+    verb=lambda rows, _options: DeadLetter.objects.purge(_ids(rows)),
     label=_("Purge"),
     label_for_selected=_("Purge selected dead letters"),
     label_for_all=_("Purge all matching"),
@@ -203,7 +180,7 @@ RUN_NOW = Action(
     name="run_now",
     permission="change_message",
     states=(State.SCHEDULED,),
-    verb=_run_now,
+    verb=lambda rows, _options: BulkCount(sum(map(Message.objects.run_now, _ids(rows)))),
     batch=SLOW_BATCH,
     label=_("Run now"),
     label_for_selected=_("Run selected messages now"),
@@ -277,7 +254,7 @@ ACTIVATE = Action(
     name="activate",
     permission="change_message",
     states=(State.DEFERRED,),
-    verb=_activate,
+    verb=lambda rows, _options: BulkCount(Message.objects.activate_many(_ids(rows))),
     label=_("Activate"),
     label_for_selected=_("Activate selected messages"),
     label_for_all=_("Activate all matching"),
@@ -296,7 +273,7 @@ DISCARD = Action(
     name="discard",
     permission="discard_message",
     states=UNFINISHED,
-    verb=_discard,
+    verb=lambda rows, _options: BulkCount(Message.objects.discard_many(_ids(rows))),
     label=_("Discard"),
     label_for_selected=_("Discard selected messages"),
     label_for_all=_("Discard all matching"),
@@ -318,7 +295,7 @@ PRUNE = Action(
     name="prune",
     permission="prune_message",
     states=(State.COMPLETED,),
-    verb=_prune,
+    verb=lambda rows, _options: Message.objects.prune(_ids(rows)),
     label=_("Prune"),
     label_for_selected=_("Prune selected completed messages"),
     label_for_all=_("Prune all completed"),
@@ -341,7 +318,7 @@ EMPTY = Action(
     name="empty",
     permission="empty_queue",
     states=(State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED),
-    verb=_empty,
+    verb=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
     label=_("Delete waiting messages"),
     label_for_selected=_("Delete selected waiting messages"),
     label_for_all=_("Empty queue"),

@@ -83,10 +83,12 @@ class Progress:
             raise BadRequest("invalid progress of an action")
         return cls(queue=data.get("progress_queue", ""), **numbers)
 
-    def hidden(self) -> list[tuple[str, Any]]:
+    def hidden(self) -> list[tuple[str, object]]:
         return [(f"progress_{name}", value) for name, value in asdict(self).items()]
 
-    def next_batch(self, matching: QuerySet[Any], action: Action, kept: Sequence[int]) -> list[Any]:
+    def next_batch(
+        self, matching: QuerySet[Message], action: Action, kept: Sequence[int]
+    ) -> list[Message]:
         """Return dead letters in the order of their index: by queue, then the oldest first."""
         after = Q(finished_at__gt=self.finished_at) | Q(pk__gt=self.id)
         names = Queue.objects.filter(name__gte=self.queue).order_by("name")
@@ -100,7 +102,7 @@ class Progress:
                 return rows
         return []
 
-    def after(self, batch: Sequence[Any], count: BulkCount, rate: float | None) -> Self:
+    def after(self, batch: Sequence[Message], count: BulkCount, rate: float | None) -> Self:
         """Return the progress after this batch; an empty batch ends the action."""
         if not batch:
             return replace(self, left=0)
@@ -126,7 +128,9 @@ class LeavingProgress(Progress):
     def start(cls, count: int) -> Self:
         return cls(left=count, until=Message.objects.newest_id(), due=timing.now_ms())
 
-    def next_batch(self, matching: QuerySet[Any], action: Action, kept: Sequence[int]) -> list[Any]:
+    def next_batch(
+        self, matching: QuerySet[Message], action: Action, kept: Sequence[int]
+    ) -> list[Message]:
         """Return messages of one state, which the index of that state finds, except `kept`."""
         matching = matching.filter(action.condition, pk__lte=self.until).exclude(pk__in=kept)
         for state in action.states:
@@ -139,7 +143,7 @@ class LeavingProgress(Progress):
                 return rows
         return []
 
-    def after(self, batch: Sequence[Any], count: BulkCount, rate: float | None) -> Self:
+    def after(self, batch: Sequence[Message], count: BulkCount, rate: float | None) -> Self:
         if not batch:
             return replace(self, left=0)
         # The next request reads those that were kept again.
@@ -152,7 +156,7 @@ def _progress_of(action: Action) -> type[Progress]:
 
 
 def act_on_many(
-    model_admin: BaseAdmin, request: HttpRequest, matching: QuerySet[Any], action: Action
+    model_admin: BaseAdmin, request: HttpRequest, matching: QuerySet[Message], action: Action
 ) -> TemplateResponse | None:
     """Act on messages on which the action is possible and ignore others.
 
@@ -187,7 +191,7 @@ def act_on_many(
     )
 
 
-def _count_by_queue(matching: QuerySet[Any], action: Action) -> Counter[str]:
+def _count_by_queue(matching: QuerySet[Message], action: Action) -> Counter[str]:
     """Count the messages by queue; one query for each state, served by the index of that state."""
     counts: Counter[str] = Counter()
     for state in action.states:
@@ -199,7 +203,7 @@ def _count_by_queue(matching: QuerySet[Any], action: Action) -> Counter[str]:
 def _run_on_many(
     model_admin: BaseAdmin,
     request: HttpRequest,
-    matching: QuerySet[Any],
+    matching: QuerySet[Message],
     action: Action,
     options: Options,
 ) -> TemplateResponse | None:
@@ -213,7 +217,8 @@ def _run_on_many(
             with yield_to_other_writers(database), write_transaction(database):
                 batch = progress.next_batch(matching, action, kept.kept)
                 _require_permission(model_admin, request, action, batch)
-                _require_target(model_admin, request, options.get("into"), batch)
+                if options.get("into") and model_admin.checks_each_row:
+                    _require_target(model_admin, request, options["into"], batch)
                 count = action.verb(batch, _with_delay(options, progress))
                 following = progress.after(batch, count, options.get("rate"))
                 if count:
@@ -239,7 +244,7 @@ def _run_on_many(
 
 
 def _require_permission(
-    model_admin: BaseAdmin, request: HttpRequest, action: Action, batch: Sequence[Any]
+    model_admin: BaseAdmin, request: HttpRequest, action: Action, batch: Sequence[Message]
 ) -> None:
     """Raise PermissionDenied for a message that the project's admin does not show to the user."""
     for row in batch:
@@ -248,10 +253,10 @@ def _require_permission(
 
 
 def _require_target(
-    model_admin: BaseAdmin, request: HttpRequest, into: str | None, batch: Sequence[Any]
+    model_admin: BaseAdmin, request: HttpRequest, into: str, batch: Sequence[Message]
 ) -> None:
     """Raise PermissionDenied for a message that would be hidden from the user in queue `into`."""
-    for row in batch if into and model_admin.checks_each_row else ():
+    for row in batch:
         moved = copy(row)
         moved.queue = into
         if not model_admin.has_view_permission(request, moved):
@@ -274,7 +279,7 @@ def _logged(
     action: Action,
     options: Options,
     progress: Progress,
-    rows: Sequence[Any],
+    rows: Sequence[Message],
 ) -> Progress:
     """Write or update the one log entry of the action; return the progress with its id.
 
@@ -337,7 +342,7 @@ def _continuation(
     )
 
 
-def _same_messages(request: HttpRequest, action: Action) -> list[tuple[str, Any]]:
+def _same_messages(request: HttpRequest, action: Action) -> list[tuple[str, object]]:
     """Return the fields that repeat the action for the same selection or filter."""
     across = [(SELECT_ACROSS, 1)] if selects_all(request) else []
     ids = request.POST.getlist(ACTION_CHECKBOX_NAME)

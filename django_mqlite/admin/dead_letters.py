@@ -91,7 +91,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
 
     def render_gone(self, request: HttpRequest, number: int) -> HttpResponse:
         """Redirect to the message's page if it is not a dead letter and the user may view it."""
-        if messages := self._message_admin():
+        if messages := self.admin_of(Message):
             message = messages.get_object(request, str(clamped(number)))
             if message is not None and messages.has_view_permission(request, message):
                 return redirect(messages.url("change", number))
@@ -99,14 +99,9 @@ class DeadLetterAdmin(BaseMessageAdmin):
 
     def may_view_every_row(self, request: HttpRequest) -> bool:
         """Return whether the user may view every message, because a number may be of any state."""
-        messages = self._message_admin()
+        messages = self.admin_of(Message)
         return (
             super().may_view_every_row(request)
             and messages is not None
             and messages.may_view_every_row(request)
         )
-
-    def _message_admin(self) -> Any:
-        """Return the site's admin of messages, or None if the project has not registered it."""
-        is_registered = self.admin_site.is_registered(Message)
-        return self.admin_site.get_model_admin(Message) if is_registered else None

@@ -23,6 +23,7 @@ from ..timing import moment
 from ..types import State
 from ..verbs.find import BLOCKED, PARTS, RETRYING
 from .bulk_actions import selects_all
+from .formatting import LazyText
 from .model_admin import BaseAdmin
 
 CONTAINS = "contains"
@@ -50,7 +51,7 @@ class QueueFilter(admin.SimpleListFilter):
     def has_output(self) -> bool:
         return True  # even with a single queue, so that links to the list show their filter
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         return queryset.filter(queue=self.value()) if self.value() else queryset
 
 
@@ -62,13 +63,13 @@ class StateFilter(admin.SimpleListFilter):
 
     def lookups(
         self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
-    ) -> list[tuple[str, Any]]:
+    ) -> list[tuple[str, LazyText]]:
         states = [
             (state.value, format_lazy("{} ({})", STATES[state], STATUSES[state])) for state in State
         ]
         return [*states, *PART_LABELS.items()]
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         state = self.value() or ""
         if state in PARTS:
             return queryset.filter(PARTS[state].condition, state=PARTS[state].state)
@@ -103,7 +104,7 @@ class TextFilter(admin.SimpleListFilter):
             "without": changelist.get_query_string(remove=[str(self.parameter_name)]),
         }
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         return queryset.filter(**{self.column: self.value()}) if self.value() else queryset
 
 
@@ -149,7 +150,7 @@ class TimeFilter(TextFilter):
     """
 
     input_type = "datetime-local"
-    presets: tuple[tuple[str, Any], ...] = ()
+    presets: tuple[tuple[str, LazyText], ...] = ()
 
     def time(self) -> datetime | None:
         """Return the time, or None if the filter is not set."""
@@ -181,7 +182,7 @@ class EnqueuedSinceFilter(TimeFilter):
     parameter_name = "since"
     presets = PRESETS
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         first, _end = Message.objects.ids_enqueued(self.time(), None)
         return queryset.filter(pk__gte=first) if self.value() else queryset
 
@@ -190,7 +191,7 @@ class EnqueuedUntilFilter(TimeFilter):
     title = _("enqueued until")
     parameter_name = "until"
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         _first, end = Message.objects.ids_enqueued(None, self.time())
         return queryset.filter(pk__lt=end) if self.value() else queryset
 
@@ -200,7 +201,7 @@ class DiedSinceFilter(TimeFilter):
     parameter_name = "since"
     presets = PRESETS
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         at = self.time()
         return queryset.filter(finished_at__gte=at) if at else queryset
 
@@ -209,7 +210,7 @@ class DiedUntilFilter(TimeFilter):
     title = _("died until")
     parameter_name = "until"
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         at = self.time()
         return queryset.filter(finished_at__lt=at) if at else queryset
 
@@ -220,7 +221,7 @@ class WorkerFilter(TextFilter):
     title = _("worker")
     parameter_name = "worker"
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         worker = self.value()
         return queryset.filter(state=State.LOCKED, locked_by=worker) if worker else queryset
 
@@ -231,6 +232,6 @@ class ContentsFilter(TextFilter):
     title = _("text in body or errors")
     parameter_name = CONTAINS
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         """Return no rows for an action on all that match, which would ignore this filter."""
         return queryset.none() if self.value() and selects_all(request) else queryset

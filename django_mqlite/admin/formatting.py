@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from django.utils.html import conditional_escape, format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
@@ -16,6 +16,12 @@ from .. import message, timing
 from ..formatting import format_duration, format_time
 from ..timing import epoch_ms, moment
 from ..utils.error_text import format_error
+
+if TYPE_CHECKING:
+    from django_stubs_ext import StrOrPromise
+
+LazyText: TypeAlias = "StrOrPromise"
+"""A text that may be translated lazily."""
 
 MAX_CHARACTERS = 20_000
 MAX_HEX_BYTES = 4_096
@@ -86,7 +92,7 @@ def readable_body(body: bytes, content_type: str | None) -> str:
         return _readable(_text_or_bytes(body))
 
 
-def readable_json(value: Any) -> str:
+def readable_json(value: object) -> str:
     """Return the value as JSON, indented unless it is nested too deeply."""
     try:
         return json.dumps(value, ensure_ascii=False, indent=2)
@@ -94,7 +100,7 @@ def readable_json(value: Any) -> str:
         return json.dumps(value, ensure_ascii=False)
 
 
-def _readable(data: Any) -> str:
+def _readable(data: object) -> str:
     match data:
         case bytes():
             return _hex_dump(data)

@@ -22,6 +22,7 @@ from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
 from ..verbs.keys import checked_patterns
+from .formatting import LazyText
 from .model_admin import BaseAdmin, log, nothing_changed
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
@@ -93,9 +94,9 @@ class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
         return values
 
 
-def _patterns(right: Right, label: Any) -> Callable[..., str]:
+def _patterns(right: Right, label: LazyText) -> Callable[..., str]:
     @admin.display(description=label)
-    def display(model_admin: Any, key: AccessKey) -> str:
+    def display(model_admin: BaseAdmin, key: AccessKey) -> str:
         return ", ".join(patterns_of(key.rights, right))
 
     return display
@@ -130,16 +131,20 @@ class AccessKeyAdmin(BaseAdmin):
     def has_revoke_permission(self, request: HttpRequest, obj: AccessKey | None = None) -> bool:
         return self.has_view_permission(request, obj) and self.holds(request, "revoke_accesskey")
 
-    def get_fieldsets(self, request: HttpRequest, obj: Any = None) -> list[tuple[Any, Any]]:
+    def get_fieldsets(
+        self, request: HttpRequest, obj: AccessKey | None = None
+    ) -> list[tuple[Any, Any]]:
         if obj is None:
             return [(None, {"fields": ("name", *RIGHTS, "days")})]
         return [(None, {"fields": (*self.list_display, "revoked_at")})]
 
-    def get_readonly_fields(self, request: HttpRequest, obj: Any = None) -> list[str]:
+    def get_readonly_fields(self, request: HttpRequest, obj: AccessKey | None = None) -> list[str]:
         return [] if obj is None else [*self.list_display, "revoked_at"]
 
     @sensitive_variables()
-    def save_model(self, request: HttpRequest, obj: Any, form: Any, change: bool) -> None:
+    def save_model(
+        self, request: HttpRequest, obj: Any, form: forms.BaseForm, change: bool
+    ) -> None:
         values = form.cleaned_data
         lifetime = timedelta(days=values["days"]) if values["days"] else None
         rights = {right: values[right] for right in RIGHTS}
@@ -153,7 +158,7 @@ class AccessKeyAdmin(BaseAdmin):
         return self.render(request, "access_key_secret", title=title, secret=obj.secret)
 
     def construct_change_message(
-        self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
+        self, request: HttpRequest, form: forms.BaseForm, formsets: Any, add: bool = False
     ) -> Any:
         """Log the rights of the key, untranslated."""
         values = form.cleaned_data

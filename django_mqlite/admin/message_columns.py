@@ -1,10 +1,10 @@
 """The columns of the lists of messages, which depend on the state that a list is filtered by."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
-from django.db.models import Model
+from django.db.models import Model, QuerySet
 from django.http import HttpRequest
 from django.utils.html import format_html
 from django.utils.translation import gettext
@@ -21,6 +21,15 @@ from .formatting import age, shortened
 from .message_content import content_of
 from .message_page import MessagePage
 from .message_rows import EMPTY
+
+if TYPE_CHECKING:
+
+    class ListedMessage(Message):
+        """A message with the attributes that get_page_queryset() and rows_of() add."""
+
+        head: int | None
+        last_error_text: str | None
+
 
 COLUMNS: dict[str, Sequence[str]] = {
     "": ("listed_state", "short_subject", "group_id", "delivery_count", "enqueued"),
@@ -72,7 +81,7 @@ class MessageColumns(MessagePage):
         queue = () if request.GET.get("queue") else ("queue",)
         return ("id", *queue, *COLUMNS[self.state_of_list(request)])
 
-    def get_page_queryset(self, request: HttpRequest) -> Any:
+    def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
         columns = COLUMNS[self.state_of_list(request)]
         fields = {field for column in columns for field in FIELDS.get(column, (column,))}
         if get_settings().admin_masked_keys and not {*columns}.isdisjoint(CONTENT):
@@ -100,7 +109,7 @@ class MessageColumns(MessagePage):
         return shortened(message.subject)
 
     @admin.display(description=_("behind"), empty_value=EMPTY)
-    def behind(self, message: Any) -> str | None:
+    def behind(self, message: "ListedMessage") -> str | None:
         """Return a link to the message that this one waits for."""
         if message.head is None:
             return None
@@ -143,14 +152,14 @@ class MessageColumns(MessagePage):
         return age(message.finished_at)
 
     @admin.display(description=_("last error"), empty_value=EMPTY)
-    def last_error(self, message: Any) -> str | None:
+    def last_error(self, message: "ListedMessage") -> str | None:
         """Return the last recorded error with its class."""
         text = message.last_error_text
         text = text and content_of(message).error(text)
         return shortened(short_error(message.error_class, text))
 
     @admin.display(description=_("error"), empty_value=EMPTY)
-    def error(self, letter: Any) -> str | None:
+    def error(self, letter: "ListedMessage") -> str | None:
         """Return the last error with its class, and the description if it adds anything."""
         text, description = letter.last_error_text, letter.dead_letter_description
         if description and description in (short_error(letter.error_class, text) or ""):

@@ -18,6 +18,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, Literal
 
+from django.db.models import Model
 from django.utils.translation import gettext
 
 from ..conf import get_settings
@@ -154,7 +155,7 @@ def _not_shown(error: BaseException, message: Message, part: Part) -> str:
     return gettext("Not shown: MQLITE['ADMIN_BODY'] raised %(error)s.") % {"error": name}
 
 
-def content_of(message: Any) -> ContentView:
+def content_of(message: Model) -> ContentView:
     """Return the view of the content that the admin has attached to a message it read."""
-    view: ContentView = message.content_view
+    view: ContentView = vars(message)["content_view"]
     return view

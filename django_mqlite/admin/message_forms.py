@@ -18,6 +18,7 @@ from ..message import is_json, is_text
 from ..models import DeadLetter, Message, Subscription
 from ..transactions import write_transaction
 from ..types import State
+from .action_feedback import warn_of_gone
 from .message_content import content_of
 from .model_admin import BaseAdmin, log
 
@@ -93,7 +94,7 @@ def initial_body(message: Message) -> dict[str, str] | None:
 # Redrive a dead letter with an edited body
 
 
-def may_edit(model_admin: Any, request: HttpRequest, message: Message) -> bool:
+def may_edit(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> bool:
     """Return whether the user may redrive this dead letter with an edited body.
 
     Whoever edits a body sees it, so it must neither be hidden nor masked.
@@ -108,7 +109,7 @@ def may_edit(model_admin: Any, request: HttpRequest, message: Message) -> bool:
     )
 
 
-def redrive_edited(model_admin: Any, request: HttpRequest, id: int) -> HttpResponse:
+def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> HttpResponse:
     """Show the body of a dead letter in a form, or redrive the letter with the edited body."""
     if not (
         model_admin.has_view_permission(request) and model_admin.holds(request, EDIT_PERMISSION)
@@ -116,9 +117,7 @@ def redrive_edited(model_admin: Any, request: HttpRequest, id: int) -> HttpRespo
         raise PermissionDenied
     letter = model_admin.get_object(request, str(id))
     if letter is None or letter.state != State.DEAD_LETTERED:
-        text = gettext("There is no %(kind)s #%(id)d any more.")
-        text %= {"kind": DeadLetter._meta.verbose_name, "id": id}
-        model_admin.message_user(request, text, messages.WARNING)
+        warn_of_gone(model_admin, request, DeadLetter, id)
         return HttpResponseRedirect(model_admin.url("changelist"))
     if not may_edit(model_admin, request, letter):
         raise PermissionDenied
@@ -134,10 +133,10 @@ def redrive_edited(model_admin: Any, request: HttpRequest, id: int) -> HttpRespo
             form.add_error(None, ValidationError(str(error)))
         else:
             return _after_redrive(model_admin, request, letter, copy)
-    return form_page(
-        model_admin,
+    return model_admin.render(
         request,
-        form,
+        "form",
+        form=form,
         title=gettext("Redrive #%(id)d with an edited body") % {"id": id},
         note=_(
             "The message gets a new number and is placed at the end of its group. The dead letter "
@@ -152,14 +151,12 @@ def _after_redrive(
     model_admin: BaseAdmin, request: HttpRequest, letter: Message, copy: Message | None
 ) -> HttpResponse:
     if copy is None:
-        text = gettext("There is no %(kind)s #%(id)d any more.")
-        text %= {"kind": DeadLetter._meta.verbose_name, "id": letter.pk}
-        model_admin.message_user(request, text, messages.WARNING)
+        warn_of_gone(model_admin, request, DeadLetter, letter.pk)
         return HttpResponseRedirect(model_admin.url("changelist"))
     text = gettext("#%(old)d was redriven with an edited body as %(message)s.")
     text %= {"old": letter.pk, "message": copy}
     model_admin.message_user(request, text, messages.SUCCESS)
-    return HttpResponseRedirect(_page_or_list(model_admin, request, copy.pk))
+    return HttpResponseRedirect(model_admin.page_or_list_url(request, copy.pk))
 
 
 # Enqueue a message
@@ -203,7 +200,7 @@ class EnqueueForm(BodyForm):
         return {name: value for name, value in values.items() if value not in (None, "", {})}
 
 
-def enqueue(model_admin: Any, request: HttpRequest) -> HttpResponse:
+def enqueue(model_admin: BaseAdmin, request: HttpRequest) -> HttpResponse:
     """Show the form of a new message, or enqueue or publish it."""
     if not may_enqueue(model_admin, request):
         raise PermissionDenied
@@ -218,10 +215,10 @@ def enqueue(model_admin: Any, request: HttpRequest) -> HttpResponse:
             form.add_error(None, ValidationError(str(error)))
         else:
             return _after_enqueue(model_admin, request, stored)
-    return form_page(
-        model_admin,
+    return model_admin.render(
         request,
-        form,
+        "form",
+        form=form,
         title=gettext("Enqueue a message"),
         note=_("The message is stored at once. A worker handles it when it is due."),
         button=_("Enqueue"),
@@ -279,19 +276,5 @@ def _after_enqueue(
         text = gettext("Nothing was enqueued: the message matches no subscription of the topic.")
         model_admin.message_user(request, text, messages.WARNING)
     if len(stored) == 1:
-        return HttpResponseRedirect(_page_or_list(model_admin, request, stored[0].pk))
+        return HttpResponseRedirect(model_admin.page_or_list_url(request, stored[0].pk))
     return HttpResponseRedirect(model_admin.url("changelist"))
-
-
-def _page_or_list(model_admin: BaseAdmin, request: HttpRequest, id: int) -> str:
-    """Return the URL of the message's page if the user may view it, or of the list."""
-    if model_admin.get_object(request, str(id)) is not None:
-        return model_admin.url("change", id)
-    return model_admin.url("changelist")
-
-
-def form_page(
-    model_admin: BaseAdmin, request: HttpRequest, form: forms.Form, **context: Any
-) -> HttpResponse:
-    """Return the page of a form; `note` stands above it and `button` labels its button."""
-    return model_admin.render(request, "form", form=form, **context)

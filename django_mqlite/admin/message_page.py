@@ -24,21 +24,21 @@ class MessagePage(MessageRows):
         """Return what the user may see of the message's content."""
         return ContentView(obj, permitted=self.has_view_body_permission(request, obj))
 
-    def has_view_body_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+    def has_view_body_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
         return self.holds(request, "view_body")
 
     # A subclass restricts the actions on rows with has_change_permission(request, obj) and
     # has_delete_permission(request, obj). Neither opens Django's own forms.
 
-    def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+    def has_change_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
         """Return whether the user may run an action that changes messages, or this message."""
         return self._may_act(request, obj, is_deletion=False)
 
-    def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+    def has_delete_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
         """Return whether the user may run an action that deletes messages, or this message."""
         return self._may_act(request, obj, is_deletion=True)
 
-    def _may_act(self, request: HttpRequest, obj: Any, *, is_deletion: bool) -> bool:
+    def _may_act(self, request: HttpRequest, obj: Message | None, *, is_deletion: bool) -> bool:
         permissions = {
             action.permission for action in ACTIONS.values() if action.is_deletion == is_deletion
         }
@@ -48,7 +48,9 @@ class MessagePage(MessageRows):
             self.holds(request, permission) for permission in permissions
         )
 
-    def has_view_or_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+    def has_view_or_change_permission(
+        self, request: HttpRequest, obj: Message | None = None
+    ) -> bool:
         """Require the view permission; a change permission alone shows no message."""
         return self.has_view_permission(request, obj)
 

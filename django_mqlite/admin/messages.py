@@ -35,6 +35,7 @@ from .filters import (
     WorkerFilter,
     read_time,
 )
+from .formatting import LazyText
 from .message_columns import MessageColumns
 from .message_content import content_of, has_masks
 from .message_forms import enqueue, may_enqueue, redrive_edited
@@ -58,7 +59,7 @@ register_converter(SequenceNumberConverter, "mqlite_id")
 
 def _bulk_action(action: Action) -> Any:
     def run(
-        model_admin: "BaseMessageAdmin", request: HttpRequest, queryset: QuerySet[Any]
+        model_admin: "BaseMessageAdmin", request: HttpRequest, queryset: QuerySet[Message]
     ) -> HttpResponseBase | None:
         return act_on_many(model_admin, request, model_admin.viewable(request, queryset), action)
 
@@ -99,7 +100,7 @@ class BaseMessageAdmin(MessageColumns):
         """Redrive a dead letter with an edited body."""
         return redrive_edited(self, request, id)
 
-    def viewable(self, request: HttpRequest, messages: QuerySet[Any]) -> QuerySet[Any]:
+    def viewable(self, request: HttpRequest, messages: QuerySet[Message]) -> QuerySet[Message]:
         """Leave out the messages that the project's has_view_permission() hides."""
         if not self.checks_each_row:
             return messages
@@ -127,10 +128,10 @@ class BaseMessageAdmin(MessageColumns):
             response.context_data["gone"] = self._absence_of_searched(request)
         return response  # type: ignore[no-any-return]
 
-    def looked_for(self, request: HttpRequest) -> list[tuple[Any, str]]:
+    def looked_for(self, request: HttpRequest) -> list[tuple[LazyText, str]]:
         """Return label and value of the search and of each filter of the list."""
         filters: Any = self.get_list_filter(request)
-        labels: dict[str, Any] = {SEARCH_VAR: _("search")}
+        labels: dict[str, LazyText] = {SEARCH_VAR: _("search")}
         labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
         return [
             (label, StateFilter.label_of(value) if name == "state" else value)
@@ -190,7 +191,7 @@ class BaseMessageAdmin(MessageColumns):
             return rows
         return [row for row in rows if content_of(row).is_unmasked]
 
-    def find(self, request: HttpRequest, queryset: QuerySet[Any], position: str | None) -> Page:
+    def find(self, request: HttpRequest, queryset: QuerySet[Message], position: str | None) -> Page:
         """Use Message.objects.find(), and the query set for what it has no criteria for."""
         values = {name: request.GET.get(name) or None for name in ("queue", "group", CONTAINS)}
         state = self.fixed_state or request.GET.get("state") or ""
@@ -224,8 +225,8 @@ class BaseMessageAdmin(MessageColumns):
         return {}
 
     def get_search_results(
-        self, request: HttpRequest, queryset: QuerySet[Any], search_term: str
-    ) -> tuple[QuerySet[Any], bool]:
+        self, request: HttpRequest, queryset: QuerySet[Message], search_term: str
+    ) -> tuple[QuerySet[Message], bool]:
         """Apply the search of find(), for actions on all matching messages."""
         term = search_term.strip()
         if not term:

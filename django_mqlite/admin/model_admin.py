@@ -11,6 +11,7 @@ from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import PAGE_VAR, ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db.models import Model, QuerySet
+from django.forms import BaseForm
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -137,7 +138,7 @@ class BaseAdmin(RestrictedAdmin):
 
         return RefusedForm
 
-    def field_of(self, error: Exception, form: Any) -> str | None:
+    def field_of(self, error: Exception, form: BaseForm) -> str | None:
         """Return the name of the form field that caused one of `reported_errors`, or None."""
         return None
 
@@ -158,14 +159,19 @@ class BaseAdmin(RestrictedAdmin):
             rows[id] for id in ids if id in rows and self.has_view_permission(request, rows[id])
         ]
 
-    def get_page_queryset(self, request: HttpRequest) -> Any:
+    def get_page_queryset(self, request: HttpRequest) -> QuerySet[Any]:
         """Return the queryset that reads the columns of the list."""
         return self.get_queryset(request)
 
-    def url(self, name: str, *arguments: Any) -> str:
+    def url(self, name: str, *arguments: object) -> str:
         """Return the URL of a page of this model on the admin site that it is registered with."""
         view = f"admin:{self.opts.app_label}_{self.opts.model_name}_{name}"
         return reverse(view, args=arguments, current_app=self.admin_site.name)
+
+    def page_or_list_url(self, request: HttpRequest, id: int) -> str:
+        """Return the URL of a row's page if the user may view it, or else of the list."""
+        is_visible = self.get_object(request, str(id)) is not None
+        return self.url("change", id) if is_visible else self.url("changelist")
 
     def render(
         self, request: HttpRequest, template: str, *, status: int = 200, **context: Any

@@ -4,10 +4,10 @@ from typing import Any
 
 from django.contrib import admin
 from django.core.exceptions import EmptyResultSet
-from django.db.models import QuerySet
+from django.db.models import Model, QuerySet
 from django.http import HttpRequest
 
-from ..models import Queue
+from ..models import Queue, Subscription
 
 
 class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
@@ -54,14 +54,18 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         """Return whether the project may hide rows, so that totals would reveal them."""
         return self.checks_each_row or self.is_restricted(request)
 
-    def visible_rows(self, request: HttpRequest, model: Any) -> list[Any]:
+    def admin_of(self, model: type[Model]) -> Any:
+        """Return the site's admin of a model, or None if the project has not registered it."""
+        is_registered = self.admin_site.is_registered(model)
+        return self.admin_site.get_model_admin(model) if is_registered else None
+
+    def visible_rows(self, request: HttpRequest, model: type[Queue | Subscription]) -> list[Any]:
         """Return the rows that the site's admin of a small model does not hide from the user.
 
         The permission to view that model is needed only if the project checks it for each row.
         """
-        if not self.admin_site.is_registered(model):
+        if (other := self.admin_of(model)) is None:
             return list(model.objects.all())
-        other = self.admin_site.get_model_admin(model)
         rows = other.get_queryset(request)
         if not _checks_each_row(other):
             return list(rows)
@@ -72,15 +76,12 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         return sorted(queue.name for queue in self.visible_rows(request, Queue))
 
 
-def _checks_each_row(model_admin: Any) -> bool:
+def _checks_each_row(model_admin: "admin.ModelAdmin[Any]") -> bool:
     method = getattr(model_admin.has_view_permission, "__func__", None)
     return method not in (RestrictedAdmin.has_view_permission, admin.ModelAdmin.has_view_permission)
 
 
 def _select_ids(rows: QuerySet[Any]) -> tuple[str, tuple[Any, ...]]:
     """Return the statement that selects the ids of these rows, without an order."""
-    query: Any = rows.values("pk").query
-    if not query.is_sliced:
-        query.clear_ordering(force=True)
-    statement, values = query.sql_with_params()
-    return statement, values
+    ids = rows.values("pk")
+    return (ids if ids.query.is_sliced else ids.order_by()).query.sql_with_params()

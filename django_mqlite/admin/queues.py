@@ -1,6 +1,6 @@
 """Admin of queues: the overview, a queue's page, pausing and resuming."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import fields
 from typing import Any
 
@@ -8,6 +8,8 @@ from django.contrib import admin, messages
 from django.contrib.admin.models import CHANGE
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import OperationalError
+from django.db.models import Model
+from django.forms import BaseForm
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
@@ -23,6 +25,7 @@ from ..transactions import write_transaction
 from ..types import QueueConfig, State
 from .actions import EMPTY, PRUNE, Action, is_permitted
 from .charts import day_chart, hour_chart
+from .formatting import LazyText
 from .model_admin import BaseAdmin, log, nothing_changed
 from .overview import Filter, overview_context
 from .overview.queue_table import queue_row, time_rows
@@ -36,43 +39,26 @@ DELIVERY = (
 RETENTION = ("retain_completed_ms", "dlq_max_age_ms", "dlq_max_count", "dlq_max_bytes")
 
 
-def _readable(
-    column: str, *, is_duration: bool = True, labels: Mapping[int, Any] | None = None
-) -> Callable[..., str]:
-    """Return an admin display of an option: its label in `labels`, or the number.
-
-    Durations are in seconds, as in MQLITE["QUEUES"].
-    """
-
+def _readable(column: str, *, zero: "LazyText | None" = None) -> Callable[..., str]:
+    """Return an admin display of an option; `zero` is the meaning of 0."""
     field: Any = Queue._meta.get_field(column)
 
     @admin.display(description=field.verbose_name)
-    def display(model_admin: Any, queue: Queue) -> str:
+    def display(model_admin: BaseAdmin, queue: Queue) -> str:
         value = getattr(queue, column)
-        if labels is not None and value in labels:
-            return str(labels[value])
-        return f"{value / 1000:,.15g} s" if is_duration else f"{value:,}"
+        if value == 0 and column.startswith("dlq_"):
+            default = _number(column, getattr(get_settings(), column))
+            return gettext("the default (%(default)s)") % {"default": default}
+        return str(zero) if value == 0 and zero is not None else _number(column, value)
 
     return display
 
 
-def _limit(column: str, *, is_duration: bool = True) -> Callable[..., str]:
-    """Return an admin display of a limit on dead letters, which may be the default."""
-    field: Any = Queue._meta.get_field(column)
-
-    def shown(value: int) -> str:
-        if value == -1:
-            return gettext("unbounded")
-        return f"{value / 1000:,.15g} s" if is_duration else f"{value:,}"
-
-    @admin.display(description=field.verbose_name)
-    def display(model_admin: Any, queue: Queue) -> str:
-        if value := getattr(queue, column):
-            return shown(value)
-        default = shown(getattr(get_settings(), column))
-        return gettext("the default (%(default)s)") % {"default": default}
-
-    return display
+def _number(column: str, value: int) -> str:
+    """Return the value of an option. Durations are in seconds, as in MQLITE["QUEUES"]."""
+    if value == -1:
+        return gettext("unbounded")
+    return f"{value / 1000:,.15g} s" if column.endswith("_ms") else f"{value:,}"
 
 
 class QueueAdmin(BaseAdmin):
@@ -87,15 +73,13 @@ class QueueAdmin(BaseAdmin):
     lock_duration_ms_shown = _readable("lock_duration_ms")
     backoff_base_ms_shown = _readable("backoff_base_ms")
     backoff_max_ms_shown = _readable("backoff_max_ms")
-    default_ttl_ms_shown = _readable("default_ttl_ms", labels={0: _("unlimited")})
-    dedup_window_ms_shown = _readable("dedup_window_ms", labels={0: _("off")})
-    retain_completed_ms_shown = _readable(
-        "retain_completed_ms", labels={0: _("deleted immediately")}
-    )
-    max_in_flight_shown = _readable("max_in_flight", is_duration=False, labels={0: _("unlimited")})
-    dlq_max_age_ms_shown = _limit("dlq_max_age_ms")
-    dlq_max_count_shown = _limit("dlq_max_count", is_duration=False)
-    dlq_max_bytes_shown = _limit("dlq_max_bytes", is_duration=False)
+    default_ttl_ms_shown = _readable("default_ttl_ms", zero=_("unlimited"))
+    dedup_window_ms_shown = _readable("dedup_window_ms", zero=_("off"))
+    retain_completed_ms_shown = _readable("retain_completed_ms", zero=_("deleted immediately"))
+    max_in_flight_shown = _readable("max_in_flight", zero=_("unlimited"))
+    dlq_max_age_ms_shown = _readable("dlq_max_age_ms")
+    dlq_max_count_shown = _readable("dlq_max_count")
+    dlq_max_bytes_shown = _readable("dlq_max_bytes")
 
     def get_urls(self) -> list[URLPattern]:
         # Compressed, because the page of a project with many queues fetches it every few seconds.
@@ -148,13 +132,10 @@ class QueueAdmin(BaseAdmin):
             queue=self.url("change", "QUEUE"),
         )
 
-    def _url_of(self, request: HttpRequest, model: Any, name: str, *arguments: str) -> str:
+    def _url_of(self, request: HttpRequest, model: type[Model], name: str, *arguments: str) -> str:
         """Return the URL of another model's page, or "" if the user may not view it."""
-        if not self.admin_site.is_registered(model):
-            return ""
-        other: Any = self.admin_site.get_model_admin(model)
-        url: str = other.url(name, *arguments) if other.has_view_permission(request) else ""
-        return url
+        other: BaseAdmin | None = self.admin_of(model)
+        return other.url(name, *arguments) if other and other.has_view_permission(request) else ""
 
     def has_pause_permission(self, request: HttpRequest, obj: Queue | None = None) -> bool:
         """Return whether the user may pause and resume queues, or this queue."""
@@ -215,9 +196,8 @@ class QueueAdmin(BaseAdmin):
 
     def _deletions(self, request: HttpRequest, queue: Queue) -> list[tuple[Action, str]]:
         """Return the actions that delete messages of the queue, with the URLs of their lists."""
-        if not self.admin_site.is_registered(Message):
+        if (messages := self.admin_of(Message)) is None:
             return []
-        messages: Any = self.admin_site.get_model_admin(Message)
         queries = (
             (EMPTY, {"queue": queue.name}),
             (PRUNE, {"queue": queue.name, "state": State.COMPLETED.value}),
@@ -233,7 +213,9 @@ class QueueAdmin(BaseAdmin):
             return False
         return obj is None or obj.name not in get_settings().queues
 
-    def get_fieldsets(self, request: HttpRequest, obj: Any = None) -> list[tuple[Any, Any]]:
+    def get_fieldsets(
+        self, request: HttpRequest, obj: Queue | None = None
+    ) -> list[tuple[Any, Any]]:
         can_change = self.has_change_permission(request, obj)
         return [
             (None, {"fields": ("name", "kind", "paused", "declared")}),
@@ -242,7 +224,7 @@ class QueueAdmin(BaseAdmin):
             (_("History"), {"fields": ("created_at", "updated_at")}),
         ]
 
-    def get_readonly_fields(self, request: HttpRequest, obj: Any = None) -> list[str]:
+    def get_readonly_fields(self, request: HttpRequest, obj: Queue | None = None) -> list[str]:
         names = [
             name for _, options in self.get_fieldsets(request, obj) for name in options["fields"]
         ]
@@ -259,13 +241,13 @@ class QueueAdmin(BaseAdmin):
     def rate_shown(self, queue: Queue) -> str:
         return str(queue.rate or _("unlimited"))
 
-    def save_model(self, request: HttpRequest, obj: Queue, form: Any, change: bool) -> None:
+    def save_model(self, request: HttpRequest, obj: Queue, form: BaseForm, change: bool) -> None:
         config = {field.name: getattr(obj, field.name) for field in fields(QueueConfig)}
         Queue.objects.declare(obj.name, QueueConfig(**config))
 
     reported_errors = (ImproperlyConfigured, MqliteError, OperationalError)
 
-    def field_of(self, error: Exception, form: Any) -> str | None:
+    def field_of(self, error: Exception, form: BaseForm) -> str | None:
         # The form has validated the options, except that messages may need the ordering mode.
         return "ordering_mode" if isinstance(error, ImproperlyConfigured) else None
 

@@ -11,7 +11,7 @@ from ..exceptions import MqliteError
 from ..formatting import state_label
 from ..models import Message
 from ..transactions import write_transaction
-from .action_feedback import confirmation, is_confirmed, report
+from .action_feedback import confirmation, is_confirmed, report, warn_of_gone
 from .actions import MESSAGE_ACTIONS, Action, is_permitted
 from .model_admin import BaseAdmin, log, nothing_changed
 
@@ -39,9 +39,7 @@ def act_on_message(
     if message is not None and not is_permitted(model_admin, request, action, message):
         raise PermissionDenied
     if message is None:
-        text = gettext("There is no %(kind)s #%(id)d any more.")
-        text %= {"kind": model_admin.opts.verbose_name, "id": id}
-        model_admin.message_user(request, text, messages.WARNING)
+        warn_of_gone(model_admin, request, model_admin.model, id)
     elif message.state not in action.states:
         text = gettext("“%(action)s” is not possible: #%(id)d is %(state)s, not %(expected)s.") % {
             "action": action.label,
@@ -61,11 +59,11 @@ def act_on_message(
             button=action.confirm,
             details=[f"{message}: {message.subject}" if message.subject else str(message)],
             hidden=[("lease", request.POST.get("lease", ""))],
-            back=_url_after(model_admin, request, id),
+            back=model_admin.page_or_list_url(request, id),
         )
     else:
         _run_on_message(model_admin, request, message, action)
-    return HttpResponseRedirect(_url_after(model_admin, request, id))
+    return HttpResponseRedirect(model_admin.page_or_list_url(request, id))
 
 
 def _run_on_message(
@@ -81,10 +79,3 @@ def _run_on_message(
         model_admin.message_user(request, nothing_changed(error), messages.ERROR)
     else:
         report(model_admin, request, action, count, action.done_single % {"message": message})
-
-
-def _url_after(model_admin: BaseAdmin, request: HttpRequest, id: int) -> str:
-    """Return the URL of the message's page, or of the list if the list no longer has it."""
-    if model_admin.get_object(request, str(id)) is not None:
-        return model_admin.url("change", id)
-    return model_admin.url("changelist")

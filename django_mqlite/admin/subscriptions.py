@@ -169,16 +169,18 @@ class SubscriptionAdmin(BaseAdmin):
             fieldsets.append((_("Sample message to try the filter on"), {"fields": SAMPLE_FIELDS}))
         return fieldsets
 
-    def save_model(self, request: HttpRequest, obj: Any, form: Any, change: bool) -> None:
+    def save_model(
+        self, request: HttpRequest, obj: Subscription, form: forms.BaseForm, change: bool
+    ) -> None:
         Subscription.objects.subscribe(obj.topic, obj.subscription, filter=obj.filter)
 
-    def field_of(self, error: Exception, form: Any) -> str | None:
+    def field_of(self, error: Exception, form: forms.BaseForm) -> str | None:
         if not isinstance(error, NameConflict):
             return None
         return "subscription" if error.name == form.cleaned_data.get("subscription") else "topic"
 
     def construct_change_message(
-        self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
+        self, request: HttpRequest, form: forms.BaseForm, formsets: Any, add: bool = False
     ) -> Any:
         """Log the new filter, untranslated."""
         return f"Filter: {form.cleaned_data['filter'] or 'all messages'}"
