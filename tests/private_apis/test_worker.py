@@ -1,0 +1,168 @@
+"""The private and undocumented APIs that worker/, testing/ and tracing use."""
+
+import asyncio
+import gc
+import inspect
+import multiprocessing.process
+import multiprocessing.resource_tracker
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from contextvars import Context
+from unittest import mock
+
+import pytest
+from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
+from django.db import OperationalError, connections
+from django.db.backends.sqlite3.base import DatabaseWrapper
+from django.utils import autoreload
+
+
+@pytest.fixture
+def wrapper(tmp_path, django_db_blocker):
+    """A wrapper of Django's own SQLite engine."""
+    settings = {"NAME": str(tmp_path / "db.sqlite3"), "OPTIONS": {}, "CONN_MAX_AGE": 0}
+    wrapper = DatabaseWrapper({**connections.settings["default"], **settings})
+    with django_db_blocker.unblock(), closing(wrapper):
+        wrapper.ensure_connection()
+        yield wrapper
+
+
+# worker/delivery_context.py
+
+
+def test_asgiref_context_to_thread_executor_chooses_the_thread():
+    async def thread_name():
+        return await sync_to_async(lambda: threading.current_thread().name)()
+
+    def run(executor):
+        context = ThreadSensitiveContext()
+        SyncToAsync.thread_sensitive_context.set(context)
+        SyncToAsync.context_to_thread_executor[context] = executor
+        return asyncio.run(thread_name())
+
+    with ThreadPoolExecutor(1, thread_name_prefix="chosen") as executor:
+        assert Context().run(run, executor).startswith("chosen")
+
+
+# worker/cleanup.py
+
+
+def test_only_a_frame_that_has_ended_refers_to_its_code():
+    def suspend():
+        yield sys._getframe()
+
+    generator = suspend()
+    frame = next(generator)
+    assert frame.f_code not in gc.get_referents(frame)
+
+    next(generator, None)
+
+    assert frame.f_code in gc.get_referents(frame)
+
+
+def test_wrapper_sets_errors_occurred(wrapper):
+    assert wrapper.errors_occurred is False
+
+    with pytest.raises(OperationalError), wrapper.cursor() as cursor:
+        cursor.execute("SELECT nothing FROM nowhere")
+
+    assert wrapper.errors_occurred is True
+
+
+def test_wrapper_has_close_at_and_close_if_unusable_or_obsolete(wrapper):
+    assert isinstance(wrapper.close_at, float)
+
+    wrapper.close_if_unusable_or_obsolete()
+
+    assert wrapper.connection is None
+
+
+def test_wrapper_keeps_queries_in_queries_log(wrapper):
+    wrapper.force_debug_cursor = True
+    with wrapper.cursor() as cursor:
+        cursor.execute("SELECT 1")
+    assert len(wrapper.queries) == 1
+
+    wrapper.queries_log.clear()
+
+    assert wrapper.queries == []
+
+
+# testing/connections.py
+
+
+@pytest.mark.parametrize(
+    ("name", "call", "arguments"),
+    [
+        ("create_cursor", lambda wrapper: wrapper.cursor(), (None,)),
+        ("_commit", lambda wrapper: wrapper.commit(), ()),
+        ("_rollback", lambda wrapper: wrapper.rollback(), ()),
+        ("_set_autocommit", lambda wrapper: wrapper.set_autocommit(False), (False,)),
+        (
+            "_start_transaction_under_autocommit",
+            lambda wrapper: wrapper.set_autocommit(
+                False, force_begin_transaction_with_broken_autocommit=True
+            ),
+            (),
+        ),
+    ],
+)
+def test_wrapper_calls_the_method_that_drain_overrides(wrapper, name, call, arguments):
+    with mock.patch.object(wrapper, name) as method:
+        call(wrapper)
+
+    method.assert_called_once_with(*arguments)
+
+
+def test_wrapper_has_the_attributes_that_drain_shares(wrapper):
+    names = {
+        *("autocommit", "connection", "execute_wrappers", "force_debug_cursor"),
+        *("in_atomic_block", "needs_rollback", "queries_log", "transaction_mode"),
+    }
+
+    assert names <= vars(wrapper).keys()
+    assert hasattr(wrapper.wrap_database_errors, "__exit__")
+
+
+# worker/launch.py
+
+
+def test_autoreload_has_snapshot_files_and_get_child_arguments(tmp_path, monkeypatch):
+    watched = tmp_path / "watched.py"
+    watched.touch()
+    reloader = autoreload.StatReloader()
+    monkeypatch.setattr(reloader, "watched_files", lambda: [watched])
+
+    assert dict(reloader.snapshot_files()) == {watched: watched.stat().st_mtime}
+    assert reloader.SLEEP_TIME > 0
+    assert not inspect.signature(autoreload.get_child_arguments).parameters
+
+
+# worker/cancellation.py and worker/subprocesses.py
+
+
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+def test_every_start_method_uses_base_process_start(method):
+    process = multiprocessing.get_context(method).Process
+
+    assert process.start is multiprocessing.process.BaseProcess.start
+
+
+def test_resource_tracker_has_its_module_in_its_command_line():
+    source = inspect.getsource(multiprocessing.resource_tracker)
+
+    assert "from multiprocessing.resource_tracker import main" in source
+
+
+# tracing.py
+
+
+def test_opentelemetry_keeps_its_provider_in_tracer_provider(monkeypatch):
+    trace = pytest.importorskip("opentelemetry.trace")
+    provider = trace.NoOpTracerProvider()
+
+    monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
+
+    assert trace.get_tracer_provider() is provider
