@@ -6,9 +6,12 @@ import sys
 from contextlib import suppress
 from contextvars import ContextVar
 from traceback import format_exception
-from typing import Any, NamedTuple, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 from .formatting import printable
+
+if TYPE_CHECKING:
+    from .models import Message
 
 
 class CurrentMessage(NamedTuple):
@@ -19,7 +22,7 @@ class CurrentMessage(NamedTuple):
     message_id: str | None = None
 
     @classmethod
-    def of(cls, message: Any) -> Self:
+    def of(cls, message: "Message") -> Self:
         """Return the identifiers of the message, with control characters escaped."""
         return cls(message.queue, message.id, message.message_id and printable(message.message_id))
 

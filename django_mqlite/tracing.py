@@ -12,12 +12,17 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, wraps
-from typing import Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from .exceptions import Retry
 from .message import MAX_PROPERTIES
 from .types import NewMessage
 from .utils.foreign_code import call_guarded, get_logger, run_guarded, safe_repr
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import Span, SpanContext, Tracer
+
+    from .models import Message
 
 logger = get_logger("django_mqlite")
 
@@ -47,9 +52,10 @@ def has_provider() -> bool:
     return getattr(api[0], "_TRACER_PROVIDER", True) is not None
 
 
-def _tracer() -> Any:
+def _tracer() -> "Tracer":
     trace, *_ = _api()
-    return trace.get_tracer("django_mqlite")
+    tracer: Tracer = trace.get_tracer("django_mqlite")
+    return tracer
 
 
 def with_trace(message: NewMessage, carrier: Mapping[str, str]) -> NewMessage:
@@ -113,7 +119,7 @@ def traced(verb: Callable[P, R]) -> Callable[P, R]:
     return call
 
 
-def _start_send(operation: str, destination: object) -> Any:
+def _start_send(operation: str, destination: object) -> "Span":
     trace, *_ = _api()
     name = destination if isinstance(destination, str) else safe_repr(destination)
     attributes = {
@@ -127,7 +133,7 @@ def _start_send(operation: str, destination: object) -> Any:
     )
 
 
-def _record_message(span: Any, result: Any) -> None:
+def _record_message(span: "Span", result: Any) -> None:
     """Record the id of a message, or the number of many."""
     if isinstance(result, list):
         span.set_attribute("messaging.batch.message_count", len(result))
@@ -146,14 +152,14 @@ def _inject() -> dict[str, str]:
 _NO_SPAN: AbstractContextManager[Finish] = nullcontext(lambda error: None)
 
 
-def delivery_span(message: Any) -> AbstractContextManager[Finish]:
+def delivery_span(message: "Message") -> AbstractContextManager[Finish]:
     """Run the block in a span for a delivery; yield the function that records its error."""
     span = call_guarded(lambda: _start(message), lambda error: None) if has_provider() else None
     return _NO_SPAN if span is None else _current(span)
 
 
 @contextmanager
-def _current(span: Any) -> Iterator[Finish]:
+def _current(span: "Span") -> Iterator[Finish]:
     """Run the block in the span and end it; yield the function that records an error."""
     trace, *_ = _api()
     with trace.use_span(span, record_exception=False, set_status_on_exception=False):
@@ -163,7 +169,7 @@ def _current(span: Any) -> Iterator[Finish]:
             run_guarded(span.end)
 
 
-def _start(message: Any) -> Any:
+def _start(message: "Message") -> "Span":
     trace, context, _ = _api()
     origin = _origin(message.properties)
     return _tracer().start_span(
@@ -175,7 +181,7 @@ def _start(message: Any) -> Any:
     )
 
 
-def _origin(properties: Any) -> Any:
+def _origin(properties: object) -> "SpanContext | None":
     """Return the context in which the message was enqueued; None if it has none that is valid."""
     if not isinstance(properties, Mapping):
         return None
@@ -187,7 +193,7 @@ def _origin(properties: Any) -> Any:
     return origin if origin.is_valid else None
 
 
-def _attributes(message: Any) -> dict[str, str | int]:
+def _attributes(message: "Message") -> dict[str, str | int]:
     attributes: dict[str, str | int | None] = {
         "messaging.system": "django_mqlite",
         "messaging.operation.name": "process",
@@ -203,7 +209,7 @@ def _attributes(message: Any) -> dict[str, str | int]:
     return {name: value for name, value in attributes.items() if value is not None}
 
 
-def _record(span: Any, error: BaseException | None) -> None:
+def _record(span: "Span", error: BaseException | None) -> None:
     """Record the error of the delivery; a retry that the handler requested is none."""
     if error is None or isinstance(error, Retry):
         return

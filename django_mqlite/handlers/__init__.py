@@ -5,7 +5,7 @@ import traceback
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field
 from importlib import import_module
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
@@ -20,8 +20,11 @@ from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
 from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy
 
+if TYPE_CHECKING:
+    from ..models import Message
+
 ExceptionClasses = type[BaseException] | tuple[type[BaseException], ...]
-HandlerFunction = Callable[[Any], Awaitable[object] | object]
+HandlerFunction = Callable[["Message"], Awaitable[object] | object]
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -173,7 +176,7 @@ def registering_location() -> SourceLocation:
     return SourceLocation(frame.f_code.co_filename, frame.f_lineno, execution)
 
 
-def _is_imported(module: Mapping[str, Any]) -> bool:
+def _is_imported(module: Mapping[str, object]) -> bool:
     """Return False for the main program and executed text, which are on the stack of every call."""
     return bool(module.get("__spec__")) and module.get("__name__") != "__main__"
 
@@ -242,7 +245,7 @@ def _failing_line(module: str, error: BaseException) -> str | None:
     return None
 
 
-Enqueue = Callable[[str, Mapping[str, str]], Any]
+Enqueue = Callable[[str, Mapping[str, str]], "Message"]
 """Enqueue one call on a database, with additional properties, and return its message."""
 
 
@@ -255,7 +258,7 @@ class MessageKind:
     """
 
     content_type: str
-    handler_of: Callable[[Any], Handler]
+    handler_of: Callable[["Message"], Handler]
     queues: Callable[[], Iterable[str]]
     discover: Callable[[], None]
     prepare_call: Callable[[Schedule], Enqueue]
@@ -289,7 +292,7 @@ def queues_of_kinds() -> set[str]:
     return {queue for kind in _kinds.values() for queue in kind.queues()}
 
 
-def handler_of(message: Any, handlers: Mapping[str, Handler]) -> Handler:
+def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
     """Return the handler of the message, or one that raises NoHandler if there is none."""
     if message.read_error is not None:
         return Handler(queue=message.queue, function=_raise_read_error)
@@ -299,11 +302,11 @@ def handler_of(message: Any, handlers: Mapping[str, Handler]) -> Handler:
     return handlers.get(message.queue) or Handler(queue=message.queue, function=_raise_no_handler)
 
 
-def _raise_no_handler(message: Any) -> None:
+def _raise_no_handler(message: "Message") -> None:
     postpone(message)
     raise NoHandler(message.queue, message.content_type)
 
 
-def _raise_read_error(message: Any) -> None:
+def _raise_read_error(message: "Message") -> None:
     assert message.read_error is not None  # noqa: S101 - the caller checked it
     raise message.read_error

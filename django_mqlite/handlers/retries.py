@@ -3,13 +3,16 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import random
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..exceptions import MqliteError, Reject, Retry
 from ..timing import Duration, backoff_ms, milliseconds
 from ..types import Abandonment, Completion, Outcome, Rejection
 from ..utils.error_text import text_of
 from ..utils.foreign_code import call_guarded, get_logger, safe_repr
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 logger = get_logger("django_mqlite")
 
@@ -65,7 +68,9 @@ class RetryPolicy:
 DEFAULT_POLICY = RetryPolicy()
 
 
-def retry_policy(retry_on: Any = None, give_up_on: Any = (), backoff: Any = None) -> RetryPolicy:
+def retry_policy(
+    retry_on: object = None, give_up_on: object = (), backoff: Backoff | None = None
+) -> RetryPolicy:
     """Return the policy; raise TypeError or ValueError for an invalid argument."""
     if backoff is not None and not callable(backoff):
         milliseconds(backoff, "backoff")
@@ -76,7 +81,7 @@ def retry_policy(retry_on: Any = None, give_up_on: Any = (), backoff: Any = None
     )
 
 
-def _classes(value: Any, name: str) -> tuple[type[BaseException], ...]:
+def _classes(value: object, name: str) -> tuple[type[BaseException], ...]:
     classes = tuple(value) if isinstance(value, Sequence) else (value,)
     for kind in classes:
         if not (isinstance(kind, type) and issubclass(kind, BaseException)):
@@ -86,7 +91,7 @@ def _classes(value: Any, name: str) -> tuple[type[BaseException], ...]:
     return classes
 
 
-def postpone(message: Any) -> None:
+def postpone(message: "Message") -> None:
     """Do not count this delivery, which cannot start: newer code may be about to take over.
 
     Queries the database, because a claim does not read `uncounted_retries`.

@@ -60,7 +60,7 @@ def assert_enqueued(
     )
 
 
-def _check_call(task: Any, args: Any, kwargs: Any) -> None:
+def _check_call(task: object, args: object, kwargs: object) -> None:
     if task is not None and not hasattr(task, "module_path"):
         raise TypeError(f"task must be a function with @task, not {safe_repr(task)}")
     is_list = isinstance(args, Iterable) and not isinstance(args, str | bytes | Mapping)
@@ -76,7 +76,9 @@ def _waiting(queue: str, using: str | None) -> "QuerySet[Message]":
     return waiting.order_by("pk")
 
 
-def _is_call(message: Message, task: Any, args: Any, kwargs: Any) -> bool:
+def _is_call(
+    message: Message, task: Any, args: Sequence[object], kwargs: Mapping[str, object]
+) -> bool:
     if message.content_type != TASK or (task is not None and message.subject != task.module_path):
         return False
     facts = task_facts(message)
@@ -85,7 +87,7 @@ def _is_call(message: Message, task: Any, args: Any, kwargs: Any) -> bool:
     )
 
 
-def _equals(stored: Any, expected: Any) -> bool:
+def _equals(stored: object, expected: object) -> bool:
     """Compare with the value, and with its stored form, in which a tuple is a list."""
     if stored == expected:
         return True

@@ -1,11 +1,15 @@
-"""Connections in autocommit, as in a worker, even inside the transaction of a TestCase."""
+"""Connections in autocommit, as in a worker, even inside the transaction of a TestCase.
 
-from collections.abc import Iterator
+This overrides private methods of Django's database wrapper; tests/private_apis names them.
+"""
+
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..transactions import VENDORS, is_in_transaction
 
@@ -37,15 +41,20 @@ def worker_connections() -> Iterator[list[str]]:
             connection.end()
 
 
-def _is_ready(connection: Any) -> bool:
+def _is_ready(connection: BaseDatabaseWrapper) -> bool:
     """Return True for a connection in autocommit or in the transaction of a TestCase."""
     if connection.vendor not in VENDORS or connection.connection is None:
         return False
     return bool(connection.in_atomic_block or connection.autocommit)
 
 
-class _Shared:
+class _Shared(BaseDatabaseWrapper):
     """A wrapper that shares the driver's connection with another wrapper, which closes it."""
+
+    if TYPE_CHECKING:  # Django's stubs omit private methods
+
+        def _rollback(self) -> None: ...
+        def _set_autocommit(self, autocommit: bool) -> None: ...
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -53,22 +62,22 @@ class _Shared:
 
     def create_cursor(self, name: Any = None) -> Any:
         """Return a cursor, which is closed with this wrapper."""
-        cursor = super().create_cursor(name)  # type: ignore[misc]
+        cursor = super().create_cursor(name)
         self._cursors.add(cursor)
         return cursor
 
     @property
-    def is_open(self: Any) -> bool:
+    def is_open(self) -> bool:
         """True while a transaction is open."""
         return is_in_transaction(self)
 
-    def close(self: Any) -> None:
+    def close(self) -> None:
         """Roll back the open transaction, but keep the driver's connection open."""
         if self.is_open:
             self._rollback()
             self.needs_rollback = self.in_atomic_block
 
-    def end(self: Any) -> None:
+    def end(self) -> None:
         """Close the cursors, roll back the open transaction, and turn autocommit on again."""
         for cursor in self._cursors:
             cursor.close()
@@ -85,44 +94,46 @@ class _Nested(_Shared):
     """
 
     @property
-    def is_open(self: Any) -> bool:
+    def is_open(self) -> bool:
         return not self.autocommit
 
-    def _start_transaction_under_autocommit(self: Any) -> None:
+    def _start_transaction_under_autocommit(self) -> None:
         self._set_autocommit(False)
 
-    def _set_autocommit(self: Any, autocommit: bool) -> None:
+    def _set_autocommit(self, autocommit: bool) -> None:
         if autocommit and not self.autocommit:
             self._run("RELEASE")
         elif self.autocommit and not autocommit:
             self._run("SAVEPOINT")
 
-    def _commit(self: Any) -> None:
+    def _commit(self) -> None:
         if not self.autocommit:
             self._run("RELEASE")
             self._run("SAVEPOINT")
 
-    def _rollback(self: Any) -> None:
+    def _rollback(self) -> None:
         if not self.autocommit:
             self._run("ROLLBACK TO")
 
-    def _run(self: Any, verb: str) -> None:
+    def _run(self, verb: str) -> None:
         with self.wrap_database_errors:
             self.connection.execute(f"{verb} {SAVEPOINT}")
 
 
-def _in_savepoint(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
+def _in_savepoint(
+    execute: Callable[..., object], sql: str, params: object, many: bool, context: dict[str, Any]
+) -> object:
     """Let a statement in autocommit fail alone: PostgreSQL would abort the test's transaction."""
     connection = context["connection"]
     with connection.connection.transaction() if connection.autocommit else nullcontext():
         return execute(sql, params, many, context)
 
 
-def _wrapper(outer: Any) -> Any:
+def _wrapper(outer: BaseDatabaseWrapper) -> _Shared:
     """Return a wrapper for a wrapper of the engine, or for one of these in a handler of drain()."""
     engine = getattr(outer, "engine", type(outer))
     kind = _Nested if outer.in_atomic_block or isinstance(outer, _Nested) else _Shared
-    cls: Any = type(kind.__name__, (kind, engine), {"engine": engine})
+    cls: type[_Shared] = type(kind.__name__, (kind, engine), {"engine": engine})
     wrapper = cls(outer.settings_dict, outer.alias)
     shared = ("connection", "transaction_mode", "isolation_level", "execute_wrappers")
     for name in (*shared, "queries_log", "force_debug_cursor"):

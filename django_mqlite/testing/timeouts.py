@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, cast
+from typing import cast
 
 from .. import timing
 from ..handlers import Handler
@@ -78,12 +78,13 @@ class Deadline:
         """Return True if the error is the cancellation of the coroutine at the deadline."""
         return self.has_cancelled and isinstance(error, asyncio.CancelledError)
 
-    async def cancel_when_passed(self, task: Any) -> None:
+    async def cancel_when_passed(self, task: "asyncio.Task[object] | None") -> None:
         """Cancel the task at the deadline."""
         while not self.has_passed:  # noqa: ASYNC110 - moving a FakeClock sets no event
             await asyncio.sleep(CHECK_INTERVAL)
         self.has_cancelled = True
-        task.cancel()
+        if task is not None:
+            task.cancel()
 
 
 def _run(handler: Handler, deadline: Deadline, message: Message) -> object:

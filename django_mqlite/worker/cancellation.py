@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 import psutil
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .subprocesses import kill, with_descendants
 
@@ -30,10 +31,10 @@ class Activity:
     """The queries, subprocesses, asyncio tasks and calls in threads of one delivery."""
 
     def __init__(self) -> None:
-        self.atomic_database: Any = None
+        self.atomic_database: BaseDatabaseWrapper | None = None
         """The connection of an atomic handler, whose transaction cannot commit after a timeout."""
         self._guard = Lock()
-        self._calls: dict[object, Iterable[Any]] = {}
+        self._calls: dict[object, Iterable[BaseDatabaseWrapper]] = {}
         """For each synchronous call in progress, the database connections of its thread."""
         self._processes: list[psutil.Process] = []
         self._futures: set[asyncio.Future[Any] | Future[Any]] = set()
@@ -97,7 +98,7 @@ class Activity:
         self.kill_processes()
 
 
-def _cancel_query(driver: Any) -> None:
+def _cancel_query(driver: object) -> None:
     method = next((name for name in CANCEL_METHODS if hasattr(driver, name)), None)
     if method is not None:
         with suppress(Exception):  # each driver has its own errors for a closed connection
@@ -134,7 +135,7 @@ def _track_after(kind: type, method: str) -> None:
         return
 
     @wraps(start, assigned=("__name__", "__doc__"))
-    def start_tracked(process: Any, /, *args: Any, **kwargs: Any) -> None:
+    def start_tracked(process: Any, /, *args: object, **kwargs: object) -> None:
         start(process, *args, **kwargs)
         if (activity := current_activity.get()) is not None:
             activity.add_process(process.pid)

@@ -15,7 +15,7 @@ from functools import partial
 from multiprocessing.connection import wait
 from threading import Event
 
-from django.db import Error, connections
+from django.db import Error, reset_queries
 
 from ..handlers import Handler
 from ..models import Message
@@ -115,8 +115,7 @@ class Supervisor:
     def _run(self) -> int:
         try:
             while not self._done:
-                queries = connections[self._options.using].queries_log
-                queries.clear()  # with DEBUG, Django keeps all queries
+                reset_queries()  # with DEBUG, Django keeps all queries
                 sentinels = [child.process.sentinel for child in self._children]
                 wait([self._wakeup_reader, *sentinels], self.poll())
         finally:
