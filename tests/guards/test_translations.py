@@ -75,7 +75,7 @@ def test_texts_were_found():
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_catalogue_has_every_text_and_no_other(language):
-    """Otherwise: `django-admin makemessages` in django_mqlite/, translate, `compilemessages`."""
+    """Otherwise, in django_mqlite/: `makemessages --no-location`, translate, `compilemessages`."""
     assert set(written(language)) == texts()
 
 
