@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache
 from json import JSONEncoder
-from typing import Any
+from typing import Any, TypeGuard
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -23,8 +23,10 @@ from .utils.foreign_code import safe_repr
 from .utils.validation import (
     MAX_INTEGER,
     check_options,
+    checked_choice,
     checked_name,
     integer_from_text,
+    is_dotted_path,
     suggestion,
     unknown_options,
 )
@@ -61,6 +63,15 @@ class Mistakes:
             raise InvalidSettings(self._texts)
 
 
+@contextmanager
+def _improperly_configured(prefix: str = "") -> Iterator[None]:
+    """Raise ImproperlyConfigured in place of the error with which the block refuses a value."""
+    try:
+        yield
+    except (TypeError, ValueError, MqliteError) as error:
+        raise ImproperlyConfigured(f"{prefix}{error}") from error
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """The validated MQLITE setting. `database` None means the routers' choice; -1 means no limit.
@@ -85,23 +96,14 @@ class Settings:
     cors: str | None = None
 
 
+@cache
 def get_settings() -> Settings:
     """Return the MQLITE setting; raise InvalidSettings, with all mistakes, if it is not valid."""
-    return _read()
-
-
-@cache
-def _read() -> Settings:
     raw = getattr(settings, "MQLITE", {})
     _check_names(raw, raw, "MQLITE")
-    readers = {
-        "QUEUES": ("queues", _queues),
-        **SETTING_OPTIONS,
-        "SCHEDULES": ("schedules", _schedules),
-    }
-    mistakes = Mistakes(unknown_options(raw, readers, "MQLITE"))
+    mistakes = Mistakes(unknown_options(raw, SETTING_OPTIONS, "MQLITE"))
     values: dict[str, Any] = {}
-    for name, (attribute, read) in readers.items():
+    for name, (attribute, read) in SETTING_OPTIONS.items():
         if name in raw:
             with mistakes.collected():
                 values[attribute] = read(raw[name], f"MQLITE[{name!r}]")
@@ -119,11 +121,9 @@ def _queues(raw: Any, where: str) -> dict[str, QueueConfig]:
     return queues
 
 
-def _queue_name(name: Any, where: str) -> str:
-    try:
+def _queue_name(name: object, where: str) -> str:
+    with _improperly_configured(f"{where}: "):
         return checked_name(name)
-    except ValueError as error:
-        raise ImproperlyConfigured(f"{where}: {error}") from error
 
 
 def _schedules(raw: Any, where: str) -> dict[str, Schedule]:
@@ -136,21 +136,19 @@ def _schedules(raw: Any, where: str) -> dict[str, Schedule]:
     return schedules
 
 
-def configured_schedule(name: Any, options: Any, where: str) -> Schedule:
+def configured_schedule(name: object, options: Any, where: str) -> Schedule:
     """Return the schedule; raise ImproperlyConfigured, naming `where`, for an invalid option."""
-    try:
+    with _improperly_configured():
         return read_schedule(name, options, where, timezone=settings.TIME_ZONE)
-    except (TypeError, ValueError, MqliteError) as error:
-        raise ImproperlyConfigured(str(error)) from error
 
 
-def _alias(value: Any, where: str) -> str | None:
+def _alias(value: object, where: str) -> str | None:
     if value is not None and not (isinstance(value, str) and value):
         raise ImproperlyConfigured(f"{where} must be an alias of DATABASES, not {safe_repr(value)}")
-    if value is not None and value not in connections.settings:
+    if value is not None and value not in connections:
         raise ImproperlyConfigured(
             f"{where} is {value!r}, which is not an alias of DATABASES"
-            f"{suggestion(value, connections.settings)}"
+            f"{suggestion(value, connections)}"
         )
     return value
 
@@ -158,7 +156,7 @@ def _alias(value: Any, where: str) -> str | None:
 def _modules(value: Any, where: str) -> tuple[str, ...] | None:
     if value is None:
         return None
-    if not isinstance(value, list | tuple) or not all(map(_is_module_path, value)):
+    if not _is_list_of(is_dotted_path, value):
         raise ImproperlyConfigured(
             f"{where} must be a list of modules such as 'shop.handlers', or None for the "
             f"`handlers` module of each installed app, not {safe_repr(value)}"
@@ -166,11 +164,15 @@ def _modules(value: Any, where: str) -> tuple[str, ...] | None:
     return tuple(value)
 
 
-def _is_module_path(value: Any) -> bool:
-    return isinstance(value, str) and all(part.isidentifier() for part in value.split("."))
+def _is_list_of(is_valid: Callable[[object], bool], value: object) -> bool:
+    return isinstance(value, list | tuple) and all(map(is_valid, value))
 
 
-def _encoder(value: Any, where: str) -> type[JSONEncoder] | None:
+def _is_text(value: object) -> TypeGuard[str]:
+    return isinstance(value, str) and bool(value.strip())
+
+
+def _encoder(value: object, where: str) -> type[JSONEncoder] | None:
     if value is None:
         return None
     encoder = _imported(value, where)
@@ -182,7 +184,7 @@ def _encoder(value: Any, where: str) -> type[JSONEncoder] | None:
     return encoder
 
 
-def _callable(value: Any, where: str) -> Callable[..., Any] | None:
+def _callable(value: object, where: str) -> Callable[..., Any] | None:
     function = None if value is None else _imported(value, where)
     if value is not None and not callable(function):
         raise ImproperlyConfigured(
@@ -192,7 +194,7 @@ def _callable(value: Any, where: str) -> Callable[..., Any] | None:
     return function
 
 
-def _imported(path: Any, where: str) -> Any:
+def _imported(path: object, where: str) -> Any:
     if not isinstance(path, str):
         return path
     try:
@@ -212,32 +214,27 @@ def queue_columns(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     mistakes = Mistakes(unknown_options(options, QUEUE_OPTIONS, where))
     columns: dict[str, Any] = {}
     for name in options:
-        if name not in QUEUE_OPTIONS:
-            continue
-        with mistakes.collected():
-            columns |= QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
+        if name in QUEUE_OPTIONS:
+            with mistakes.collected():
+                columns |= QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
     mistakes.raise_any()
     return columns
 
 
-def _check_names(raw: Any, known: Iterable[str], where: str) -> None:
-    try:
+def _check_names(raw: object, known: Iterable[str], where: str) -> None:
+    with _improperly_configured():
         check_options(raw, known, where)
-    except (TypeError, ValueError) as error:
-        raise ImproperlyConfigured(str(error)) from error
 
 
 def _duration(minimum: int) -> Callable[[Any, str], int]:
     def read(value: Any, where: str) -> int:
-        try:
+        with _improperly_configured():
             return milliseconds(value, where, minimum=minimum)
-        except (TypeError, ValueError) as error:
-            raise ImproperlyConfigured(str(error)) from error
 
     return read
 
 
-def _count(value: Any, where: str) -> int:
+def _count(value: object, where: str) -> int:
     value = integer_from_text(value)
     if isinstance(value, bool) or not isinstance(value, int) or not 0 < value <= MAX_INTEGER:
         raise ImproperlyConfigured(
@@ -267,37 +264,31 @@ FLAGS = {"true": True, "1": True, "false": False, "0": False}
 """The flags as they come from the environment."""
 
 
-def _flag_from_text(value: Any) -> Any:
+def _flag_from_text(value: object) -> object:
     return FLAGS.get(value.strip().lower(), value) if isinstance(value, str) else value
 
 
-def _flag(value: Any, where: str) -> bool:
+def _flag(value: object, where: str) -> bool:
     value = _flag_from_text(value)
     if not isinstance(value, bool):
         raise ImproperlyConfigured(f"{where} must be True or False, not {safe_repr(value)}")
     return value
 
 
-def _ordering_mode(value: Any, where: str) -> str:
-    modes = [mode.value for mode in OrderingMode]
-    if value not in modes:
-        raise ImproperlyConfigured(
-            f"{where} must be one of {', '.join(modes)}, not {safe_repr(value)}"
-        )
-    return str(value)
+def _ordering_mode(value: object, where: str) -> str:
+    with _improperly_configured():
+        return checked_choice(value, where, [mode.value for mode in OrderingMode])
 
 
 def _rate(value: Any, where: str) -> dict[str, int]:
     if value is None:
         return {"rate_count": 0, "rate_period_ms": 0}
-    try:
+    with _improperly_configured():
         rate = read_rate(value, where)
-    except (TypeError, ValueError) as error:
-        raise ImproperlyConfigured(str(error)) from error
     return {"rate_count": rate.count, "rate_period_ms": rate.period_ms}
 
 
-def _max_in_flight(value: Any, where: str) -> int:
+def _max_in_flight(value: object, where: str) -> int:
     try:
         return 0 if value is None else _count(value, where)
     except ImproperlyConfigured as error:
@@ -331,15 +322,13 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
 
 
 def _tokens(value: Any, where: str) -> tuple[str, ...]:
-    if not isinstance(value, list | tuple) or not all(
-        isinstance(token, str) and token.strip() for token in value
-    ):
+    if not _is_list_of(_is_text, value):
         raise ImproperlyConfigured(f"{where} must be a list of texts that are not empty.")
     return tuple(value)
 
 
-def _origin(value: Any, where: str) -> str | None:
-    if value is not None and not (isinstance(value, str) and value.strip()):
+def _origin(value: object, where: str) -> str | None:
+    if value is not None and not _is_text(value):
         raise ImproperlyConfigured(
             f"{where} must be an origin such as 'https://example.com', '*', 'off' or None, not "
             f"{safe_repr(value)}"
@@ -348,16 +337,14 @@ def _origin(value: Any, where: str) -> str | None:
 
 
 def _key_names(value: Any, where: str) -> tuple[str, ...]:
-    if not isinstance(value, list | tuple) or not all(
-        isinstance(name, str) and name.strip() for name in value
-    ):
+    if not _is_list_of(_is_text, value):
         raise ImproperlyConfigured(
             f"{where} must be a list of names such as ['password', 'token'], not {safe_repr(value)}"
         )
     return tuple(name.strip() for name in value)
 
 
-def _listen(value: Any, where: str) -> bool | dict[str, Any]:
+def _listen(value: object, where: str) -> bool | dict[str, Any]:
     value = _flag_from_text(value)
     if isinstance(value, bool):
         return value
@@ -371,6 +358,7 @@ def _listen(value: Any, where: str) -> bool | dict[str, Any]:
 
 
 SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
+    "QUEUES": ("queues", _queues),
     "ADMIN_BODY": ("admin_body", _callable),
     "ADMIN_MASKED_KEYS": ("admin_masked_keys", _key_names),
     "CORS": ("cors", _origin),
@@ -383,7 +371,9 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
+    "SCHEDULES": ("schedules", _schedules),
 }
+"""The attribute of Settings and the reader of each entry of MQLITE."""
 
 
 def sqlite_options(*, timeout: Duration = 5, synchronous: str = "FULL") -> dict[str, Any]:
@@ -410,7 +400,7 @@ def sqlite_options(*, timeout: Duration = 5, synchronous: str = "FULL") -> dict[
 
 def _clear_cache(*, setting: str, **_: Any) -> None:
     if setting in ("DATABASES", "MQLITE", "TIME_ZONE"):
-        _read.cache_clear()
+        get_settings.cache_clear()
 
 
 setting_changed.connect(_clear_cache, dispatch_uid="django_mqlite.conf")

@@ -10,7 +10,14 @@ from ..exceptions import MqliteError
 from ..message import encode_json, new_message
 from ..timing import Duration, moment
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import MAX_INTEGER, check_options, checked_name, integer_from_text
+from ..utils.validation import (
+    MAX_INTEGER,
+    check_options,
+    checked_choice,
+    checked_name,
+    integer_from_text,
+    is_dotted_path,
+)
 from .cron import Cron, Every, Ticks
 
 CATCH_UP = ("latest", "none", "all")
@@ -109,7 +116,7 @@ class Schedule:
         return due, len(due) < len(ticks)
 
 
-def read_schedule(name: Any, options: Any, where: str, *, timezone: str) -> Schedule:
+def read_schedule(name: object, options: Any, where: str, *, timezone: str) -> Schedule:
     """Return the schedule; raise TypeError or ValueError, naming `where`, for an invalid option."""
     name = checked_name(name, "schedule")
     check_options(options, ScheduleOptions.__annotations__, where)
@@ -117,11 +124,12 @@ def read_schedule(name: Any, options: Any, where: str, *, timezone: str) -> Sche
         option: integer_from_text(value) if option in INTEGER_OPTIONS else value
         for option, value in options.items()
     }
-    common = {
+    catch_up, overlap = options.get("catch_up", "latest"), options.get("overlap", "allow")
+    common: dict[str, Any] = {
         "name": name,
         "ticks": read_ticks(options, where, timezone=timezone),
-        "catch_up": _choice(options, "catch_up", CATCH_UP, where),
-        "overlap": _choice(options, "overlap", OVERLAP, where),
+        "catch_up": checked_choice(catch_up, f"{where}['catch_up']", CATCH_UP),
+        "overlap": checked_choice(overlap, f"{where}['overlap']", OVERLAP),
     }
     if "task" in options:
         return Schedule(**common, **_task(options, where))
@@ -147,20 +155,11 @@ def _refuse(options: Mapping[str, Any], names: tuple[str, ...], where: str, why:
             raise ValueError(f"{where} cannot have {name!r}: {why}")
 
 
-def _choice(options: Mapping[str, Any], name: str, known: tuple[str, ...], where: str) -> str:
-    value = options.get(name, known[0])
-    if value not in known:
-        raise ValueError(
-            f"{where}[{name!r}] must be one of {', '.join(known)}, not {safe_repr(value)}"
-        )
-    return str(value)
-
-
 def _task(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     others = tuple(name for name in MESSAGE_OPTIONS if name not in TASK_OPTIONS)
     _refuse(options, others, where, "it is for messages; set it on the task")
     path = options["task"]
-    if not isinstance(path, str) or not all(part.isidentifier() for part in path.split(".")):
+    if not is_dotted_path(path):
         raise ValueError(
             f"{where}['task'] must be the path of a task, such as 'shop.tasks.report', not "
             f"{safe_repr(path)}"
@@ -204,7 +203,7 @@ def _message(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     return {"queue": options["queue"], "data": options.get("data"), "options": own}
 
 
-def _check_queue(name: Any, where: str) -> None:
+def _check_queue(name: object, where: str) -> None:
     try:
         checked_name(name)
     except ValueError as error:

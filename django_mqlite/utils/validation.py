@@ -1,7 +1,7 @@
 """Validation of arguments, names and options; each error names the argument and its value."""
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any
 
@@ -13,7 +13,9 @@ MAX_TEXT = 1024
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 
 
-def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int = MAX_TEXT) -> str:
+def checked_text(
+    value: object, name: str, *, min_length: int = 1, max_length: int = MAX_TEXT
+) -> str:
     """Return a plain str of `min_length` to `max_length` characters that a database can store.
 
     Raises TypeError for other types, and ValueError for a wrong length, NUL or a lone surrogate.
@@ -32,12 +34,12 @@ def checked_text(value: Any, name: str, *, min_length: int = 1, max_length: int 
     return str.__str__(value)
 
 
-def optional_text(value: Any, name: str, *, max_length: int = MAX_TEXT) -> str | None:
+def optional_text(value: object, name: str, *, max_length: int = MAX_TEXT) -> str | None:
     """Return None, or what checked_text() returns."""
     return None if value is None else checked_text(value, name, max_length=max_length)
 
 
-def checked_error_class(value: Any) -> str:
+def checked_error_class(value: object) -> str:
     """Return the name of a class; raise ValueError for a path, which would match no message."""
     name = checked_text(value, "error_class")
     if "." in name:
@@ -48,7 +50,7 @@ def checked_error_class(value: Any) -> str:
     return name
 
 
-def optional_error_class(value: Any) -> str | None:
+def optional_error_class(value: object) -> str | None:
     """Return None, or what checked_error_class() returns."""
     return None if value is None else checked_error_class(value)
 
@@ -61,7 +63,9 @@ def encode_text(text: str, name: str) -> bytes:
         raise ValueError(f"{name} must not contain lone surrogates: {safe_repr(text)}") from error
 
 
-def checked_integer(value: Any, name: str, *, minimum: int = 1, maximum: int = MAX_INTEGER) -> int:
+def checked_integer(
+    value: object, name: str, *, minimum: int = 1, maximum: int = MAX_INTEGER
+) -> int:
     """Return a plain int from `minimum` to `maximum`; raise TypeError or ValueError otherwise."""
     if isinstance(value, bool) or not isinstance(value, int):
         raise TypeError(f"{name} must be an int, not {safe_repr(value)}")
@@ -75,21 +79,21 @@ def clamped(id: int) -> int:
     return min(max(id, -MAX_INTEGER - 1), MAX_INTEGER)
 
 
-def checked_id(value: Any, name: str = "id") -> int:
+def checked_id(value: object, name: str = "id") -> int:
     """Return a sequence number, clamped to the range of SQLite's integers."""
     if isinstance(value, bool) or not isinstance(value, int):
         raise TypeError(f"{name} must be an int, not {safe_repr(value)}")
     return clamped(int(value))
 
 
-def checked_ids(values: Any, name: str = "ids") -> list[int]:
+def checked_ids(values: object, name: str = "ids") -> list[int]:
     """Return sequence numbers without duplicates, in the given order."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise TypeError(f"{name} must be a sequence of ints, not {safe_repr(values)}")
     return list(dict.fromkeys(checked_id(value, f"each of {name}") for value in values))
 
 
-def checked_fraction(value: Any, name: str) -> float:
+def checked_fraction(value: object, name: str) -> float:
     """Return a float from 0 to 1; raise TypeError or ValueError for others."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise TypeError(f"{name} must be a number from 0 to 1, not {safe_repr(value)}")
@@ -98,7 +102,7 @@ def checked_fraction(value: Any, name: str) -> float:
     return float(value)
 
 
-def checked_name(name: str, kind: str = "queue") -> str:
+def checked_name(name: object, kind: str = "queue") -> str:
     """Return `name`; raise ValueError if it is not a valid name of a queue or another `kind`.
 
     Names are used in URLs, command lines and file names, so they only contain characters that need
@@ -110,6 +114,18 @@ def checked_name(name: str, kind: str = "queue") -> str:
             '".", "_" or "-", starting with a letter or digit'
         )
     return str.__str__(name)
+
+
+def checked_choice(value: object, name: str, choices: Sequence[str]) -> str:
+    """Return the value as a str; raise ValueError if it is not one of the choices."""
+    if value not in choices:
+        raise ValueError(f"{name} must be one of {', '.join(choices)}, not {safe_repr(value)}")
+    return str(value)
+
+
+def is_dotted_path(value: object) -> bool:
+    """Return whether the value has the form of an import path, such as "shop.tasks.report"."""
+    return isinstance(value, str) and all(part.isidentifier() for part in value.split("."))
 
 
 def check_options(raw: object, known: Iterable[str], where: str) -> None:
@@ -143,7 +159,7 @@ def suggestion_sentence(name: object, known: Iterable[str]) -> str:
 
 def _similar(name: object, known: Iterable[str]) -> str | None:
     """Return the most similar name, whatever its case."""
-    by_lower = {str(each).lower(): each for each in known}
+    by_lower = {str(option).lower(): option for option in known}
     similar = get_close_matches(str(name).lower(), list(by_lower), n=1)
     return by_lower[similar[0]] if similar else None
 
