@@ -26,13 +26,8 @@ class ErrorDetails:
     short: str
 
 
-def failure_json(error: BaseException | str, **facts: Any) -> str:
-    """Return an error as JSON: class path, message, traceback and `facts`, of limited size."""
-    return details_json(describe_error(error), **facts)
-
-
 def details_json(error: ErrorDetails, **facts: Any) -> str:
-    """Return an error that describe_error() has described as JSON, with `facts`."""
+    """Return the texts from describe_error() as JSON: class, message, traceback and `facts`."""
     texts = {"class": error.kind, "message": error.message, "traceback": error.traceback}
     return json.dumps(texts | facts)
 

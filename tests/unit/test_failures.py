@@ -5,14 +5,15 @@ import traceback
 
 import pytest
 
-from django_mqlite.utils.error_text import failure_json, text_of
+from django_mqlite.utils import error_text
+from django_mqlite.utils.error_text import details_json, text_of
 
 SIZE = 40_000
 
 
 def describe_error(error, **facts):
     """Return the description as the store takes it: JSON text that SQLite can hold."""
-    text = failure_json(error, **facts)
+    text = details_json(error_text.describe_error(error), **facts)
     text.encode()
     assert "\0" not in text
     assert len(text) < SIZE
@@ -220,7 +221,7 @@ def test_odd_exception_is_described(make, message):
 def test_long_class_name_is_cut():
     endless = type("E" * 1_000_000, (Exception,), {})
 
-    assert len(failure_json(endless("x"))) < SIZE
+    assert len(details_json(error_text.describe_error(endless("x")))) < SIZE
 
 
 def test_text_of_returns_the_str():
