@@ -24,7 +24,14 @@ from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.validation import optional_text
 from .checks import check_backend, check_installed
 from .codec import check_unique, encoded_call, unique_key
-from .compat import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, UnknownTask, signals
+from .compat import (
+    AnyTask,
+    BaseTaskBackend,
+    InvalidTask,
+    TaskResultDoesNotExist,
+    UnknownTask,
+    signals,
+)
 from .options import (
     Call,
     Draft,
@@ -34,7 +41,7 @@ from .options import (
     encode_options,
     options_of,
 )
-from .results import new_result, new_result_id, readable_result, registered_task
+from .results import MqliteTaskResult, new_result, new_result_id, readable_result, registered_task
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
@@ -59,12 +66,12 @@ class MqliteBackend(BaseTaskBackend):
     supports_get_result = True
     supports_priority = True
 
-    _last_valid: Any = None
+    _last_valid: AnyTask | None = None
     """The task that was validated last. Tasks are frozen, and often used many times in a row."""
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        self._drafters: dict[Any, tuple[Any, Drafter]] = {}
+        self._drafters: dict[object, tuple[AnyTask, Drafter]] = {}
         """For each function, the task that was enqueued last and its drafter."""
 
     @property
@@ -83,13 +90,13 @@ class MqliteBackend(BaseTaskBackend):
         """The queues that tasks may use. An empty QUEUES allows every declared queue."""
         return set(self.queues) or set(get_settings().queues)
 
-    def validate_task(self, task: Any) -> None:
+    def validate_task(self, task: AnyTask) -> None:
         """Raise InvalidTask with the reason if the task cannot be enqueued with this backend."""
         if task is not self._last_valid:
             self._validate(task)
             self._last_valid = task
 
-    def _validate(self, task: Any) -> None:
+    def _validate(self, task: AnyTask) -> None:
         super().validate_task(task)
         if is_generator_function(task.func):
             raise InvalidTask(
@@ -107,7 +114,7 @@ class MqliteBackend(BaseTaskBackend):
                 "A task with a group_id cannot have a priority: tasks of a group run in order."
             )
 
-    def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
+    def enqueue(self, task: AnyTask, args: Any, kwargs: Any) -> MqliteTaskResult:
         """Enqueue one call, in the caller's transaction if there is one, and return its TaskResult.
 
         If the queue has received the task's `message_id` within its `dedup_window`, or a call that
@@ -120,7 +127,7 @@ class MqliteBackend(BaseTaskBackend):
         check_dedup_window(manager, task)
         return self.stored_results(manager, task, [manager.enqueue(new.queue, new)])[0]
 
-    def prepare(self, task: Any, args: Any, kwargs: Any) -> Enqueue:
+    def prepare(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Enqueue:
         """Check one call, and return the function that enqueues it with additional properties."""
         new = self.drafter(task)(args, kwargs)
 
@@ -134,7 +141,7 @@ class MqliteBackend(BaseTaskBackend):
 
         return enqueue
 
-    def enqueue_many(self, task: Any, drafts: Iterable[Draft]) -> list[Any]:
+    def enqueue_many(self, task: AnyTask, drafts: Iterable[Draft]) -> list[MqliteTaskResult]:
         """Enqueue all calls or none, in one statement, and return their TaskResults in order."""
         manager, draft_of = message_manager(), self.drafter(task)
         if options_of(task).message_id is not None:
@@ -148,7 +155,7 @@ class MqliteBackend(BaseTaskBackend):
         )
         return self.stored_results(manager, task, list(without_conflicts(stored)))
 
-    def get_result(self, result_id: str) -> Any:
+    def get_result(self, result_id: str) -> MqliteTaskResult:
         """Return the TaskResult with this id. Raises TaskResultDoesNotExist.
 
         If this code does not have the task, calling `result.task.func` raises UnknownTask.
@@ -162,7 +169,7 @@ class MqliteBackend(BaseTaskBackend):
         """Return the errors in this entry of TASKS."""
         return check_backend(self)
 
-    def drafter(self, task: Any) -> Drafter:
+    def drafter(self, task: AnyTask) -> Drafter:
         """Return the function that turns a call of the task into a message. Raises InvalidTask."""
         last, drafter = self._drafters.get(task.func, (None, None))
         if drafter is None or task is not last:
@@ -174,7 +181,7 @@ class MqliteBackend(BaseTaskBackend):
                 self._drafters[task.func] = task, drafter
         return drafter
 
-    def _template(self, task: Any, options: TaskOptions) -> NewMessage:
+    def _template(self, task: AnyTask, options: TaskOptions) -> NewMessage:
         """Validate the values that all calls of the task share."""
         return new_message(
             task.queue_name,
@@ -191,7 +198,7 @@ class MqliteBackend(BaseTaskBackend):
             properties=self._properties(task, options),
         )
 
-    def _properties(self, task: Any, options: TaskOptions) -> dict[str, str]:
+    def _properties(self, task: AnyTask, options: TaskOptions) -> dict[str, str]:
         """Return the facts without a column that a worker or a result needs."""
         properties = {"backend": self.alias}
         if task.run_after is not None:
@@ -203,8 +210,8 @@ class MqliteBackend(BaseTaskBackend):
         return properties
 
     def stored_results(
-        self, manager: "MessageManager[Message]", task: Any, messages: "Sequence[Message]"
-    ) -> list[Any]:
+        self, manager: "MessageManager[Message]", task: AnyTask, messages: "Sequence[Message]"
+    ) -> list[MqliteTaskResult]:
         """Return the result of each stored message, or of the first call that it repeats.
 
         Sends task_enqueued for the new ones after commit.
@@ -214,11 +221,13 @@ class MqliteBackend(BaseTaskBackend):
             after_commit(str(messages[0]._state.db), partial(self._send_enqueued, new.values()))
         return [self._first_result(manager, m) if m.duplicate else new[m.id] for m in messages]
 
-    def _send_enqueued(self, results: Iterable[Any]) -> None:
+    def _send_enqueued(self, results: Iterable[MqliteTaskResult]) -> None:
         for result in results:
             run_guarded(partial(signals.task_enqueued.send_robust, type(self), task_result=result))
 
-    def _first_result(self, manager: "MessageManager[Message]", duplicate: "Message") -> Any:
+    def _first_result(
+        self, manager: "MessageManager[Message]", duplicate: "Message"
+    ) -> MqliteTaskResult:
         if "state" not in duplicate.get_deferred_fields():  # otherwise only its id is known
             return readable_result(duplicate)
         first = manager.filter(pk=duplicate.pk).first()
@@ -231,7 +240,7 @@ class MqliteBackend(BaseTaskBackend):
 
 
 def _message_of_call(
-    task: Any,
+    task: AnyTask,
     options: TaskOptions,
     template: NewMessage,
     args: Sequence[Any],
@@ -277,14 +286,14 @@ def prepare_call(schedule: Schedule) -> Enqueue:
     return backend.prepare(task, list(schedule.args), dict(schedule.kwargs))
 
 
-def _check_unique(task: Any, unique: str) -> None:
+def _check_unique(task: AnyTask, unique: str) -> None:
     try:
         check_unique(task.func, unique, takes_context=task.takes_context)
     except ValueError as error:
         raise InvalidTask(str(error)) from error
 
 
-def _check_importable(task: Any) -> None:
+def _check_importable(task: AnyTask) -> None:
     """Check that the task can be imported by its path, as a worker does."""
     if task.func.__module__ == "__main__":
         raise InvalidTask(
@@ -301,7 +310,7 @@ def _check_importable(task: Any) -> None:
         )
 
 
-def check_dedup_window(manager: "MessageManager[Message]", task: Any) -> None:
+def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> None:
     """Require a deduplication window for a `message_id`, so that no two messages have the id."""
     if getattr(task, "message_id", None) is None:
         return

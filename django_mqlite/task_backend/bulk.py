@@ -18,6 +18,7 @@ from .backend import (
 from .options import Call
 
 if TYPE_CHECKING:
+    from ..managers import MessageManager
     from ..models import Message
 
 
@@ -61,7 +62,9 @@ def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
 
 
 @retry_conflicts
-def _store(manager: Any, drafts: dict[str, dict[int, NewMessage]]) -> "dict[int, Message]":
+def _store(
+    manager: "MessageManager[Message]", drafts: dict[str, dict[int, NewMessage]]
+) -> "dict[int, Message]":
     messages: dict[int, Message] = {}
     with write_transaction(manager.database):
         for queue, by_index in drafts.items():
@@ -74,7 +77,7 @@ def _backend_of(call: Call) -> MqliteBackend:
     return call.task.get_backend()  # type: ignore[no-any-return]
 
 
-def _checked_calls(calls: Any) -> list[Call]:
+def _checked_calls(calls: object) -> list[Call]:
     if not isinstance(calls, Iterable):
         raise TypeError(f"enqueue_tasks() takes a list of Call objects, not {safe_repr(calls)}")
     checked = list(calls)

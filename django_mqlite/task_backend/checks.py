@@ -1,7 +1,7 @@
 """System checks of an entry of TASKS with this backend."""
 
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING
 
 from django.apps import apps
 from django.core.checks import CheckMessage, Error, Warning
@@ -10,10 +10,13 @@ from django.core.exceptions import ImproperlyConfigured
 from ..conf import get_settings
 from ..utils.validation import checked_name, suggestion_sentence
 
+if TYPE_CHECKING:
+    from .backend import MqliteBackend
+
 OPTIONS = ("RESULT_TTL",)
 
 
-def check_backend(backend: Any) -> list[CheckMessage]:
+def check_backend(backend: "MqliteBackend") -> list[CheckMessage]:
     """Return the errors in the backend's entry of TASKS."""
     return [
         *check_installed(),
@@ -36,7 +39,7 @@ def check_installed() -> Iterator[CheckMessage]:
         )
 
 
-def _check_options(backend: Any) -> Iterator[CheckMessage]:
+def _check_options(backend: "MqliteBackend") -> Iterator[CheckMessage]:
     for name in backend.options:
         if name not in OPTIONS:
             hint = (
@@ -55,7 +58,7 @@ def _check_options(backend: Any) -> Iterator[CheckMessage]:
         yield Error(f"{error}.", hint=hint, id="mqlite.E005")
 
 
-def _check_queue_names(backend: Any) -> Iterator[CheckMessage]:
+def _check_queue_names(backend: "MqliteBackend") -> Iterator[CheckMessage]:
     for name in sorted(backend.queues, key=str):
         try:
             checked_name(name)
@@ -67,7 +70,7 @@ def _check_queue_names(backend: Any) -> Iterator[CheckMessage]:
             )
 
 
-def _check_windows(backend: Any) -> Iterator[CheckMessage]:
+def _check_windows(backend: "MqliteBackend") -> Iterator[CheckMessage]:
     try:
         declared = get_settings().queues
         result_ttl_ms = backend.result_ttl_ms

@@ -14,7 +14,7 @@ from ..exceptions import MessageTooLarge
 from ..message.strict_json import encode_json, hint_for
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text, walk
-from .compat import InvalidTask
+from .compat import AnyTask, InvalidTask
 
 MAX_DEPTH = 100
 """The deepest nesting of containers; a worker must be able to decode it on its stack."""
@@ -82,16 +82,15 @@ def _bind(
 ) -> inspect.BoundArguments:
     """Bind the arguments, with a context if it takes one, to the function's parameters."""
     try:
-        bound = _signature(function).bind(*(["context"] if takes_context else []), *args, **kwargs)
+        return _signature(function).bind(*(["context"] if takes_context else []), *args, **kwargs)
     except TypeError as error:
         raise TypeError(
             f"{function.__qualname__}() does not take these arguments: {error}"
         ) from None
-    return bound
 
 
 def unique_key(
-    task: Any, unique: bool | str | None, args: Sequence[Any], kwargs: Mapping[str, Any]
+    task: AnyTask, unique: bool | str | None, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> str | None:
     """Return the unique key of a call, or None if it has none.
 
@@ -156,7 +155,7 @@ def _too_large(size: int, limit: int, arguments: Mapping[str, Any]) -> MessageTo
     return error
 
 
-def _check(value: Any, name: str) -> None:
+def _check(value: object, name: str) -> None:
     for path, item in walk(value):
         if len(path) > MAX_DEPTH:
             raise ValueError(
@@ -168,7 +167,7 @@ def _check(value: Any, name: str) -> None:
             raise TypeError(_unsupported(item, path_text(name, path)))
 
 
-def _is_json(item: Any) -> bool:
+def _is_json(item: object) -> bool:
     """Allow subclasses of str, such as rendered templates, but not enums."""
     if isinstance(item, str):
         return not hasattr(type(item), "__members__")
@@ -184,7 +183,7 @@ def _check_keys(item: Mapping[Any, object], name: str, path: Sequence[object] = 
             )
 
 
-def _unsupported(item: Any, path: str) -> str:
+def _unsupported(item: object, path: str) -> str:
     kind = type(item)
     text = f"{path} is {safe_repr(item)}. Unsupported type: JSON would change or reject {kind}"
     return text + hint_for(item)

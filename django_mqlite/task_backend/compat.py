@@ -3,7 +3,7 @@
 This is the only module that imports either of them.
 """
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import django
 from django.core.exceptions import ImproperlyConfigured
@@ -68,8 +68,14 @@ else:
             'python -m pip install "django-mqlite[django-tasks]"'
         ) from error
 
+if TYPE_CHECKING:
+    AnyTask = Task[..., Any]
+else:  # Django's own Task takes no type arguments
+    AnyTask = Task
+
 __all__ = [
     "TASK_REFRESH_ATTRS",
+    "AnyTask",
     "BaseTaskBackend",
     "InvalidTask",
     "Task",

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from asgiref.sync import sync_to_async
 
@@ -15,7 +15,10 @@ from ..timing import Duration, milliseconds, moment
 from ..utils.deprecation import renamed_argument, warn
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import integer_from_text, suggestion
-from .compat import InvalidTask, Task
+from .compat import AnyTask, InvalidTask, Task
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -212,13 +215,13 @@ class Call:
         self.kwargs = kwargs
 
 
-def options_of(task: Any) -> TaskOptions:
+def options_of(task: AnyTask) -> TaskOptions:
     """Return the options set on the task or, by default, on its function. Accepts any Task."""
     options, own = getattr(task.func, _ATTRIBUTE, NO_OPTIONS), _own_options(task)
     return replace(options, **own) if own else options
 
 
-def encode_options(task: Any) -> dict[str, Any]:
+def encode_options(task: AnyTask) -> dict[str, Any]:
     """Return the task's options as JSON values, for workers, which cannot see `.using()`."""
     return {
         name: value.total_seconds() if name in DURATIONS else value
@@ -231,13 +234,13 @@ def decode_options(encoded: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in encoded.items() if name in NAMES}
 
 
-def stored_options(message: Any) -> dict[str, Any]:
+def stored_options(message: "Message") -> dict[str, Any]:
     """Return the options that were stored with a call. Raises ValueError if they are not JSON."""
     written = (message.properties or {}).get("options")
     return decode_options(json.loads(written)) if written else {}
 
 
-def _own_options(task: Any) -> dict[str, Any]:
+def _own_options(task: AnyTask) -> dict[str, Any]:
     return {name: value for name in NAMES if (value := getattr(task, name, None)) is not None}
 
 

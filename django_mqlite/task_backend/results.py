@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
@@ -15,6 +16,7 @@ from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
 from ..task_facts import TaskFacts, task_facts
 from .compat import (
     TASK_REFRESH_ATTRS,
+    AnyTask,
     InvalidTask,
     Task,
     TaskContext,
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
-def registered_task(path: str) -> Any:
+def registered_task(path: str) -> AnyTask:
     """Return the Task that the path names, never another importable object.
 
     Raises UnknownTask, also if its module cannot be imported.
@@ -46,7 +48,7 @@ def registered_task(path: str) -> Any:
     return task
 
 
-def named_task(message: "Message") -> Any:
+def named_task(message: "Message") -> AnyTask:
     """Return the Task that the message names. Raises UnknownTask.
 
     A message from outside the project can neither import a module nor run another queue's task.
@@ -55,7 +57,8 @@ def named_task(message: "Message") -> Any:
     if not (isinstance(properties, dict) and properties.get(ORIGIN) == FROM_OUTSIDE):
         return registered_task(path)
     module, _, name = path.rpartition(".")
-    task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)  # getattr() could import
+    namespace: Any = getattr(sys.modules.get(module), "__dict__", {})  # getattr() could import
+    task: AnyTask = namespace.get(name)
     if not issubclass(type(task), Task):
         raise UnknownTask(
             path, "a task that is sent over HTTP must be in the `tasks` module of an installed app"
@@ -67,13 +70,13 @@ def named_task(message: "Message") -> Any:
     return task
 
 
-def result_of(message: "Message") -> Any:
+def result_of(message: "Message") -> "MqliteTaskResult":
     """Return the TaskResult of a message. Raises UnknownTask if this code lacks the task."""
     facts = task_facts(message)
     return result_from(facts, task_of(message, facts))
 
 
-def readable_result(message: "Message") -> Any:
+def readable_result(message: "Message") -> "MqliteTaskResult":
     """Return the TaskResult of a message, even if this code cannot run the task."""
     facts = task_facts(message)
     try:
@@ -83,7 +86,7 @@ def readable_result(message: "Message") -> Any:
     return result_from(facts, task)
 
 
-def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) -> Any:
+def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) -> MqliteTask:
     """Build the Task that the message names, unchecked. A missing function raises UnknownTask."""
     try:
         function = named_task(message).func
@@ -101,7 +104,7 @@ def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) 
     return task
 
 
-def _missing_function(unknown: UnknownTask) -> Any:
+def _missing_function(unknown: UnknownTask) -> Callable[..., None]:
     def missing(*args: Any, **kwargs: Any) -> None:
         raise UnknownTask(unknown.path, unknown.cause)
 
@@ -110,10 +113,10 @@ def _missing_function(unknown: UnknownTask) -> Any:
     return missing
 
 
-def task_of(message: "Message", facts: TaskFacts) -> Any:
+def task_of(message: "Message", facts: TaskFacts) -> AnyTask:
     """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it."""
     task = named_task(message)
-    if facts.backend not in task_backends.settings:
+    if facts.backend not in task_backends:
         raise UnknownTask(facts.path, f"its backend {facts.backend!r} is not in TASKS")
     backend = shared_backend(facts.backend)
     if not hasattr(backend, "result_ttl_ms"):
@@ -167,7 +170,7 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         """Call refresh() from async code."""
         self._copy(await self.task.get_backend().aget_result(self.id))
 
-    def _copy(self, current: Any) -> None:
+    def _copy(self, current: object) -> None:
         for name in (*TASK_REFRESH_ATTRS, "progress"):
             object.__setattr__(self, name, getattr(current, name))
 
@@ -176,12 +179,12 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
 class MqliteTaskContext(TaskContext):
     """A TaskContext that can record progress and report a lost lease."""
 
-    message: Any
+    message: "Message"
 
     @property
     def lease_lost(self) -> bool:
         """True once the worker knows that the result of this attempt will be ignored."""
-        return bool(self.message.lease_lost)
+        return self.message.lease_lost
 
     def set_progress(self, fraction: float, text: str = "") -> None:
         """Record how much of the work is done, as Message.set_progress() does."""
@@ -202,7 +205,7 @@ def new_result_id() -> str:
     return f"{time[:8]}-{time[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"
 
 
-def new_result(message: "Message", task: Any, backend: str) -> Any:
+def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskResult:
     """Return the TaskResult of a message that was just stored, which has no history to read."""
     call = decode_own_json(bytes(message.body).decode())
     return MqliteTaskResult(
@@ -221,9 +224,9 @@ def new_result(message: "Message", task: Any, backend: str) -> Any:
     )
 
 
-def result_from(facts: TaskFacts, task: Any) -> Any:
+def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
     """Return the TaskResult for the facts of a message."""
-    result: MqliteTaskResult = MqliteTaskResult(
+    result = MqliteTaskResult(
         progress=facts.progress,
         task=task,
         id=facts.id,

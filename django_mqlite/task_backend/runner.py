@@ -24,10 +24,11 @@ from ..task_facts import NotATask, task_facts
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import call_guarded
 from .codec import check_shape
-from .compat import ReturnValueRefused, UnknownTask, normalize_json, signals
+from .compat import AnyTask, ReturnValueRefused, UnknownTask, normalize_json, signals
 from .options import TaskOptions, options_of, stored_options
 from .results import (
     MqliteTaskContext,
+    MqliteTaskResult,
     named_task,
     result_from,
     result_of,
@@ -127,11 +128,11 @@ def _handler_of(message: "Message") -> Handler:
     return handler
 
 
-_handlers: dict[Any, tuple[Any, Handler]] = {}
+_handlers: dict[object, tuple[AnyTask, Handler]] = {}
 """For each function, its task and the handler of calls that have no options of their own."""
 
 
-def _new_handler(task: Any, queue: str, options: TaskOptions) -> Handler:
+def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
     return Handler(
         queue=queue,
         function=run_async if iscoroutinefunction(task.func) else run,
@@ -148,7 +149,7 @@ def run(message: "Message") -> HandlerResult:
         postpone(message)
         raise
     signals.task_started.send_robust(attempt.sender, task_result=attempt.result)
-    value = attempt.task.func(*attempt.args, **attempt.kwargs)
+    value = attempt.task.func(*attempt.args, **attempt.result.kwargs)
     check_has_run(value)
     return attempt.succeeded(value)
 
@@ -161,7 +162,7 @@ async def run_async(message: "Message") -> HandlerResult:
         await sync_to_async(postpone)(message)
         raise
     await signals.task_started.asend_robust(attempt.sender, task_result=attempt.result)
-    value = await attempt.task.func(*attempt.args, **attempt.kwargs)
+    value = await attempt.task.func(*attempt.args, **attempt.result.kwargs)
     check_has_run(value)
     return attempt.succeeded(value)
 
@@ -171,8 +172,8 @@ class Attempt:
     """One run of a task, from its message to the outcome."""
 
     message: "Message"
-    task: Any
-    result: Any
+    task: AnyTask
+    result: MqliteTaskResult
     sender: type
     retain_ms: int
 
@@ -204,12 +205,7 @@ class Attempt:
         context = MqliteTaskContext(task_result=self.result, message=self.message)
         return [context, *self.result.args]
 
-    @property
-    def kwargs(self) -> dict[str, Any]:
-        kwargs: dict[str, Any] = self.result.kwargs
-        return kwargs
-
-    def succeeded(self, value: Any) -> HandlerResult:
+    def succeeded(self, value: object) -> HandlerResult:
         """Store the return value, and send task_finished after commit."""
         try:
             encoded = encoded_value(value)
@@ -221,7 +217,7 @@ class Attempt:
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
 
 
-def encoded_value(value: Any) -> str:
+def encoded_value(value: object) -> str:
     """Return the task's return value as JSON, normalized as in the framework's own backends.
 
     Raise ReturnValueRefused if it is not JSON or exceeds the size limit.
@@ -231,9 +227,9 @@ def encoded_value(value: Any) -> str:
     except Exception as error:  # methods of the value can raise anything
         raise ReturnValueRefused(f"{type(error).__name__}: {error}") from error
     limit = get_settings().max_body_bytes
-    if len(encoded.encode()) > limit:
+    if (size := len(encoded.encode())) > limit:
         raise ReturnValueRefused(
-            f"it is {len(encoded.encode()):,} bytes long, over the limit of {limit:,}. Store it "
+            f"it is {size:,} bytes long, over the limit of {limit:,}. Store it "
             "elsewhere and return a reference, or raise MQLITE['MAX_BODY_BYTES']."
         )
     return encoded

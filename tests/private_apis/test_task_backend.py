@@ -1,0 +1,70 @@
+"""The undocumented parts of django.tasks and django-tasks that the task backend uses."""
+
+from dataclasses import fields
+
+import pytest
+
+from django_mqlite.task_backend import MqliteBackend, MqliteTask
+from django_mqlite.task_backend.compat import (
+    TASK_REFRESH_ATTRS,
+    InvalidTask,
+    Task,
+    TaskResult,
+    normalize_json,
+    task,
+    task_backends,
+)
+
+
+@task
+def answer():
+    return 42
+
+
+def test_task_refresh_attrs_are_the_fields_that_a_run_changes():
+    constant = {field.name for field in fields(TaskResult)} - TASK_REFRESH_ATTRS
+
+    assert constant == {"task", "id", "args", "kwargs", "backend"}
+
+
+def test_return_value_reads_the_field_return_value(make_queue):
+    make_queue("default")
+    result = answer.enqueue()
+
+    object.__setattr__(result, "status", type(result.status).SUCCESSFUL)
+    object.__setattr__(result, "_return_value", 42)
+
+    assert result.return_value == 42
+
+
+def test_normalize_json_converts_sequences_and_bytes_and_refuses_objects():
+    assert normalize_json({"key": (1, b"text")}) == {"key": [1, "text"]}
+    with pytest.raises(TypeError):
+        normalize_json(object())
+
+
+def test_task_class_of_the_backend_is_the_class_of_its_tasks():
+    assert type(answer) is MqliteTask
+
+
+def test_task_is_only_its_fields_and_post_init_validates_them():
+    """The result of an unknown task has a Task that was built without its constructor."""
+    copy = object.__new__(MqliteTask)
+    for field in fields(MqliteTask):
+        object.__setattr__(copy, field.name, getattr(answer, field.name))
+
+    assert copy == answer
+    assert copy.module_path == f"{__name__}.answer"
+    object.__setattr__(copy, "priority", 1_000)
+    with pytest.raises(InvalidTask):
+        Task.__post_init__(copy)
+
+
+def test_backend_has_its_queues_and_options_as_attributes():
+    backend = MqliteBackend("other", {"QUEUES": ["emails"], "OPTIONS": {"RESULT_TTL": 1}})
+
+    assert (backend.queues, backend.options) == ({"emails"}, {"RESULT_TTL": 1})
+
+
+def test_task_backends_iterates_over_the_aliases(settings):
+    assert list(task_backends) == list(settings.TASKS)
