@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Any
 from django import forms
 from django.core.exceptions import ValidationError
 from django.db import models
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models.sql.compiler import SQLCompiler
 from django.utils.text import capfirst, format_lazy
 
 from .timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
@@ -18,13 +20,15 @@ class DocumentField(models.JSONField):
     document must not make a list of rows fail.
     """
 
-    def select_format(self, compiler: Any, sql: str, params: Any) -> tuple[str, Any]:
+    def select_format(self, compiler: SQLCompiler, sql: str, params: Any) -> tuple[str, Any]:
         """Read the text: psycopg would parse a JSON column, and Django parses the result again."""
         if compiler.connection.features.has_native_json_field:
             sql = f"({sql})::text"
         return sql, params
 
-    def from_db_value(self, value: Any, expression: Any, connection: Any) -> Any:
+    def from_db_value(
+        self, value: Any, expression: models.Expression, connection: BaseDatabaseWrapper
+    ) -> Any:
         try:
             return super().from_db_value(value, expression, connection)
         except (ValueError, RecursionError):
@@ -56,7 +60,9 @@ class EpochMillisecondsField(models.Field):
     def get_internal_type(self) -> str:
         return "BigIntegerField"
 
-    def from_db_value(self, value: int | None, expression: Any, connection: Any) -> datetime | None:
+    def from_db_value(
+        self, value: int | None, expression: models.Expression, connection: BaseDatabaseWrapper
+    ) -> datetime | None:
         return moment(value) if value else None
 
     def to_python(self, value: Any) -> datetime | None:

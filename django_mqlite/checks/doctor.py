@@ -30,7 +30,6 @@ FREE_PAGES_RATIO = 0.25
 LARGE_FILE = 64 * 1024 * 1024
 """Bytes: free pages of a smaller file are not worth a warning."""
 
-
 MANY_DEAD_ROWS = 100_000
 """Autovacuum removes fewer dead rows soon, and they cost little."""
 DEAD_ROWS_RATIO = 0.5

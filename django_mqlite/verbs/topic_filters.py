@@ -91,7 +91,7 @@ a missing member, and `optional_member(map, name)` also for a map that is null. 
 to a filter that calls one, because a filter without them is faster.
 """
 
-VARIABLES: Mapping[str, Callable[[NewMessage, int], Any]] = {
+VARIABLES: Mapping[str, Callable[[NewMessage, int], object]] = {
     "subject": lambda message, now: message.subject or "",
     "subject_parts": lambda message, now: message.subject.split(".") if message.subject else [],
     "properties": lambda message, now: _properties_of(message),
@@ -107,7 +107,7 @@ VARIABLES: Mapping[str, Callable[[NewMessage, int], Any]] = {
 }
 """The variables of a filter, each with the function that returns its value at the time `now`."""
 
-BODY_VARIABLES: Mapping[str, Callable[[NewMessage, int], Any]] = {
+BODY_VARIABLES: Mapping[str, Callable[[NewMessage, int], object]] = {
     "body_text": lambda message, now: message.body.decode(errors="replace"),
     "body_json": lambda message, now: _json_object(message),
 }
@@ -193,7 +193,7 @@ def _search_program() -> Any:
     return _cel().compile("text.matches(pattern)")
 
 
-def _search(budget: Budget, text: Any, pattern: Any) -> bool:
+def _search(budget: Budget, text: object, pattern: object) -> bool:
     if not isinstance(text, str) or not isinstance(pattern, str):
         raise TypeError("matches() takes two strings")
     budget.check_search(text, pattern)

@@ -4,13 +4,16 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..message import decode, encode, encode_json, is_json, is_text
 from ..timing import EPOCH, LAST, epoch_ms
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import is_deeper_than, path_text, walk
 from ..utils.validation import MAX_INTEGER, checked_integer, checked_text, suggestion
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 TIMES = ("enqueued_at", "visible_at", "expires_at", "finished_at")
 COUNTS = ("delivery_count", "max_delivery_count", "interruptions", "uncounted_retries")
@@ -28,7 +31,7 @@ MAX_DEPTH = 99
 """Deeper data is exported as base64, because JSON parsers limit the depth."""
 
 
-def document_of(letter: Any) -> dict[str, Any]:
+def document_of(letter: "Message") -> dict[str, Any]:
     """Return the dead letter as a JSON object; its times are datetimes."""
     columns = {name: getattr(letter, name) for name in COLUMNS}
     return columns | _exported_body(bytes(letter.body), letter.content_type)
@@ -59,7 +62,7 @@ def columns_of(document: Any) -> dict[str, Any]:
     return columns | {"body": _imported_body(document, columns["content_type"])}
 
 
-def _check_keys(document: Any) -> None:
+def _check_keys(document: object) -> None:
     if not isinstance(document, dict):
         raise TypeError(
             f"expected one object that `mqlite export` wrote, not {safe_repr(document)}"
@@ -83,7 +86,7 @@ def _time(value: Any, name: str) -> int:
     )
 
 
-def _text(value: Any, name: str) -> str | None:
+def _text(value: object, name: str) -> str | None:
     if value is None:
         return None
     if name in TEXTS:
@@ -91,7 +94,7 @@ def _text(value: Any, name: str) -> str | None:
     return checked_text(value, name)
 
 
-def _document(value: Any, name: str) -> str | None:
+def _document(value: object, name: str) -> str | None:
     if value is None:
         return None
     text = encode_json(value, name)
@@ -116,7 +119,7 @@ def _imported_body(document: Mapping[str, Any], content_type: str | None) -> byt
         raise ValueError(f"body_base64 is not base64: {error}") from error
 
 
-def _encoded(data: Any, content_type: str | None) -> bytes:
+def _encoded(data: object, content_type: str | None) -> bytes:
     if is_json(content_type):
         return encode_json(data, "data").encode()
     if is_text(content_type) and isinstance(data, str):
