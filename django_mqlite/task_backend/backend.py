@@ -108,7 +108,7 @@ class MqliteBackend(BaseTaskBackend):
                 f"{task.name}() is async and cannot be atomic: Django has no async transactions."
             )
         if isinstance(options.unique, str):
-            _check_unique(task, options.unique)
+            check_unique(task, options.unique)
         if options.group_id is not None and task.priority != 0:
             raise InvalidTask(
                 "A task with a group_id cannot have a priority: tasks of a group run in order."
@@ -284,13 +284,6 @@ def prepare_call(schedule: Schedule) -> Enqueue:
             f"{type(backend).__name__} ({task.backend!r}), and not MqliteBackend."
         )
     return backend.prepare(task, list(schedule.args), dict(schedule.kwargs))
-
-
-def _check_unique(task: AnyTask, unique: str) -> None:
-    try:
-        check_unique(task.func, unique, takes_context=task.takes_context)
-    except ValueError as error:
-        raise InvalidTask(str(error)) from error
 
 
 def _check_importable(task: AnyTask) -> None:

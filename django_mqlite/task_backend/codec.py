@@ -116,10 +116,10 @@ def unique_key(
         ) from error
 
 
-def check_unique(function: Callable[..., Any], unique: str, *, takes_context: bool) -> None:
-    """Raise ValueError if `unique` is not a format string for arguments of the function."""
-    signature = _signature(function)
-    parameters = list(signature.parameters.values())[1 if takes_context else 0 :]
+def check_unique(task: AnyTask, unique: str) -> None:
+    """Raise InvalidTask if `unique` is not a format string for arguments of the task."""
+    signature = _signature(task.func)
+    parameters = list(signature.parameters.values())[1 if task.takes_context else 0 :]
     kinds = {parameter.kind for parameter in parameters}
     names = {parameter.name for parameter in parameters}
     positional = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
@@ -131,9 +131,9 @@ def check_unique(function: Callable[..., Any], unique: str, *, takes_context: bo
         else:
             is_known = name in names or Parameter.VAR_KEYWORD in kinds
         if not is_known:
-            raise ValueError(
+            raise InvalidTask(
                 f"unique={unique!r} refers to {{{number}}}, which is not an argument of "
-                f"{function.__qualname__}{signature}"
+                f"{task.func.__qualname__}{signature}"
             )
 
 
@@ -142,7 +142,7 @@ def _arguments_of(unique: str) -> list[str]:
     try:
         fields = [field for _, field, _, _ in Formatter().parse(unique) if field is not None]
     except ValueError as error:
-        raise ValueError(f"unique={unique!r} is not a format string: {error}") from error
+        raise InvalidTask(f"unique={unique!r} is not a format string: {error}") from error
     return [re.split(r"[.\[]", field, maxsplit=1)[0] for field in fields]
 
 
