@@ -28,7 +28,6 @@ from .rpcs.services import Rpc
 
 logger = get_logger("django_mqlite.http")
 
-MAX_REQUEST_BYTES = 32 * 1024 * 1024
 MAX_ERROR_LENGTH = 2_000
 """The characters of an error's message and of a logged path, which may quote the request."""
 
@@ -42,6 +41,8 @@ class Reply(NamedTuple):
     status: int
     body: bytes
     content_type: str = JSON
+    is_quiet: bool = False
+    """True for the empty answer to a long poll, which is logged only for debugging."""
 
 
 Headers = tuple[tuple[str, str], ...]
@@ -89,13 +90,10 @@ class Broker:
             hosts=settings.ALLOWED_HOSTS if hosts is None else hosts,
         )
 
-    def preflight(self, method: str) -> Reply | None:
-        """Return the answer to a browser's preflight request, which needs no authentication."""
-        return Reply(204, b"", "") if self.cors and method == "OPTIONS" else None
-
-    def headers(self, method: str, status: int) -> Headers:
-        """Return the headers of a response, except those that describe its body."""
-        return STATUS_HEADERS.get(status, ()) + self._cross_origin_headers(method)
+    def headers(self, method: str, reply: Reply) -> Headers:
+        """Return the headers of a response, except its length."""
+        headers = STATUS_HEADERS.get(reply.status, ()) + self._cross_origin_headers(method)
+        return (*headers, ("Content-Type", reply.content_type)) if reply.content_type else headers
 
     def _cross_origin_headers(self, method: str) -> Headers:
         if not self.cors:
@@ -111,8 +109,10 @@ class Broker:
             ]
         return tuple(headers)
 
-    def open_reply(self, path: str) -> Reply | None:
-        """Return the answer to a path that needs no authentication, None for any other."""
+    def open_reply(self, method: str, path: str) -> Reply | None:
+        """Return the answer to a request that needs no authentication, None for any other."""
+        if self.cors and method == "OPTIONS":  # a browser's preflight request
+            return Reply(204, b"", "")
         if path == "/":
             return Reply(200, wire.encode(self._card()))
         if path == "/healthz":
@@ -214,13 +214,6 @@ def required(key: Key | None) -> Key:
     return key
 
 
-def too_large() -> Refusal:
-    """Return the refusal of a request that is over the limit."""
-    return Refusal(
-        413, "message_too_large", f"The request is over the limit of {MAX_REQUEST_BYTES:,} bytes."
-    )
-
-
 def error_reply(error: Exception) -> Reply:
     """Return the answer for an exception."""
     refusal = refusal_of(error)
@@ -228,26 +221,23 @@ def error_reply(error: Exception) -> Reply:
     return Reply(refusal.status, wire.encode(body))
 
 
-def record_request(method: str, path: str, status: int, seconds: float, *, is_quiet: bool) -> None:
-    """Count a request, and log it at a level that depends on its status.
-
-    Empty answers to long polls are logged only for debugging.
-    """
+def record_request(method: str, path: str, reply: Reply, seconds: float) -> None:
+    """Count a request, and log it at a level that depends on its status."""
     if path in RPCS:
         process_counts.observe_rpc(path.removeprefix("/mqlite.v1.").removeprefix("/"), seconds)
     level = logging.INFO
-    if is_quiet:
+    if reply.is_quiet:
         level = logging.DEBUG
-    elif status >= 500:
+    elif reply.status >= 500:
         level = logging.ERROR
-    elif status >= 400:
+    elif reply.status >= 400:
         level = logging.WARNING
     logger.log(
         level,
         "%s %s %d %.1f ms",
         printable(method),
         printable(path[:MAX_ERROR_LENGTH]),
-        status,
+        reply.status,
         seconds * 1000,
     )
 

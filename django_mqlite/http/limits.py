@@ -2,9 +2,11 @@
 
 from collections.abc import Iterable
 from itertools import accumulate
-from typing import Any
 
-from .errors import invalid_argument
+from .errors import Refusal, invalid_argument
+
+MAX_REQUEST_BYTES = 32 * 1024 * 1024
+"""The body of a request."""
 
 MAX_ITEMS = 10_000
 """The messages, leases or sequence numbers of a request."""
@@ -30,6 +32,40 @@ MAX_VALUES = 4_000_000
 """The limits of a request's JSON, because three bytes of it can take hundreds when decoded."""
 
 _NOT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
+
+
+class LimitedBody:
+    """The body of a request while it arrives.
+
+    The rest of a body that is too large is read and dropped, up to twice the limit, because a
+    client that is still sending would not see the answer.
+    """
+
+    def __init__(self) -> None:
+        self._chunks: list[bytes] = []
+        self._size = 0
+
+    @property
+    def accepts_more(self) -> bool:
+        return self._size <= 2 * MAX_REQUEST_BYTES
+
+    def add(self, chunk: bytes) -> None:
+        """Count the chunk, and keep it unless the body is over the limit."""
+        self._size += len(chunk)
+        if self._size <= MAX_REQUEST_BYTES:
+            self._chunks.append(chunk)
+
+    def joined(self) -> bytes:
+        """Return the body; raise Refusal if it is too large."""
+        check_request_size(self._size)
+        return b"".join(self._chunks)
+
+
+def check_request_size(size: int) -> None:
+    """Raise Refusal if a body of this many bytes is over the limit."""
+    if size > MAX_REQUEST_BYTES:
+        message = f"The request is over the limit of {MAX_REQUEST_BYTES:,} bytes."
+        raise Refusal(413, "message_too_large", message)
 
 
 def check_json(body: bytes) -> None:
@@ -58,12 +94,12 @@ def _outside_strings(body: bytes) -> Iterable[bytes]:
         is_inside ^= len(parts) % 2 == 0
 
 
-def count_items(request: Any) -> int:
+def count_items(request: object) -> int:
     """Return the number of messages, leases or sequence numbers in the request."""
     return len(getattr(request, "messages", ())) + len(getattr(request, "seq_numbers", ()))
 
 
-def check_items(request: Any, limit: int) -> None:
+def check_items(request: object, limit: int) -> None:
     """Raise Refusal if the request is about too many messages."""
     _check(count_items(request), limit, "messages")
 

@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from ..utils.foreign_code import get_logger
 from ..worker.shutdown import Shutdown
 from .asgi import MqliteBroker
-from .descriptors import Descriptors
+from .file_descriptors import Descriptors
 
 try:
     import uvicorn

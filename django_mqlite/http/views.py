@@ -7,30 +7,22 @@ request, its protection against cross-site requests, or its login.
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache, partial
 from threading import Event
-from typing import Any
 
 from django.contrib.auth.decorators import login_not_required
 from django.db import connections
-from django.http import HttpRequest, HttpResponse
+from django.db.transaction import non_atomic_requests
+from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
 from . import wire
-from .broker import (
-    MAX_REQUEST_BYTES,
-    Broker,
-    Reply,
-    decoded,
-    error_reply,
-    readable,
-    record_request,
-    required,
-    too_large,
-)
+from .broker import Broker, Reply, decoded, error_reply, readable, record_request, required
 from .errors import invalid_argument
 from .keys import Key
-from .polls import Polls
+from .limits import LimitedBody
+from .long_polls import Polls
 from .rpcs import RECEIVE
 from .rpcs.context import Context
 from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
@@ -48,20 +40,19 @@ def serve(request: HttpRequest, path: str) -> HttpResponse:
     started = time.perf_counter()
     broker = _broker()
     method, path = str(request.method), f"/{path}"
-    reply, is_quiet = _reply(broker, request, method, path)
-    response = HttpResponse(
-        reply.body, status=reply.status, content_type=reply.content_type or None
-    )
+    reply = _reply(broker, request, method, path)
+    response = HttpResponse(reply.body, status=reply.status)
+    for name, value in broker.headers(method, reply):
+        response[name] = value
     if not reply.content_type:
         del response["Content-Type"]
-    for name, value in broker.headers(method, reply.status):
-        response[name] = value
-    record_request(method, path, reply.status, time.perf_counter() - started, is_quiet=is_quiet)
+    record_request(method, path, reply, time.perf_counter() - started)
     return response
 
 
 # Every database: a claim in the transaction of a request would be undone with its response.
-serve._non_atomic_requests = set(connections)  # type: ignore[attr-defined]  # noqa: SLF001
+for _alias in connections:
+    serve = non_atomic_requests(_alias)(serve)
 
 
 @cache
@@ -74,24 +65,23 @@ def _polls() -> Polls:
     return Polls(_broker().using)
 
 
-def _reply(broker: Broker, request: HttpRequest, method: str, path: str) -> tuple[Reply, bool]:
-    reply = broker.preflight(method) or broker.open_reply(path)
-    if reply is not None:
-        return reply, False
+def _reply(broker: Broker, request: HttpRequest, method: str, path: str) -> Reply:
+    if (reply := broker.open_reply(method, path)) is not None:
+        return reply
     try:
         broker.check_origin(request.headers.get)
         key = _authenticate(broker, request)
         if path == "/metrics":
-            return broker.metrics(key), False
+            return broker.metrics(key)
         rpc = broker.rpc(method, path)
         rpc_request = decoded(rpc, readable(_read_body(request), request.headers.get), key)
         context = broker.context(key, request.headers.get)
         if rpc is RECEIVE:
             response = _receive(rpc_request, context, partial(_authenticate, broker, request))
-            return Reply(200, wire.encode(response)), not response.messages
-        return Reply(200, wire.encode(rpc.call(rpc_request, context))), False
+            return Reply(200, wire.encode(response), is_quiet=not response.messages)
+        return Reply(200, wire.encode(rpc.call(rpc_request, context)))
     except Exception as error:  # noqa: BLE001 - every error is an answer
-        return error_reply(error), False
+        return error_reply(error)
 
 
 def _authenticate(broker: Broker, request: HttpRequest) -> Key:
@@ -126,30 +116,18 @@ def _receive(
 def _read_body(request: HttpRequest) -> bytes:
     """Return the request's body; raise Refusal if it is too large.
 
-    It is read from the stream, because `request.body` obeys DATA_UPLOAD_MAX_MEMORY_SIZE. The rest
-    of a body that is too large is dropped, because a client that is still sending would not see the
-    answer.
+    It is read from the stream, because `request.body` obeys DATA_UPLOAD_MAX_MEMORY_SIZE.
     """
-    if hasattr(request, "_body"):  # a middleware has read it
-        return bytes(request.body)
-    stream = _stream(request)
-    chunks: list[bytes] = []
-    size = 0
+    stream = request
+    if request.META.get("wsgi.input_terminated") and not request.META.get("CONTENT_LENGTH"):
+        stream = request.META["wsgi.input"]  # of a chunked request, Django's stream is empty
+    body = LimitedBody()
     try:
-        while size <= 2 * MAX_REQUEST_BYTES and (chunk := stream.read(CHUNK)):
-            size += len(chunk)
-            if size <= MAX_REQUEST_BYTES:
-                chunks.append(chunk)
+        body.add(request.read(CHUNK))
+        with suppress(RawPostDataException):  # raised after read(), unless the body is cached
+            return request.body  # a middleware has read it
+        while body.accepts_more and (chunk := stream.read(CHUNK)):
+            body.add(chunk)
     except OSError as error:
         raise invalid_argument(f"Could not read the request: {error}.") from error
-    if size > MAX_REQUEST_BYTES:
-        raise too_large()
-    return b"".join(chunks)
-
-
-def _stream(request: HttpRequest) -> Any:
-    """Return the request's stream; of a chunked request, Django's own would be empty."""
-    environ = getattr(request, "environ", {})
-    if environ.get("wsgi.input_terminated") and not environ.get("CONTENT_LENGTH"):
-        return environ["wsgi.input"]
-    return request
+    return body.joined()

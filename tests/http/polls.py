@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from django_mqlite.http.polls import Polls, Waiter
+from django_mqlite.http.long_polls import Polls, Waiter
 from django_mqlite.http.rpcs import receive
 from tests.support.waiting import wait_until
 

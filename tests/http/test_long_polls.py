@@ -16,7 +16,7 @@ from django_mqlite.http import views
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.keys import Keyring
-from django_mqlite.http.polls import Polls, Waiter
+from django_mqlite.http.long_polls import Polls, Waiter
 from django_mqlite.http.rpcs.receive import ReceiveRequest, wait_seconds
 from django_mqlite.http.writer import Writer
 from django_mqlite.models import AccessKey, Message

@@ -161,7 +161,9 @@ def send_all(requests):
         app = MqliteBroker(broker=Broker.configured(keyring=Keyring(using="default", is_open=True)))
         held = threading.Event()
         context = app.broker.context(ROOT, lambda name: None)
-        calls = [app._run(RPCS["/mqlite.v1.QueueService/Send"], r, context) for r in requests]
+        calls = [
+            app._started().run(RPCS["/mqlite.v1.QueueService/Send"], r, context) for r in requests
+        ]
         first = asyncio.ensure_future(app._started().write(held.wait))
         answers = asyncio.gather(*calls, return_exceptions=True)
         asyncio.get_running_loop().call_soon(held.set)

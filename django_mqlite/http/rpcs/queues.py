@@ -98,7 +98,7 @@ def list_queues(request: None, context: Context) -> ListQueuesResponse:
                 default_ttl_ms=queue.default_ttl_ms,
                 dedup_window_ms=queue.dedup_window_ms,
             )
-            for queue in context.queues.using(context.using).order_by("name")
+            for queue in context.queues.order_by("name")
             if is_listed(context.key, queue.name)
         ]
     )

@@ -44,8 +44,8 @@ def status(request: None, context: Context) -> StatusResponse:
         schema_version=schema.value if schema else "",
         ping_ms=int(ping * 1000),
         db_size_bytes=facts.size + getattr(facts, "wal_size", 0),
-        queues=context.queues.using(context.using).count(),
-        subscriptions=context.subscriptions.using(context.using).count(),
+        queues=context.queues.count(),
+        subscriptions=context.subscriptions.count(),
         uptime_ms=int((time.monotonic() - context.started_at) * 1000),
         auth=context.has_auth,
     )

@@ -80,7 +80,7 @@ class ListSubscriptionsResponse(Response):
 @rpc(ADMIN_SERVICE + "ListSubscriptions", "manage", or_right="monitor", names=[], lane="read")
 def list_subscriptions(request: None, context: Context) -> ListSubscriptionsResponse:
     """List the subscriptions that the key may manage or monitor, sorted by topic and name."""
-    rows = context.subscriptions.using(context.using).order_by("topic", "subscription")
+    rows = context.subscriptions.order_by("topic", "subscription")
     return ListSubscriptionsResponse(
         subscriptions=[
             SubscriptionInfo(
