@@ -2,10 +2,13 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import OperationalError, connections
 from django.http import HttpRequest, HttpResponse
+
+if TYPE_CHECKING:
+    from .sqlite3.base import DatabaseWrapper
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 
@@ -41,7 +44,7 @@ class DeferredReadsMiddleware:
             request.__dict__ = untouched  # without the user and the session that the view changed
         return self.get_response(request)
 
-    def process_view(self, request: Any, view: Any, *arguments: Any) -> None:
+    def process_view(self, request: Any, view: object, *arguments: object) -> None:
         """Defer the transactions that Django is about to open for the view."""
         if request.mqlite_attempt is None:
             return
@@ -77,11 +80,11 @@ class Attempt(ExitStack):
         self._is_committed = True
 
     @contextmanager
-    def deferring(self, connection: Any) -> Iterator[None]:
+    def deferring(self, connection: "DatabaseWrapper") -> Iterator[None]:
         """Defer the next transaction; later ones, such as those of commit hooks, begin as usual."""
         mode, begun = connection.transaction_mode, 0
 
-        def observe(execute: Any, sql: str, *arguments: Any) -> Any:
+        def observe(execute: Callable[..., object], sql: str, *arguments: object) -> object:
             nonlocal begun
             if sql.startswith("BEGIN"):
                 begun += 1

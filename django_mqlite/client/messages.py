@@ -12,10 +12,7 @@ from ..message import decode, encode
 from ..timing import EPOCH, Duration, epoch_ms, milliseconds, moment
 from .transport import OWN_SERVICE, QUEUE_SERVICE, LeaseLost, Transport
 
-TEXTS = (
-    *("message_id", "correlation_id", "reply_to", "group_id", "content_type", "subject"),
-    "unique_key",
-)
+TEXTS = ("message_id", "correlation_id", "reply_to", "group_id", "content_type", "subject")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +46,7 @@ class Outgoing:
             raise ValueError("Pass either delay or visible_at, not both.")
         body, content_type = encode(self.data, self.content_type or None)
         fields = {
-            **{name: getattr(self, name) for name in TEXTS},
+            **{name: getattr(self, name) for name in (*TEXTS, "unique_key")},
             "body": b64encode(body).decode(),
             "content_type": self.content_type or content_type,
             "properties": dict(self.properties),
@@ -91,13 +88,7 @@ class Received:
     @classmethod
     def of(cls, document: Mapping[str, Any], queue: str, transport: Transport) -> "Received":
         """Return the message in an answer of the broker."""
-        text = {
-            name: document.get(name, "")
-            for name in (
-                *("content_type", "message_id", "correlation_id", "reply_to", "group_id"),
-                *("subject", "lock_token"),
-            )
-        }
+        text = {name: document.get(name, "") for name in (*TEXTS, "lock_token")}
         message = cls(
             queue=queue,
             id=document["seq_number"],

@@ -78,9 +78,8 @@ class Operations:
         number = 0
         while True:
             request = {"queue": queue, "state": state, "from_seq": number, "max": 1000}
-            page = self.transport.call(QUEUE_SERVICE + "Peek", request, expect="messages")[
-                "messages"
-            ]
+            answer = self.transport.call(QUEUE_SERVICE + "Peek", request, expect="messages")
+            page = answer["messages"]
             yield from map(_with_body, page)
             if not page:
                 return
@@ -88,8 +87,7 @@ class Operations:
 
     def why(self, queue: str, id: int) -> Document:
         """Return why a message has not run, or how it ended: `code`, `text` and `facts`."""
-        document: Document = self._own("Why", "facts", queue=queue, seq_number=id)
-        return document
+        return self._own("Why", "facts", queue=queue, seq_number=id)
 
     def cancel(self, queue: str, id: int) -> bool:
         """Delete a scheduled message that was never delivered; return False if there is none."""
@@ -143,7 +141,7 @@ class Operations:
         request = _selection(queue, limit, older_than)
         return self._count(ADMIN_SERVICE + "Purge", request, "purged")
 
-    def _own(self, method: str, expect: str, **request: Any) -> Any:
+    def _own(self, method: str, expect: str, **request: object) -> Document:
         return self.transport.call(OWN_SERVICE + method, request, expect=expect)
 
     def _count(self, path: str, request: Document, field: str) -> int:

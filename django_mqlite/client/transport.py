@@ -92,12 +92,10 @@ class Transport:
     def __init__(self, url: str, key: str, *, retry_for: float, connections: int) -> None:
         self._url = url.rstrip("/")
         self._retry_for = retry_for
-        headers = {"Content-Type": "application/json"}
+        self._headers = {"Content-Type": "application/json"}
         if key:
-            headers["Authorization"] = f"Bearer {key}"
-        self._pool = urllib3.PoolManager(
-            maxsize=connections, block=False, retries=False, headers=headers
-        )
+            self._headers["Authorization"] = f"Bearer {key}"
+        self._pool = urllib3.PoolManager(maxsize=connections, block=False, retries=False)
         self._pool.pool_classes_by_scheme = {"http": urllib3.HTTPConnectionPool, "https": TlsPool}
         self._clock_ahead = 0.0
 
@@ -117,7 +115,7 @@ class Transport:
         expect: str | None = "ok",
         repeat: bool = True,
         wait: float = 0,
-    ) -> Any:
+    ) -> dict[str, Any]:
         """Call the procedure at this path and return its answer.
 
         An answer without the field `expect` is not the broker's; None expects an empty object.
@@ -163,7 +161,7 @@ class Transport:
 
     def _post(self, path: str, body: bytes, wait: float) -> urllib3.BaseHTTPResponse:
         timeout = urllib3.Timeout(connect=CONNECT_TIMEOUT, read=READ_TIMEOUT + wait)
-        headers = {**self._pool.headers, **current_trace()}
+        headers = {**self._headers, **current_trace()}
         sent_at = time.time()
         try:
             response = self._pool.request(

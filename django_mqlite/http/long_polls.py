@@ -9,6 +9,7 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from threading import Lock, Thread
 
 from django.db import Error, connections
@@ -27,15 +28,13 @@ IDLE_INTERVAL = 60.0
 WOKEN_BY_SUCCESS = 2
 
 
+@dataclass(slots=True, eq=False)
 class Waiter:
     """A request that waits. `wake` is called at most once, from any thread."""
 
-    __slots__ = ("queue", "wake", "woken")
-
-    def __init__(self, queue: str, wake: Callable[[], None]) -> None:
-        self.queue = queue
-        self.wake = wake
-        self.woken = False
+    queue: str
+    wake: Callable[[], None]
+    woken: bool = False
 
     def take_wake(self) -> bool:
         """Return whether the waiter was woken; if so, the caller claims, and no other instead."""

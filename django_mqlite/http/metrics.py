@@ -59,6 +59,9 @@ RPC_BUCKETS = (
 DOUBLINGS = range(0, 24, 2)
 """The upper bounds of waits and runs, in powers of two of a millisecond: 1 ms to 70 minutes."""
 
+Samples = Mapping[tuple[str, ...], float]
+"""The values of a metric by the values of its labels."""
+
 
 class ProcessCounts(Collector):
     """The RPCs of a broker in this process, and the completions that it has yet to write."""
@@ -104,14 +107,10 @@ class DatabaseCollector(Collector):
         stats = queues.stats()
         yield from _depths(stats)
         enqueued_at = {row.queue: queues.oldest_enqueued_at(row.queue) for row in stats}
-        yield _gauges(
+        yield _queue_gauges(
             "mqlite_queue_oldest_message_age_ms",
             "Age of the oldest active or locked message of the queue; 0 without one.",
-            {
-                (queue,): 0 if at is None else max(0, timing.now_ms() - at)
-                for queue, at in enqueued_at.items()
-            },
-            labels=["queue"],
+            {queue: _age_ms(at) for queue, at in enqueued_at.items()},
         )
         yield from self._deliveries(stats)
         yield from self._workers(stats)
@@ -154,9 +153,6 @@ class DatabaseCollector(Collector):
     def _workers(self, stats: list[QueueStats]) -> Iterator[Metric]:
         workers = live_workers(self._using)
         busy = busy_slots(self._using, [worker.worker for worker in workers])
-        serving = {
-            row.queue: [worker for worker in workers if row.queue in worker.queues] for row in stats
-        }
         yield _gauge("django_mqlite_workers", "Live workers and reapers.", len(workers))
         yield _gauge(
             "django_mqlite_worker_slots",
@@ -168,11 +164,10 @@ class DatabaseCollector(Collector):
             "Messages that the live workers are handling.",
             sum(busy.values()),
         )
-        yield _gauges(
+        yield _queue_gauges(
             "django_mqlite_queue_workers",
             "Live workers that serve the queue.",
-            {(queue,): len(of_queue) for queue, of_queue in serving.items()},
-            labels=["queue"],
+            {row.queue: sum(row.queue in worker.queues for worker in workers) for row in stats},
         )
 
     def _schedules(self) -> Iterator[Metric]:
@@ -226,45 +221,44 @@ def _server_metrics(server: DatabaseServer) -> Iterator[Metric]:
 
 
 def _depths(stats: list[QueueStats]) -> Iterator[Metric]:
-    now = timing.now_ms()
     yield _gauges(
         "mqlite_queue_messages",
         "Messages in a queue by state.",
         {(row.queue, state): count for row in stats for state, count in row.counts.items()},
         labels=["queue", "state"],
     )
-    per_queue: Mapping[str, tuple[str, Mapping[str, float]]] = {
-        "mqlite_queue_total": (
-            "Messages in a queue.",
-            {row.queue: sum(row.counts.values()) for row in stats},
-        ),
-        "django_mqlite_queue_due_seconds": (
-            "Time for which the oldest due message of the queue has been due; 0 if none is.",
-            {
-                row.queue: 0 if row.due_since_ms is None else max(0, now - row.due_since_ms) / 1000
-                for row in stats
-            },
-        ),
-        "django_mqlite_queue_blocked": (
-            "Active messages that wait behind the head of their group.",
-            {row.queue: row.blocked for row in stats},
-        ),
-        "django_mqlite_queue_retrying": (
-            "Scheduled messages that have failed before.",
-            {row.queue: row.retrying for row in stats},
-        ),
-        "django_mqlite_queue_paused": (
-            "1 if the queue is paused.",
-            {row.queue: int(row.paused) for row in stats},
-        ),
-    }
-    for name, (text, values) in per_queue.items():
-        keyed: dict[tuple[str, ...], float] = {(queue,): n for queue, n in values.items()}
-        yield _gauges(name, text, keyed, labels=["queue"])
+    yield _queue_gauges(
+        "mqlite_queue_total",
+        "Messages in a queue.",
+        {row.queue: sum(row.counts.values()) for row in stats},
+    )
+    yield _queue_gauges(
+        "django_mqlite_queue_due_seconds",
+        "Time for which the oldest due message of the queue has been due; 0 if none is.",
+        {row.queue: _age_ms(row.due_since_ms) / 1000 for row in stats},
+    )
+    yield _queue_gauges(
+        "django_mqlite_queue_blocked",
+        "Active messages that wait behind the head of their group.",
+        {row.queue: row.blocked for row in stats},
+    )
+    yield _queue_gauges(
+        "django_mqlite_queue_retrying",
+        "Scheduled messages that have failed before.",
+        {row.queue: row.retrying for row in stats},
+    )
+    yield _queue_gauges(
+        "django_mqlite_queue_paused",
+        "1 if the queue is paused.",
+        {row.queue: int(row.paused) for row in stats},
+    )
 
 
-def _schedule_metrics(statuses: Iterable[ScheduleStatus]) -> Iterator[Metric]:
-    rows = list(statuses)
+def _age_ms(since_ms: int | None) -> int:
+    return 0 if since_ms is None else max(0, timing.now_ms() - since_ms)
+
+
+def _schedule_metrics(rows: list[ScheduleStatus]) -> Iterator[Metric]:
     for name, text, times in (
         ("next", "Time of the next run.", {row.name: row.next_run for row in rows}),
         ("last", "Time of the last run.", {row.name: row.last_run for row in rows}),
@@ -287,22 +281,22 @@ def _gauge(name: str, text: str, value: float) -> Metric:
     return GaugeMetricFamily(name, text, value=value)
 
 
-def _gauges(
-    name: str, text: str, values: Mapping[tuple[str, ...], float], *, labels: list[str]
-) -> Metric:
-    family = GaugeMetricFamily(name, text, labels=labels)
+def _gauges(name: str, text: str, values: Samples, *, labels: list[str]) -> Metric:
+    return _filled(GaugeMetricFamily(name, text, labels=labels), values)
+
+
+def _counter(name: str, text: str, values: Samples, *, labels: list[str]) -> Metric:
+    return _filled(CounterMetricFamily(name, text, labels=labels), values)
+
+
+def _filled(family: GaugeMetricFamily | CounterMetricFamily, values: Samples) -> Metric:
     for key, value in values.items():
         family.add_metric(list(key), value)
     return family
 
 
-def _counter(
-    name: str, text: str, values: Mapping[tuple[str, ...], float], *, labels: list[str]
-) -> Metric:
-    family = CounterMetricFamily(name, text, labels=labels)
-    for key, value in values.items():
-        family.add_metric(list(key), value)
-    return family
+def _queue_gauges(name: str, text: str, values: Mapping[str, float]) -> Metric:
+    return _gauges(name, text, {(queue,): n for queue, n in values.items()}, labels=["queue"])
 
 
 def _histogram(name: str, text: str, totals: Mapping[str, DurationTotals]) -> Metric:

@@ -1,9 +1,14 @@
-"""The server of `runbroker`: uvicorn with the broker alone."""
+"""The server of `runbroker`: uvicorn with the broker alone.
+
+uvicorn does not document the attributes and methods of its protocols and of its server. Only this
+module uses them, and tests/private_apis/test_http.py lists them.
+"""
 
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from socket import socket
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -89,7 +94,7 @@ class Protocol(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
     _timer: asyncio.TimerHandle | None = None
     _header_bytes = 0
 
-    def connection_made(self, transport: Any) -> None:
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         parser = getattr(self, "parser", None)
         if httptools is not None and isinstance(parser, httptools.HttpRequestParser):
@@ -183,10 +188,10 @@ class Server(uvicorn.Server):
         """Leave the signals to Shutdown."""
         yield
 
-    async def startup(self, sockets: list[object] | None = None) -> None:  # type: ignore[override]
+    async def startup(self, sockets: list[socket] | None = None) -> None:
         """Start to listen."""
         asyncio.get_running_loop().set_exception_handler(self._descriptors.log_loop_error)
-        await super().startup(sockets)  # type: ignore[arg-type]
+        await super().startup(sockets)
         logger.info("the broker serves %s", self._address)
 
     def _stop(self) -> None:

@@ -60,7 +60,7 @@ class Threads:
             merge = None
 
     async def write(
-        self, call: Callable[[], Any], merge: Merge | None = None, item: Any = None
+        self, call: Callable[[], Any], merge: Merge | None = None, item: object = None
     ) -> Any:
         """Run a short write, which may share its commit with others."""
         job = Job(call, self.loop.create_future(), merge, item)

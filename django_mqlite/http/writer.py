@@ -7,8 +7,10 @@ jobs with the same `merge` also share one verb. If the project runs code when a 
 """
 
 import time
+from asyncio import Future
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from itertools import chain
 from queue import SimpleQueue
 from threading import Thread
@@ -46,25 +48,21 @@ class Merge(NamedTuple):
     which its owner has to submit again without a merge.
     """
 
-    run: Callable[[list[Any]], Sequence[Any]]
+    run: Callable[[list[Any]], Sequence[object]]
     queue: str
 
 
+@dataclass(slots=True, eq=False)
 class Job:
     """A write, and its result or its error once it has been committed."""
 
-    __slots__ = ("call", "canceled", "error", "future", "item", "merge", "result")
-
-    def __init__(
-        self, call: Callable[[], Any], future: Any, merge: Merge | None = None, item: Any = None
-    ) -> None:
-        self.call = call
-        self.future = future
-        self.merge = merge
-        self.item = item
-        self.canceled = False
-        self.result: Any = None
-        self.error: Exception | None = None
+    call: Callable[[], object]
+    future: Future[Any]
+    merge: Merge | None = None
+    item: object = None
+    canceled: bool = False
+    result: object = None
+    error: Exception | None = None
 
 
 Batch = list[Job]
