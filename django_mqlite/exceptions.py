@@ -275,7 +275,7 @@ class DeadLettered(MqliteError):
 
 
 class HandlerThreadDied(MqliteError):
-    """An exception from outside ended the thread of the handler."""
+    """An exception from outside ended the thread of the handler. Only earlier releases store it."""
 
     def __init__(self) -> None:
         super().__init__("an exception from outside ended the thread of the handler")

@@ -10,16 +10,17 @@ Verbs run on the database that the routers choose for writing. `db_manager(alias
 from django.db import models
 
 from .types import State
+from .verbs.activate import ActivateVerbs
 from .verbs.claim import ClaimVerbs
 from .verbs.dead_letters import DeadLetterVerbs
 from .verbs.deletion import DeletionVerbs
+from .verbs.discard import DiscardVerbs
 from .verbs.enqueue import EnqueueVerbs
 from .verbs.find import FindVerbs
-from .verbs.keys import KeyVerbs
-from .verbs.operations import OperationVerbs
+from .verbs.keys import KeyT, KeyVerbs
 from .verbs.queues import QueueVerbs
 from .verbs.schedules import ScheduleVerbs
-from .verbs.support.base import M
+from .verbs.support.base import M, MessageT
 from .verbs.topics import TopicVerbs
 
 __all__ = [
@@ -33,7 +34,12 @@ __all__ = [
 
 
 class MessageManager(
-    EnqueueVerbs[M], ClaimVerbs[M], OperationVerbs[M], DeletionVerbs[M], FindVerbs[M]
+    EnqueueVerbs[MessageT],
+    ClaimVerbs[MessageT],
+    DiscardVerbs[MessageT],
+    ActivateVerbs[MessageT],
+    DeletionVerbs[MessageT],
+    FindVerbs[MessageT],
 ):
     """Enqueue, claim, settle and inspect messages: `Message.objects`.
 
@@ -47,7 +53,7 @@ class MessageManager(
     """
 
 
-class DeadLetterManager(DeadLetterVerbs[M]):
+class DeadLetterManager(DeadLetterVerbs[MessageT]):
     """Inspect, redrive and purge dead letters: `DeadLetter.objects`.
 
     - Inspect: peek(), count_by_error()
@@ -56,7 +62,7 @@ class DeadLetterManager(DeadLetterVerbs[M]):
     - Delete: purge() by id, purge_queue() by queue, age, reason and error class
     """
 
-    def get_queryset(self) -> models.QuerySet[M]:
+    def get_queryset(self) -> models.QuerySet[MessageT]:
         return super().get_queryset().filter(state=State.DEAD_LETTERED)
 
 
@@ -95,7 +101,7 @@ class ScheduleManager(ScheduleVerbs[M]):
         return super().get_queryset().filter(key__startswith="schedule:")
 
 
-class AccessKeyManager(KeyVerbs[M]):
+class AccessKeyManager(KeyVerbs[KeyT]):
     """Create, check and revoke the access keys of the HTTP broker: `AccessKey.objects`.
 
     - Create and end: create_key(), revoke()

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 from django.db import OperationalError, connections
 from django.http import HttpRequest, HttpResponse
 
+from .transactions.django_internals import on_commit_first
+
 if TYPE_CHECKING:
     from .sqlite3.base import DatabaseWrapper
 
@@ -96,7 +98,7 @@ class Attempt(ExitStack):
                 if begun == 1 and connection.in_atomic_block and "database is locked" in str(error):
                     self._has_conflict = True
                     # Not on_commit(), whose hook would be dropped with an open savepoint.
-                    connection.run_on_commit.insert(0, (set(), self._note_commit, False))
+                    on_commit_first(connection, self._note_commit)
                 raise
 
         connection.transaction_mode = "DEFERRED"

@@ -44,7 +44,7 @@ from .types import (
     patterns_of,
 )
 from .utils.validation import checked_fraction, checked_text
-from .verbs.support.async_twins import async_twin, has_async_twin
+from .verbs.support.decorator import async_twin, verb
 from .verbs.support.orm_guards import GuardedModel
 
 __all__ = [
@@ -139,6 +139,7 @@ class Queue(GuardedModel):
             return None
         return Rate(count=self.rate_count, period_ms=self.rate_period_ms)
 
+    @verb
     def pause(self) -> bool:
         """Pause delivery; enqueueing continues. Return False if already paused.
 
@@ -146,9 +147,14 @@ class Queue(GuardedModel):
         """
         return self._set_paused(True)
 
+    apause = async_twin(pause)
+
+    @verb
     def resume(self) -> bool:
         """Resume delivery. Return False if the queue is not paused. Raises QueueNotFound."""
         return self._set_paused(False)
+
+    aresume = async_twin(resume)
 
     def _set_paused(self, paused: bool) -> bool:
         return Queue.objects.db_manager(self._state.db).set_paused(self, paused)
@@ -285,7 +291,7 @@ class Message(GuardedModel):
         """
         return None if self.lock_token is None else fingerprint(self.lock_token)
 
-    @has_async_twin
+    @verb
     def complete(self) -> None:
         """Complete the message: delete it, or retain it if its queue has `retain_completed`.
 
@@ -297,7 +303,7 @@ class Message(GuardedModel):
 
     acomplete = async_twin(complete)
 
-    @has_async_twin
+    @verb
     def abandon(
         self, *, delay: Duration | None = None, error: BaseException | str | None = None
     ) -> None:
@@ -313,7 +319,7 @@ class Message(GuardedModel):
 
     aabandon = async_twin(abandon)
 
-    @has_async_twin
+    @verb
     def reject(
         self, reason: str, description: str = "", *, error: BaseException | str | None = None
     ) -> None:
@@ -329,7 +335,7 @@ class Message(GuardedModel):
 
     areject = async_twin(reject)
 
-    @has_async_twin
+    @verb
     def defer(self) -> None:
         """Set the message aside until claim_deferred() claims it by its id.
 
@@ -340,14 +346,14 @@ class Message(GuardedModel):
 
     adefer = async_twin(defer)
 
-    @has_async_twin
+    @verb
     def explain(self) -> Explanation:
         """Explain why the message is waiting, who is handling it, or how it ended."""
         return self._manager().explain(self.pk)
 
     aexplain = async_twin(explain)
 
-    @has_async_twin
+    @verb
     def cancel(self) -> bool:
         """Delete the message if it is scheduled and was never delivered; otherwise return False.
 
@@ -358,7 +364,7 @@ class Message(GuardedModel):
 
     acancel = async_twin(cancel)
 
-    @has_async_twin
+    @verb
     def renew(self, lock_duration: Duration | None = None) -> None:
         """Renew the lease for `lock_duration` (timedelta or seconds), by default the queue's.
 
@@ -373,7 +379,7 @@ class Message(GuardedModel):
 
     arenew = async_twin(renew)
 
-    @has_async_twin
+    @verb
     def set_progress(self, fraction: float, text: str = "") -> None:
         """Record how much of the work is done, from 0 to 1, with a short description.
 
@@ -563,6 +569,7 @@ class AccessKey(GuardedModel):
             return "*" in patterns
         return any(fnmatchcase(name, pattern) for pattern in patterns)
 
+    @verb
     def revoke(self) -> bool:
         """Revoke the key permanently; return False if it was already revoked.
 
@@ -570,3 +577,5 @@ class AccessKey(GuardedModel):
         been deleted.
         """
         return AccessKey.objects.db_manager(self._state.db).revoke(self.name)
+
+    arevoke = async_twin(revoke)

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import Any
 
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.migrations.recorder import MigrationRecorder
 
 from . import migrations
@@ -24,7 +24,7 @@ migrating: set[str] = set()
 """The aliases of the databases that `migrate` is changing in this process."""
 
 
-def check_schema(connection: Any) -> None:
+def check_schema(connection: BaseDatabaseWrapper) -> None:
     """Raise MigrationRequired if the tables are too old, SchemaVersionMismatch if too new.
 
     Tables that pass are not checked again. Additions of a later release are accepted.
@@ -36,13 +36,13 @@ def check_schema(connection: Any) -> None:
     if connection.alias in migrating:
         _create_functions_early(connection)
     check_migrated(connection)
-    file_schema = store.base.schema_token(connection)
+    file_schema = store.schema.schema_token()
     if file_schema is not None and int(file_schema) > int(SCHEMA):
         raise SchemaVersionMismatch(file_schema, SCHEMA)
     _known.add(file)
 
 
-def _create_functions_early(connection: Any) -> None:
+def _create_functions_early(connection: BaseDatabaseWrapper) -> None:
     """Let a migration of the project use the queue, although it runs before migration 0003."""
     if connection.vendor == "postgresql" and needs_migration(connection):
         with connection.cursor() as cursor:
@@ -50,22 +50,22 @@ def _create_functions_early(connection: Any) -> None:
                 cursor.execute(function)
 
 
-def needs_migration(connection: Any) -> bool:
+def needs_migration(connection: BaseDatabaseWrapper) -> bool:
     """Return whether this code can use the tables only after `migrate` has upgraded them."""
     if connection.vendor != "postgresql":
         return is_format_1(connection)
     connection.ensure_connection()
-    with connection.wrap_database_errors:  # not Django's cursor: users count their queries
-        return lacks_locks(connection.connection)
+    with connection.wrap_database_errors:
+        return lacks_locks(connection)
 
 
-def check_migrated(connection: Any) -> None:
+def check_migrated(connection: BaseDatabaseWrapper) -> None:
     """Raise MigrationRequired if `migrate` has to upgrade the tables first."""
     if needs_migration(connection):
         raise MigrationRequired(connection.alias)
 
 
-def schema_differences(connection: Any) -> list[str]:
+def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     """Return descriptions of the schema parts that its migrations create but the database lacks.
 
     Additions of a newer release are ignored. A database without these tables has no differences,
@@ -74,13 +74,13 @@ def schema_differences(connection: Any) -> list[str]:
     connection.ensure_connection()
     store = for_connection(connection)
     with connection.wrap_database_errors:
-        shape = store.schema.shape_of(connection.connection)
+        shape = store.schema.shape()
     if not shape:
         return []
     recorded = MigrationRecorder(connection).applied_migrations()
     applied = tuple(name for name in _migration_names() if ("django_mqlite", name) in recorded)
     statements = _statements(connection.vendor, applied or tuple(_migration_names()))
-    expected = store.schema.expected_shape(connection.Database, statements)
+    expected = store.schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
     objects = {fact.object for fact in shape}
     differences = (_difference(fact, objects) for fact in sorted(expected - shape))
     return list(dict.fromkeys(differences))

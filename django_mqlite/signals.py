@@ -8,7 +8,7 @@ None). `sender` is the message's class.
 import logging
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 from django.dispatch import Signal
@@ -20,6 +20,9 @@ from .timing import moment
 from .transactions import after_commit
 from .types import State
 from .utils.foreign_code import get_logger
+
+if TYPE_CHECKING:
+    from .models import Message
 
 message_completed = Signal()
 """A message was completed. Adds `delivery_count`."""
@@ -49,7 +52,7 @@ logger = get_logger("django_mqlite")
 def send_after_commit(
     using: str,
     signal: Signal,
-    message: Any,
+    message: "Message | Released",
     *,
     sender: type[Any] | None = None,
     worker: str | None = None,
@@ -66,7 +69,7 @@ def send_after_commit(
 def _send(
     using: str,
     signal: Signal,
-    message: Any,
+    message: "Message | Released",
     sender: type[Any] | None,
     worker: str | None,
     facts: Mapping[str, Any],

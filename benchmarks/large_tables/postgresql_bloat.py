@@ -30,7 +30,7 @@ LOCK = """
      WHERE id BETWEEN %s AND %s
 """
 DELETE = "DELETE FROM mqlite_messages WHERE id BETWEEN %s AND %s"
-EXPLAIN_POLL = f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {claim.CLAIMABLE.sql}"
+EXPLAIN_POLL = f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {claim.Claim.CLAIMABLE.sql}"
 SIZES = "SELECT pg_table_size('mqlite_messages'), pg_indexes_size('mqlite_messages')"
 
 

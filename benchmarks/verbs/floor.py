@@ -21,11 +21,11 @@ def bare(statement: Statement) -> str:
     return NAMED.sub(r":\1", statement.sql).replace("%%", "%")
 
 
-ENQUEUE = bare(enqueue.ENQUEUE)
-ENQUEUE_MANY = bare(enqueue.ENQUEUE_MANY)
-CLAIM = bare(claim.CLAIM)
-COMPLETE = bare(settle.COMPLETE)
-WRITE_RECEIPTS = bare(settle.WRITE_RECEIPTS)
+ENQUEUE = bare(enqueue.Enqueue.ENQUEUE)
+ENQUEUE_MANY = bare(enqueue.Enqueue.ENQUEUE_MANY)
+CLAIM = bare(claim.Claim.CLAIM)
+COMPLETE = bare(settle.Settle.COMPLETE)
+WRITE_RECEIPTS = bare(settle.Settle.WRITE_RECEIPTS)
 
 NO_OPTIONS = dict.fromkeys(
     ("message_id", "correlation_id", "reply_to", "group_id", "subject", "properties", "unique_key")
@@ -61,9 +61,9 @@ class Floor:
             **NO_OPTIONS,
             "queue": queue,
             "now": now,
-            "visible_at": now,
+            "visible_from": now,
             "deduplicated": False,
-            "ttl": 0,
+            "ttl_ms": 0,
             "priority": 0,
             "max_delivery_count": 0,
             "content_type": "application/octet-stream",

@@ -16,7 +16,7 @@ from django.utils.translation import ngettext_lazy
 
 from ..models import DeadLetter, Message
 from ..types import UNFINISHED, BulkCount, State
-from ..verbs.support.base import BATCH
+from ..verbs.support.batches import BATCH
 from ..verbs.support.references import referenced
 from .formatting import LazyText
 from .model_admin import BaseAdmin

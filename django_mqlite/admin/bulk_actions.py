@@ -28,7 +28,7 @@ from ..models import DeadLetter, Message, Queue
 from ..timing import epoch_ms, moment
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
-from ..verbs.support.base import BATCH
+from ..verbs.support.batches import BATCH
 from ..verbs.support.references import format_ids
 from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
 from .actions import Action, Options, is_permitted

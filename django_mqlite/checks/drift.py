@@ -116,7 +116,7 @@ def _existing_queues(connection: BaseDatabaseWrapper) -> list[str]:
     if "mqlite_queues" not in connection.introspection.table_names():
         return []
     store = for_connection(connection)
-    return store.queues.queue_names(connection)
+    return store.queues.queue_names()
 
 
 @register("mqlite", Tags.database)
@@ -138,9 +138,8 @@ def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMes
     declared = get_settings().queues
     store = for_connection(connection)
     for name in sorted(declared.keys() | queues_of_kinds()):
-        owner = store.topics.NAME_OWNER.value(connection, name=name)
-        taken = owner == "a topic" or (owner == "a subscription" and name in declared)
-        if taken:
+        owner = store.topics.name_owner(name)
+        if owner == "a topic" or (owner == "a subscription" and name in declared):
             yield _taken(name, owner)
         elif name in declared:
             yield from _check_queue(connection, name, declared[name])
@@ -166,7 +165,7 @@ def _check_queue(
     connection: BaseDatabaseWrapper, name: str, config: QueueConfig
 ) -> Iterator[CheckMessage]:
     store = for_connection(connection)
-    stored = store.queues.queue_config(connection, name)
+    stored = store.queues.queue_config(name)
     if stored is None:
         yield _missing(connection, name, "MQLITE['QUEUES']")
     elif _cannot_change_order(connection, name, stored, config):
@@ -204,7 +203,7 @@ def _cannot_change_order(
     if (stored.ordering_mode == strict) == (config.ordering_mode == strict):
         return False
     store = for_connection(connection)
-    row = store.queues.ORDERED_MESSAGES.one(connection, name=name)
+    row = store.queues.ordering(name)
     return bool(row and row[1])
 
 

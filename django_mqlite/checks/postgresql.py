@@ -12,6 +12,7 @@ from django.db.utils import OperationalError
 from ..conf import get_settings
 from ..doorbell.postgresql import Listener
 from ..store import for_connection
+from ..store.postgresql.storage import Storage
 from ..store.rows import ServerFacts
 from . import checked_connection, queried_connection
 
@@ -119,7 +120,7 @@ def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[Check
     if connection is None:
         return []
     try:
-        facts = for_connection(connection).storage.facts(connection)
+        facts = Storage(for_connection(connection)).facts()
     except OperationalError:
         return []  # check_database reports the error
     return [

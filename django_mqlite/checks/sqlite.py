@@ -16,6 +16,7 @@ from ..conf import get_settings
 from ..doorbell import database_path
 from ..sqlite3.driver import has_wal_reset_bug
 from ..store import for_connection
+from ..store.sqlite.storage import Storage
 from . import checked_connection, queried_connection
 from .settings import imported_handlers
 
@@ -78,7 +79,7 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
     if connection is None:
         return []
     try:
-        facts = for_connection(connection).storage.facts(connection)
+        facts = Storage(for_connection(connection)).facts()
     except OperationalError:
         return []  # check_database reports the error
     if facts.synchronous != SYNCHRONOUS_OFF:

@@ -9,7 +9,9 @@ from types import MethodType
 from typing import Any, Protocol
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..transactions.django_internals import newest_commit_hooks
 from . import postgresql, sqlite
 from .sqlite import sidecar
 
@@ -40,7 +42,7 @@ RECENT_HOOKS = 16
 """The number of commit hooks that are searched for a ring, so that the search stays short."""
 
 
-def ring_after_commit(connection: Any) -> None:
+def ring_after_commit(connection: BaseDatabaseWrapper) -> None:
     """Wake the processes that wait: after the open transaction commits, or now if there is none.
 
     The messages of a transaction share one ring. Django does not notice the commit of a caller that
@@ -49,7 +51,7 @@ def ring_after_commit(connection: Any) -> None:
     ring = _BY_VENDOR[connection.vendor].ring
     if connection.in_atomic_block:
         hook = MethodType(ring, connection)  # unlike a partial, it is equal to an earlier one
-        if hook not in [function for _, function, _ in connection.run_on_commit[-RECENT_HOOKS:]]:
+        if hook not in newest_commit_hooks(connection, RECENT_HOOKS):
             connection.on_commit(hook, robust=True)
     elif connection.autocommit:
         ring(connection)

@@ -8,18 +8,20 @@ transaction another connection, it hears nothing and polls; MQLITE["LISTEN"] can
 """
 
 import contextlib
-from typing import Any
+from typing import TYPE_CHECKING
 
 from django.db import Error
 
 from ..conf import get_settings
-from ..store.statement import Statement
+from ..store.postgresql.transactions import CHANNEL, notify
+
+if TYPE_CHECKING:
+    from django.db.backends.postgresql.base import DatabaseWrapper
 
 SLOW_POLL = 1.0
 FAST_POLL = 0.2
 """Seconds between two queries for commits that were not heard: with and without a listener."""
 
-CHANNEL = "mqlite"
 CONNECT_TIMEOUT = 5
 """Seconds, unless OPTIONS of the database has a `connect_timeout`."""
 
@@ -32,20 +34,18 @@ PARAMETERS = {
 }
 """The driver's names for the keys of MQLITE["LISTEN"]."""
 
-NOTIFY = Statement(f"NOTIFY {CHANNEL}")
 
-
-def ring(connection: Any) -> None:
+def ring(connection: "DatabaseWrapper") -> None:
     """Notify the processes that listen."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            NOTIFY.run(connection)
+            notify(connection)
 
 
 class Listener:
     """A connection that becomes readable when a notification arrives."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: "DatabaseWrapper") -> None:
         self._errors = connection.Database.Error
         parameters = {
             "connect_timeout": CONNECT_TIMEOUT,
@@ -82,7 +82,7 @@ class Listener:
         self._connection.close()
 
 
-def open_doorbell(connection: Any) -> Listener | None:
+def open_doorbell(connection: "DatabaseWrapper") -> Listener | None:
     """Return a listener, or None if it is turned off or cannot connect."""
     if not get_settings().listen:
         return None

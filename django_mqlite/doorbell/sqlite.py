@@ -13,6 +13,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+from django.db.backends.base.base import BaseDatabaseWrapper
+
 from ..sqlite3.paths import file_of
 
 SLOW_POLL = 0.25
@@ -20,7 +22,7 @@ FAST_POLL = 0.02
 """Seconds between two queries for commits that were not noticed: with and without a doorbell."""
 
 
-def database_path(connection: Any) -> Path | None:
+def database_path(connection: BaseDatabaseWrapper) -> Path | None:
     """Return the path of the database, or None if it is not a file."""
     return _path(str(connection.settings_dict["NAME"]))
 
@@ -36,7 +38,7 @@ def sidecar(path: Path, suffix: str) -> Path:
     return real.with_name(f"{real.name}{suffix}")
 
 
-def doorbell_path(connection: Any) -> Path | None:
+def doorbell_path(connection: BaseDatabaseWrapper) -> Path | None:
     """Return the path of the database's doorbell, or None if the database is not a file."""
     return _beside(str(connection.settings_dict["NAME"]))
 
@@ -47,7 +49,7 @@ def _beside(name: str) -> Path | None:
     return None if path is None else sidecar(path, "-doorbell")
 
 
-def ring(connection: Any) -> None:
+def ring(connection: BaseDatabaseWrapper) -> None:
     """Touch the doorbell, if there is one."""
     path = doorbell_path(connection)
     try:
@@ -126,7 +128,7 @@ Watch = Any
 """An Inotify or a Kqueue: the second is not defined on every system."""
 
 
-def open_doorbell(connection: Any) -> Watch | None:
+def open_doorbell(connection: BaseDatabaseWrapper) -> Watch | None:
     """Return the doorbell; None without a file, without permission, or on Windows."""
     path = doorbell_path(connection)
     if path is None:

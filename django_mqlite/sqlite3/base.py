@@ -2,7 +2,7 @@
 
 import re
 from asyncio import _get_running_loop
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from itertools import chain
 from types import FunctionType
@@ -96,6 +96,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
             )
             and _get_running_loop() is None
         )
+
+    @property
+    def direct_execute(self) -> Callable[[str, dict[str, Any]], tuple[list[Any], int]] | None:
+        """The function with which the store bypasses Django's cursor; None if that is observed."""
+        return self.execute_directly if self.is_unobserved else None
 
     def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement without Django's cursor; return its rows and its row count."""

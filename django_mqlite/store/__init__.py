@@ -1,24 +1,21 @@
-"""SQL and invariants: one package per database, with the same modules and functions."""
-
-from functools import cache
-from importlib import import_module
-from typing import Any
+"""SQL and invariants. `common` declares the operations, and each database has a package."""
 
 from ..exceptions import UnsupportedDatabase
+from .common import Store
+from .postgresql import PostgreSQLStore
+from .sqlite import SQLiteStore
+from .statement import Connection
 
-VENDORS = ("sqlite", "postgresql")
+__all__ = ["VENDORS", "Store", "for_connection"]
 
-
-def for_connection(connection: Any) -> Any:
-    """Return the store of the connection's database; raise UnsupportedDatabase if it has none.
-
-    The packages have the same modules, functions and signatures, which a test compares.
-    """
-    return _store(connection.vendor)
+VENDORS = {"sqlite": SQLiteStore, "postgresql": PostgreSQLStore}
 
 
-@cache
-def _store(vendor: str) -> Any:
-    if vendor not in VENDORS:
-        raise UnsupportedDatabase(vendor)
-    return import_module(f"{__name__}.{vendor}")
+def for_connection(connection: Connection) -> Store:
+    """Return the store of the connection; raise UnsupportedDatabase if its database has none."""
+    store: Store | None = connection.__dict__.get("mqlite_store")
+    if store is None:
+        if connection.vendor not in VENDORS:
+            raise UnsupportedDatabase(connection.vendor)
+        store = connection.__dict__["mqlite_store"] = VENDORS[connection.vendor](connection)
+    return store

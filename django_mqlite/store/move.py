@@ -5,7 +5,7 @@ so that a column of a later migration is moved too.
 """
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
@@ -31,12 +31,10 @@ BATCH_BYTES = 16 * 1024 * 1024
 
 # The target has this row while a move is unfinished. Its value is the newest id of the source.
 UNFINISHED_MOVE = Statement("SELECT value::bigint FROM mqlite_meta WHERE key = 'move'")
-BEGIN_MOVE = Statement(
-    """
+BEGIN_MOVE = Statement("""
     INSERT INTO mqlite_meta (key, value, updated_at) VALUES ('move', %(newest)s, mqlite_now())
     ON CONFLICT (key) DO UPDATE SET value = excluded.value
-    """,
-)
+""")
 END_MOVE = Statement("DELETE FROM mqlite_meta WHERE key = 'move'")
 
 LOCK_MESSAGES = Statement("LOCK TABLE mqlite_messages IN EXCLUSIVE MODE")
@@ -46,21 +44,44 @@ CONTINUE_IDS = Statement(
 )
 
 # For `loaddata`: it never moves the sequence back.
-ADVANCE_IDS = Statement(
-    """
+ADVANCE_IDS = Statement("""
     SELECT setval('mqlite_messages_id_seq', max(id)) FROM mqlite_messages
     HAVING max(id) > (SELECT last_value - (NOT is_called)::int FROM mqlite_messages_id_seq)
-    """,
-)
+""")
 
-COLUMNS = Statement(
-    """
+COLUMNS = Statement("""
     SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute
      WHERE attrelid = to_regclass(%(table)s) AND attnum > 0 AND NOT attisdropped
        AND attgenerated = ''
      ORDER BY attnum
-    """,
-)
+""")
+
+
+def unfinished_move(target: Connection) -> int | None:
+    """Return the newest id of the source of an unfinished move, or None if there is none."""
+    newest: int | None = UNFINISHED_MOVE.value(target)
+    return newest
+
+
+def begin_move(target: Connection, *, newest: int) -> None:
+    """Mark the target as unfinished, and let its ids continue after those of the source."""
+    BEGIN_MOVE.run(target, newest=newest)  # first, because a sequence is not rolled back
+    CONTINUE_IDS.run(target, newest=newest)
+
+
+def end_move(target: Connection) -> None:
+    """Mark the target as usable."""
+    END_MOVE.run(target)
+
+
+def lock_all_messages(target: Connection) -> None:
+    """Keep other transactions from writing messages until this one ends."""
+    LOCK_MESSAGES.run(target)
+
+
+def without_sequence_reset(sql: str, resets: Collection[str]) -> str:
+    """Return `sql`, or a replacement that never moves the ids back if it is one of `resets`."""
+    return ADVANCE_IDS.sql if sql in resets else sql
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

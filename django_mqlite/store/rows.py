@@ -184,8 +184,8 @@ class Bounds(NamedTuple):
     max_bytes: int
 
 
-class Death(NamedTuple):
-    """A position in the order in which messages died; the default is after all of them."""
+class Finish(NamedTuple):
+    """A position in the order in which messages finished; the default is after all of them."""
 
     at: int = MAX_INTEGER
     id: int = MAX_INTEGER

@@ -1,15 +1,20 @@
 """SQL statements and their cursors."""
 
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 
 class Connection(Protocol):
     """The part of Django's database wrappers that the store uses."""
 
+    vendor: str
+    connection: Any
+    """The connection of the driver."""
+
     def cursor(self) -> AbstractContextManager[Any]: ...
+
+    def ensure_connection(self) -> None: ...
 
 
 class NotUtf8(str):
@@ -17,35 +22,39 @@ class NotUtf8(str):
 
     __slots__ = ()
 
+    was_read: ClassVar[bool] = False
+    """True once this process has read such text. Until then, no row needs to be searched for it."""
+
 
 def decode_text(raw: bytes) -> str:
     """Return the text, with replacement characters where it is not UTF-8."""
     try:
         return raw.decode()
     except UnicodeDecodeError:
+        NotUtf8.was_read = True
         return NotUtf8(raw.decode(errors="replace"))
 
 
-def is_not_utf8(error: BaseException) -> bool:
-    """Return whether the error means that the driver could not decode text."""
-    return str(error).startswith("Could not decode to UTF-8")
+class TolerantText:
+    """A block in which SQLite's driver uses decode_text(). PostgreSQL stores only valid text.
 
+    Outside the block, the project's own queries keep their speed and their errors.
+    """
 
-@contextmanager
-def reading_any_text(connection: Any) -> Iterator[None]:
-    """Decode with decode_text() inside the block; slower, so use it only if the driver failed."""
-    driver = connection.connection
-    factory = driver.text_factory
-    driver.text_factory = decode_text
-    try:
-        yield
-    finally:
-        driver.text_factory = factory
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
 
+    def __enter__(self) -> None:
+        self._driver = None
+        if self._connection.vendor == "sqlite":
+            if self._connection.connection is None:
+                self._connection.ensure_connection()
+            self._driver = driver = self._connection.connection
+            self._factory, driver.text_factory = driver.text_factory, decode_text
 
-def is_reading_any_text(connection: Any) -> bool:
-    """Return whether reading_any_text() is in effect; never on PostgreSQL, which checks text."""
-    return getattr(connection.connection, "text_factory", None) is decode_text
+    def __exit__(self, *_: object) -> None:
+        if self._driver is not None:
+            self._driver.text_factory = self._factory
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,57 +64,39 @@ class Statement:
     Its methods own every cursor. An undrained `RETURNING` is a held write lock, so rows are fetched
     completely before the first is returned. On the package's own engine, they bypass Django's
     cursor while nothing observes it.
-
-    Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated statistics, the
-    planner would otherwise walk a partial index for each id.
     """
 
     sql: str
 
-    def all(self, connection: Connection, **params: Any) -> list[tuple[Any, ...]]:
-        """Execute the statement and return every row.
-
-        Text that is not UTF-8 is read again by decode_text(). A statement that writes raises the
-        error instead, and its verb is repeated.
-        """
+    def all(self, connection: Connection, **params: object) -> list[tuple[Any, ...]]:
+        """Execute the statement and return every row."""
         return self._rows(connection, params)
 
-    def _rows(self, connection: Connection, params: dict[str, Any]) -> list[tuple[Any, ...]]:
-        try:
-            return self._all(connection, params)
-        except Exception as error:
-            if "RETURNING" in self.sql or not is_not_utf8(error):
-                raise
-        with reading_any_text(connection):
-            return self._all(connection, params)
-
-    def _all(self, connection: Any, params: dict[str, Any]) -> list[tuple[Any, ...]]:
-        rows: list[tuple[Any, ...]]
-        if getattr(connection, "is_unobserved", False):
-            rows, _ = connection.execute_directly(self.sql, params)
-            return rows
-        with connection.cursor() as cursor:
-            cursor.execute(self.sql, params)
-            rows = cursor.fetchall()
-        return rows
-
-    def one(self, connection: Connection, **params: Any) -> tuple[Any, ...] | None:
+    def one(self, connection: Connection, **params: object) -> tuple[Any, ...] | None:
         """Execute the statement and return its first row, or None if there is none."""
         rows = self._rows(connection, params)
         return rows[0] if rows else None
 
-    def value(self, connection: Connection, **params: Any) -> Any:
+    def value(self, connection: Connection, **params: object) -> Any:
         """Execute the statement and return the first column of its first row, or None."""
-        row = self.one(connection, **params)
-        return row[0] if row else None
+        rows = self._rows(connection, params)
+        return rows[0][0] if rows else None
 
-    def run(self, connection: Any, **params: Any) -> int:
+    def run(self, connection: Connection, **params: object) -> int:
         """Execute the statement and return the number of rows it changed."""
-        count: int
-        if getattr(connection, "is_unobserved", False):
-            _, count = connection.execute_directly(self.sql, params)
-            return count
+        if execute := getattr(connection, "direct_execute", None):
+            return int(execute(self.sql, params)[1])
         with connection.cursor() as cursor:
             cursor.execute(self.sql, params)
-            count = cursor.rowcount
-        return count
+            return int(cursor.rowcount)
+
+    def _rows(self, connection: Connection, params: dict[str, object]) -> list[tuple[Any, ...]]:
+        rows: list[tuple[Any, ...]]
+        if execute := getattr(connection, "direct_execute", None):
+            with TolerantText(connection):
+                rows, _ = execute(self.sql, params)
+            return rows
+        with connection.cursor() as cursor, TolerantText(connection):
+            cursor.execute(self.sql, params)
+            rows = cursor.fetchall()
+        return rows

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 
-from ..transactions import retry_conflicts, write_transaction
+from ..transactions import write_transaction
 from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
+from ..verbs.support.decorator import verb
 from .backend import (
     Drafter,
     MqliteBackend,
@@ -61,7 +62,7 @@ def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
     ]
 
 
-@retry_conflicts
+@verb(retries=True)
 def _store(
     manager: "MessageManager[Message]", drafts: dict[str, dict[int, NewMessage]]
 ) -> "dict[int, Message]":

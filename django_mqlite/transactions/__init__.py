@@ -11,11 +11,13 @@ from importlib import import_module
 from typing import Any
 
 from django.db import DataError, IntegrityError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..schema import check_schema
 from ..store import VENDORS
 from ..utils.foreign_code import run_guarded
-from .conflicts import TransactionConflict, retry_conflicts
+from .conflicts import TransactionConflict
+from .django_internals import is_only_in_test_case
 from .own_connections import (
     SHORT_LOCK_TIMEOUT,
     end_short_waits,
@@ -35,7 +37,6 @@ __all__ = [
     "in_callers_transaction",
     "is_in_transaction",
     "leave_standby",
-    "retry_conflicts",
     "service_connection",
     "short_lock_waits",
     "write_lock",
@@ -43,7 +44,7 @@ __all__ = [
     "yield_to_other_writers",
 ]
 
-Transaction = AbstractContextManager[tuple[Any, int]]
+Transaction = AbstractContextManager[tuple[BaseDatabaseWrapper, int]]
 
 
 @cache
@@ -60,7 +61,7 @@ def write_transaction(using: str) -> Transaction:
     commit and undone by its rollback. Raises SchemaVersionMismatch if the tables are newer than
     this code, and on PostgreSQL TransactionConflict.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     check_schema(connection)
     begun: Transaction = _module(connection.vendor).write_transaction(connection)
     return begun
@@ -73,11 +74,11 @@ def group_commit(using: str) -> Iterator[None]:
     claim() is allowed in it, because no client has a lease before it is committed.
     """
     with write_transaction(using) as (connection, _):
-        connection.is_group_commit = True
+        vars(connection)["is_group_commit"] = True
         try:
             yield
         finally:
-            connection.is_group_commit = False
+            vars(connection)["is_group_commit"] = False
 
 
 def can_commit(using: str) -> bool:
@@ -85,7 +86,7 @@ def can_commit(using: str) -> bool:
 
     A full disk, for example, makes SQLite roll back the whole transaction.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     return is_in_transaction(connection) and not connection.needs_rollback
 
 
@@ -96,13 +97,13 @@ def write_lock(using: str) -> Transaction:
     where that cost is measurable. The time is 0 if the statement has to read it itself. Do not use
     on_commit() in the block.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     check_schema(connection)
     begun: Transaction = _module(connection.vendor).write_lock(connection)
     return begun
 
 
-def is_in_transaction(connection: Any) -> bool:
+def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
     """Return whether the driver's connection has a transaction open, whoever began it.
 
     Returns False for databases other than SQLite and PostgreSQL, and without a connection.
@@ -124,7 +125,7 @@ def after_commit(using: str, callback: Callable[[], object]) -> None:
         connection.on_commit(partial(_run_callback, connection, callback), robust=True)
 
 
-def _run_callback(connection: Any, callback: Callable[[], object]) -> None:
+def _run_callback(connection: BaseDatabaseWrapper, callback: Callable[[], object]) -> None:
     end_short_waits(connection)  # nobody would repeat a write of the project's receivers
     run_guarded(callback)
 
@@ -134,7 +135,7 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
 
     Inside the caller's transaction there is no pause, because the lock stays held.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     batch: AbstractContextManager[None] = _module(connection.vendor).yield_to_other_writers(
         connection
     )
@@ -148,7 +149,7 @@ def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]
     On PostgreSQL, every wait of the connection has a timeout, and the process follows the clock of
     the server. The connection is not from Django's pool. `lock_timeout` is in seconds.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     vendor = _module(connection.vendor)
     with (
         own_settings(connection),
@@ -196,7 +197,7 @@ def close_broken_connection(using: str) -> bool:
     A server ends its connections when it restarts, and may come back as a standby. The next call
     then opens a new one. Call it outside of a transaction.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     if connection.connection is not None and connection.is_usable():
         return leave_standby(connection)
     connection.close()
@@ -208,10 +209,9 @@ def in_callers_transaction(using: str) -> bool:
 
     A group commit does not count either.
     """
-    connection: Any = connections[using]
+    connection = connections[using]
     if getattr(connection, "is_group_commit", False):
         return False
     if connection.in_atomic_block:
-        # Django's durable=True uses the same attribute to ignore a TestCase's transactions.
-        return any(not block._from_testcase for block in connection.atomic_blocks)  # noqa: SLF001
+        return not is_only_in_test_case(connection)
     return not connection.get_autocommit()

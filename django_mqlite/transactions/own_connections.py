@@ -3,10 +3,10 @@
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
 
 from django.conf import settings
 from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
@@ -16,7 +16,7 @@ DEFAULT_OPTIONS = {"connect_timeout": 10, "target_session_attrs": "read-write"}
 
 
 @contextmanager
-def own_settings(connection: Any) -> Iterator[None]:
+def own_settings(connection: BaseDatabaseWrapper) -> Iterator[None]:
     """Connect past Django's pool, which handlers can use up, and only to a primary."""
     if connection.vendor != "postgresql" or connection.in_atomic_block:
         yield
@@ -36,7 +36,7 @@ def own_settings(connection: Any) -> Iterator[None]:
 
 
 @contextmanager
-def without_query_log(connection: Any) -> Iterator[None]:
+def without_query_log(connection: BaseDatabaseWrapper) -> Iterator[None]:
     """Keep no queries under DEBUG: Django clears its log only when a request starts."""
     log = connection.queries_log
     if settings.DEBUG:
@@ -71,7 +71,7 @@ def short_lock_waits(using: str) -> Iterator[None]:
         end_short_waits(connections[using])
 
 
-def end_short_waits(connection: Any) -> None:
+def end_short_waits(connection: BaseDatabaseWrapper) -> None:
     """Restore the lock timeout that short_lock_waits() has replaced, if it has."""
     attributes = vars(connection)
     if "usual_lock_timeout" in attributes:
@@ -80,7 +80,7 @@ def end_short_waits(connection: Any) -> None:
             del attributes["service_lock_timeout"]
 
 
-def leave_standby(connection: Any) -> bool:
+def leave_standby(connection: BaseDatabaseWrapper) -> bool:
     """Close the connection if its server accepts no writes; return whether it was closed.
 
     After a failover, a new connection may reach the primary. The server reports both settings

@@ -8,7 +8,7 @@ import time
 from collections.abc import Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import psycopg
 from django.db import Error, InternalError, OperationalError, transaction
@@ -17,8 +17,18 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from .. import timing
-from ..store.postgresql.base import LIMIT_WAITS, READ_COMMITTED, sample_time, set_time
+from ..store.postgresql.transactions import limit_waits, read_committed, sample_time, set_time
 from .conflicts import TransactionConflict
+
+if TYPE_CHECKING:
+    from django.db.backends.postgresql.base import DatabaseWrapper
+
+    class Connection(DatabaseWrapper):
+        """Django's wrapper with the attributes that its stubs lack."""
+
+        isolation_level: IsolationLevel
+        service_lock_timeout: float
+
 
 CONFLICTS = ("40001", "40P01")
 """The SQLSTATEs of a serialization failure and of a deadlock."""
@@ -32,17 +42,17 @@ Exchange = Generator[Any, Any, Any]
 
 
 @contextmanager
-def write_transaction(connection: Any) -> Iterator[tuple[Any, int]]:
+def write_transaction(connection: "Connection") -> Iterator[tuple["Connection", int]]:
     """Open a transaction or a savepoint; the time is the server's."""
     is_outermost = connection.get_autocommit()
     with _translated_errors(), transaction.atomic(connection.alias):
         if is_outermost and connection.isolation_level > IsolationLevel.READ_COMMITTED:
-            READ_COMMITTED.run(connection)  # whatever the project has configured
+            read_committed(connection)  # whatever the project has configured
         yield connection, _now(connection, is_outermost=is_outermost)
 
 
 @contextmanager
-def write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
+def write_lock(connection: "Connection") -> Iterator[tuple["Connection", int]]:
     """Run one statement without a transaction or a savepoint; it reads the server's time itself.
 
     That saves three round trips. The timeouts of a service and a configured isolation level apply
@@ -77,12 +87,12 @@ def _translated_errors() -> Iterator[None]:
         raise
 
 
-def yield_to_other_writers(connection: Any) -> AbstractContextManager[None]:
+def yield_to_other_writers(connection: "Connection") -> AbstractContextManager[None]:
     """Do not pause: other writers do not wait for this one."""
     return nullcontext()
 
 
-def _is_service(connection: Any) -> bool:
+def _is_service(connection: "Connection") -> bool:
     return hasattr(connection, "service_lock_timeout")
 
 
@@ -90,7 +100,7 @@ def _sqlstate(error: BaseException) -> str | None:
     return getattr(error.__cause__, "sqlstate", None)
 
 
-def _now(connection: Any, *, is_outermost: bool) -> int:
+def _now(connection: "Connection", *, is_outermost: bool) -> int:
     """Return the time of the server, or of the clock in use if that is not the system's.
 
     Such a clock is also given to the statements that read the time themselves. The end of a
@@ -98,18 +108,19 @@ def _now(connection: Any, *, is_outermost: bool) -> int:
     """
     clock = timing.clock_in_use()
     if is_outermost and _is_service(connection):
-        lock, idle = f"{connection.service_lock_timeout}s", f"{ANSWER_TIMEOUT}s"
-        limit_waits = partial(LIMIT_WAITS.value, connection, lock=lock, idle=idle)
+        limit = partial(
+            limit_waits, connection, lock=connection.service_lock_timeout, idle=ANSWER_TIMEOUT
+        )
         if isinstance(clock, timing.SystemClock):
-            return clock.follow(limit_waits)
-        limit_waits()
+            return clock.follow(limit)
+        limit()
     if not isinstance(clock, timing.SystemClock):
         return set_time(connection, clock.now_ms())
     return sample_time(connection) if is_outermost else set_time(connection, None)
 
 
 @contextmanager
-def service_connection(connection: Any, lock_timeout: float) -> Iterator[None]:
+def service_connection(connection: "Connection", lock_timeout: float) -> Iterator[None]:
     """Limit the waits of the connection inside the block, also after it has reconnected."""
     connection.service_lock_timeout = lock_timeout
     try:
@@ -123,7 +134,7 @@ def service_connection(connection: Any, lock_timeout: float) -> Iterator[None]:
 
 
 @receiver(connection_created)
-def _prepare_service(connection: Any, **_: Any) -> None:
+def _prepare_service(connection: "Connection", **_: Any) -> None:
     if not _is_service(connection):
         return
     driver, clock = connection.connection, timing.clock_in_use()

@@ -8,15 +8,26 @@ import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import transaction
 
 from .. import timing
-from ..store.sqlite.base import ACQUIRE_WRITE_LOCK, BEGIN
+from ..store import for_connection
+from ..store.sqlite.transactions import begin
+
+if TYPE_CHECKING:
+    from django.db.backends.sqlite3.base import DatabaseWrapper
+
+    class Connection(DatabaseWrapper):
+        """Django's wrapper with the attributes that its stubs lack."""
+
+        transaction_mode: str | None
 
 
-def write_transaction(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
+def write_transaction(
+    connection: "Connection",
+) -> AbstractContextManager[tuple["Connection", int]]:
     """Hold the write lock from the first line of the block, under which the time is read."""
     if getattr(connection, "can_begin_directly", False):
         return _DirectAtomic(connection)
@@ -30,7 +41,7 @@ class _DirectAtomic(transaction.Atomic):
     block. Anything but a successful commit is left to Django.
     """
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: "Connection") -> None:
         super().__init__(connection.alias, savepoint=True, durable=False)
         self._connection = connection
 
@@ -72,13 +83,13 @@ class _DirectAtomic(transaction.Atomic):
 
 
 @contextmanager
-def _atomic(connection: Any) -> Iterator[tuple[Any, int]]:
+def _atomic(connection: "Connection") -> Iterator[tuple["Connection", int]]:
     is_outermost = connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
     if is_outermost:
         connection.transaction_mode = "IMMEDIATE"  # whatever the project has configured
     elif not _holds_write_lock(connection):
-        ACQUIRE_WRITE_LOCK.run(connection)
+        for_connection(connection).storage.acquire_write_lock()
     try:
         with transaction.atomic(connection.alias):
             yield connection, timing.now_ms()
@@ -86,7 +97,9 @@ def _atomic(connection: Any) -> Iterator[tuple[Any, int]]:
         connection.transaction_mode = mode
 
 
-def write_lock(connection: Any) -> AbstractContextManager[tuple[Any, int]]:
+def write_lock(
+    connection: "Connection",
+) -> AbstractContextManager[tuple["Connection", int]]:
     """Hold the write lock for one statement, without Django's atomic()."""
     if getattr(connection, "can_begin_directly", False):
         return _DirectTransaction(connection)
@@ -102,10 +115,10 @@ class _DirectTransaction:
     autocommit mode would report a message that is not committed.
     """
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: "Connection") -> None:
         self._connection = connection
 
-    def __enter__(self) -> tuple[Any, int]:
+    def __enter__(self) -> tuple["Connection", int]:
         try:
             self._connection.connection.begin()
             return self._connection, timing.now_ms()
@@ -128,10 +141,10 @@ class _DirectTransaction:
 
 
 @contextmanager
-def _write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
+def _write_lock(connection: "Connection") -> Iterator[tuple["Connection", int]]:
     if not connection.get_autocommit():
         if not _holds_write_lock(connection):
-            ACQUIRE_WRITE_LOCK.run(connection)
+            for_connection(connection).storage.acquire_write_lock()
         yield connection, timing.now_ms()
         return
     if connection.connection.in_transaction:  # a TestCase's, in which drain() runs in autocommit
@@ -139,7 +152,7 @@ def _write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
             yield connection, timing.now_ms()
         return
     try:
-        BEGIN.run(connection)
+        begin(connection)
         yield connection, timing.now_ms()
         connection.commit()
     except BaseException:
@@ -147,7 +160,7 @@ def _write_lock(connection: Any) -> Iterator[tuple[Any, int]]:
         raise
 
 
-def _holds_write_lock(connection: Any) -> bool:
+def _holds_write_lock(connection: "Connection") -> bool:
     """Return whether the caller's transaction began as IMMEDIATE and so holds the write lock.
 
     With autocommit off, the driver begins the transaction, and not as IMMEDIATE.
@@ -161,7 +174,7 @@ MAX_PAUSE = 0.05
 
 
 @contextmanager
-def yield_to_other_writers(connection: Any) -> Iterator[None]:
+def yield_to_other_writers(connection: "Connection") -> Iterator[None]:
     """Run a batch, then pause as long as it took.
 
     On Django's engine a waiting writer sleeps up to 0.1 s between attempts, and would rarely
@@ -173,7 +186,9 @@ def yield_to_other_writers(connection: Any) -> Iterator[None]:
         time.sleep(min(time.monotonic() - started, MAX_PAUSE))
 
 
-def service_connection(connection: Any, lock_timeout: float) -> AbstractContextManager[None]:
+def service_connection(
+    connection: "Connection", lock_timeout: float
+) -> AbstractContextManager[None]:
     """Change nothing: the wait for the write lock has a timeout, and there is only one clock."""
     return nullcontext()
 

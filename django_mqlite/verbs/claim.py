@@ -4,7 +4,9 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..conf import get_settings
@@ -13,16 +15,17 @@ from ..exceptions import QueueNotFound, TransactionRefused
 from ..limits import NO_LIMIT, QueueLimits
 from ..store import for_connection
 from ..store.rows import MessageRow
-from ..store.statement import NotUtf8, is_reading_any_text
+from ..store.statement import NotUtf8
 from ..timing import Duration
-from ..transactions import in_callers_transaction, retry_conflicts, write_transaction
+from ..transactions import in_callers_transaction, write_transaction
 from ..types import Rejection
 from ..utils.validation import checked_ids, checked_integer, checked_text, optional_text
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
-from .support.any_text import retry_with_any_text
-from .support.async_twins import async_twin, has_async_twin
-from .support.base import M, from_claimed_rows, from_worker_rows, lock_ms
-from .support.references import naming_references
+from .support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
+from .support.decorator import async_twin, verb
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 MAX_BYTES = 64 * 1024 * 1024
 """The default size of the bodies of a claim, because other writers wait while it reads them."""
@@ -61,7 +64,13 @@ class Claimed(NamedTuple):
 
 
 def claim_within_limits(
-    connection: Any, queue: str, claim: Take, *, limit: int, now: int, wait: bool = True
+    connection: BaseDatabaseWrapper,
+    queue: str,
+    claim: Take,
+    *,
+    limit: int,
+    now: int,
+    wait: bool = True,
 ) -> Claimed:
     """Call `claim` for at most `limit` messages, or fewer if the limits of the queue leave less.
 
@@ -72,14 +81,14 @@ def claim_within_limits(
     if rows:
         return Claimed(rows=rows)
     store = for_connection(connection)
-    limits = store.limits.limits_for_claim(connection, queue, now=now, wait=wait)
+    limits = store.limits.limits_for_claim(queue, now=now, wait=wait)
     if limits is None:
-        raise QueueNotFound(queue, store.queues.queue_names(connection))
+        raise QueueNotFound(queue, store.queues.queue_names())
     if limits.room > 0 and limits.is_set:
         rows = claim(limit=min(limit, limits.room), within_limits=True, now=limits.at)
     bucket = limits.bucket
     if bucket is not None and (rows or bucket.is_restarted):
-        store.limits.write_bucket(connection, queue, bucket.take(len(rows)))
+        store.limits.write_bucket(queue, bucket.take(len(rows)))
     return Claimed(
         rows=rows,
         in_flight_limited=limits.max_in_flight > 0,
@@ -87,15 +96,13 @@ def claim_within_limits(
     )
 
 
-def claim_rows(connection: Any, queue: str, claim: Claim, *, now: int) -> Claimed:
+def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
     """Claim messages of the queue, or return those that the same attempt has claimed before.
 
     Raises QueueNotFound if there is no such queue.
     """
-    store = for_connection(connection)
     claim_some = partial(
-        store.claim.claim,
-        connection,
+        for_connection(connection).claim.claim,
         queue,
         now=now,
         secret=secrets.token_hex(16),
@@ -106,20 +113,22 @@ def claim_rows(connection: Any, queue: str, claim: Claim, *, now: int) -> Claime
     return _once_per_attempt(connection, queue, claim, claim_some, now=now)
 
 
-def delete_rows(connection: Any, queue: str, claim: Claim, *, now: int) -> list[MessageRow]:
+def delete_rows(
+    connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int
+) -> list[MessageRow]:
     """Claim and delete messages of the queue, or return those that the same attempt deleted.
 
     The next message of a line can be claimed when the one before it is deleted. With lines in the
     queue, messages are therefore taken one by one. Raises QueueNotFound.
     """
     store = for_connection(connection)
-    claim_some = partial(store.claim.claim_and_delete, connection, queue, now=now)
-    step = 1 if store.claim.HAS_LINES.value(connection, queue=queue) else claim.limit
+    claim_some = partial(store.claim.claim_and_delete, queue, now=now)
+    step = 1 if store.claim.has_lines(queue) else claim.limit
     return _once_per_attempt(connection, queue, claim, claim_some, now=now, step=step).rows
 
 
 def _once_per_attempt(
-    connection: Any,
+    connection: BaseDatabaseWrapper,
     queue: str,
     claim: Claim,
     claim_some: Take,
@@ -129,13 +138,13 @@ def _once_per_attempt(
 ) -> Claimed:
     store = for_connection(connection)
     if claim.attempt_id is not None:
-        replayed = store.claim.replay_attempt(connection, queue, claim.attempt_id, now=now)
+        replayed = store.claim.replay_attempt(queue, claim.attempt_id, now=now)
         if replayed is not None:
             return Claimed(rows=replayed)
     take = partial(claim_within_limits, connection, queue, claim_some, now=now, wait=claim.wait)
     claimed = _take_within(claim, take, step or claim.limit)
     if claimed.rows and claim.attempt_id is not None:
-        store.claim.remember_attempt(connection, queue, claim.attempt_id, claimed.rows, now=now)
+        store.claim.remember_attempt(queue, claim.attempt_id, claimed.rows, now=now)
     return claimed
 
 
@@ -172,7 +181,9 @@ UNREADABLE = Rejection(
 )
 
 
-def _is_unreadable(message: Any) -> bool:
+def _is_unreadable(message: "Message") -> bool:
+    if NotUtf8.was_read and NotUtf8 in map(type, vars(message).values()):
+        return True
     properties, errors = message.properties, message.errors
     return not (
         (properties is None or isinstance(properties, dict))
@@ -180,16 +191,10 @@ def _is_unreadable(message: Any) -> bool:
     )
 
 
-def _is_not_utf8(message: Any) -> bool:
-    return any(isinstance(value, NotUtf8) for value in vars(message).values())
-
-
-class ClaimVerbs(SettleVerbs[M]):
+class ClaimVerbs(SettleVerbs[MessageT]):
     """Claim messages under a lease, or delete them as they are claimed."""
 
-    @has_async_twin
-    @retry_with_any_text
-    @retry_conflicts
+    @verb(retries=True)
     def claim(
         self,
         queue: str,
@@ -199,7 +204,7 @@ class ClaimVerbs(SettleVerbs[M]):
         worker: str | None = None,
         attempt_id: str | None = None,
         max_bytes: int = MAX_BYTES,
-    ) -> list[M]:
+    ) -> list[MessageT]:
         """Claim up to `limit` messages of `queue` under a lease, in claim order; [] for none.
 
         Each claim counts a delivery. The lease lasts `lock_duration` (timedelta or seconds), by
@@ -230,7 +235,7 @@ class ClaimVerbs(SettleVerbs[M]):
 
     aclaim = async_twin(claim)
 
-    @has_async_twin
+    @verb
     def claim_deferred(
         self,
         queue: str,
@@ -238,7 +243,7 @@ class ClaimVerbs(SettleVerbs[M]):
         *,
         lock_duration: Duration | None = None,
         worker: str | None = None,
-    ) -> list[M]:
+    ) -> list[MessageT]:
         """Claim the deferred messages with these ids from `queue`, under a lease.
 
         Each claim counts a delivery. Raises QueueNotFound, and TransactionRefused inside the
@@ -252,13 +257,11 @@ class ClaimVerbs(SettleVerbs[M]):
 
     aclaim_deferred = async_twin(claim_deferred)
 
-    @retry_with_any_text
-    @retry_conflicts
-    def _claim_deferred(self, queue: str, ids: Sequence[int], claim: Claim) -> list[M]:
+    @verb(retries=True)
+    def _claim_deferred(self, queue: str, ids: Sequence[int], claim: Claim) -> list[MessageT]:
         with self._claiming() as (connection, now):
             claim_some = partial(
                 for_connection(connection).claim.claim_deferred,
-                connection,
                 queue,
                 ids,
                 now=now,
@@ -269,10 +272,7 @@ class ClaimVerbs(SettleVerbs[M]):
             claimed = claim_within_limits(connection, queue, claim_some, limit=len(ids), now=now)
         return self._readable(connection, claimed)
 
-    @has_async_twin
-    @naming_references
-    @retry_with_any_text
-    @retry_conflicts
+    @verb(retries=True, deletes=True)
     def claim_and_delete(
         self,
         queue: str,
@@ -280,7 +280,7 @@ class ClaimVerbs(SettleVerbs[M]):
         limit: int = 1,
         attempt_id: str | None = None,
         max_bytes: int = MAX_BYTES,
-    ) -> list[M]:
+    ) -> list[MessageT]:
         """Claim up to `limit` messages of `queue` and delete them: there is nothing to settle.
 
         Each message is delivered at most once: it is lost if the caller fails to handle it. Its
@@ -313,10 +313,9 @@ class ClaimVerbs(SettleVerbs[M]):
     def claimable_limits(self) -> dict[str, QueueLimits]:
         """Return the queues whose messages could be claimed but for their limits. Reads only."""
         connection = self.connection
-        store = for_connection(connection)
-        return store.claim.claimable_queues(connection, now=timing.now_ms())
+        return for_connection(connection).claim.claimable_queues(now=timing.now_ms())
 
-    @naming_references
+    @verb(deletes=True)
     def settle_and_claim(
         self,
         settlements: Sequence[Settlement],
@@ -325,7 +324,7 @@ class ClaimVerbs(SettleVerbs[M]):
         limit: int,
         worker: str,
         at_least_ms: int = 0,
-    ) -> tuple[Sequence[bool | None], list[M]]:
+    ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
         Claims from the queues in the given order; a lease lasts at least `at_least_ms`. Returns for
@@ -338,11 +337,10 @@ class ClaimVerbs(SettleVerbs[M]):
         claim = Claim(limit=limit, worker=worker, at_least_ms=at_least_ms, wait=False)
         return self._settle_and_claim(settlements, list(queues), claim)
 
-    @retry_with_any_text
-    @retry_conflicts
+    @verb(retries=True)
     def _settle_and_claim(
         self, settlements: Sequence[Settlement], queues: Sequence[str], claim: Claim
-    ) -> tuple[Sequence[bool | None], list[M]]:
+    ) -> tuple[Sequence[bool | None], list[MessageT]]:
         claims: list[Claimed] = []
         with restoring_states(settlements), write_transaction(self.database) as (connection, now):
             held = settle_or_postpone(connection, settlements, now=now)
@@ -352,7 +350,7 @@ class ClaimVerbs(SettleVerbs[M]):
                     claim = claim._replace(limit=claim.limit - len(claims[-1].rows))
         return held, self._readable(connection, *claims)
 
-    def _readable(self, connection: Any, *claims: Claimed) -> list[M]:
+    def _readable(self, connection: BaseDatabaseWrapper, *claims: Claimed) -> list[MessageT]:
         """Return the claimed messages, and dead-letter those that another program has damaged.
 
         A handler must not receive text where it expects `properties`, and one damaged row must not
@@ -361,8 +359,7 @@ class ClaimVerbs(SettleVerbs[M]):
         messages = [
             message for claimed in claims for message in self._instances(connection.alias, claimed)
         ]
-        any_text = is_reading_any_text(connection)
-        unreadable = [m for m in messages if _is_unreadable(m) or (any_text and _is_not_utf8(m))]
+        unreadable = [m for m in messages if _is_unreadable(m)]
         if not unreadable:
             return messages
         for message in unreadable:
@@ -371,15 +368,15 @@ class ClaimVerbs(SettleVerbs[M]):
         ring_after_commit(connection)
         return [message for message in messages if message not in unreadable]
 
-    def _instances(self, using: str, claimed: Claimed) -> list[M]:
-        messages: list[Any] = from_worker_rows(self.model, using, claimed.rows)
+    def _instances(self, using: str, claimed: Claimed) -> list[MessageT]:
+        messages = from_worker_rows(self.model, using, claimed.rows)
         if claimed.in_flight_limited:
             for message in messages:
                 message.in_flight_limited = True
         return messages
 
     @contextmanager
-    def _claiming(self) -> Iterator[tuple[Any, int]]:
+    def _claiming(self) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
         if in_callers_transaction(self.database):
             raise TransactionRefused
         with write_transaction(self.database) as (connection, now):

@@ -5,12 +5,12 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from secrets import token_hex
-from typing import Any
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import MqliteError
-from ..store import for_connection
+from ..store.sqlite import database_file as store
 from ..transactions import in_callers_transaction, yield_to_other_writers
 from .storage import DatabaseFile, storage
 
@@ -37,14 +37,12 @@ def require_file(using: str, advice: str) -> DatabaseFile:
 
 def find_damage(using: str) -> list[str]:
     """Return SQLite's descriptions of damage to the file. Reads the whole file."""
-    store = for_connection(connections[using])
-    return store.database_file.find_damage(connections[using])
+    return store.find_damage(connections[using])
 
 
 def unused_bytes(using: str) -> int | None:
     """Return the unused bytes in the pages of the queue's tables; None if SQLite has no dbstat."""
-    store = for_connection(connections[using])
-    return store.database_file.unused_bytes(connections[using])
+    return store.unused_bytes(connections[using])
 
 
 def vacuum_incrementally(using: str, progress: Callable[[int], object]) -> int:
@@ -72,10 +70,9 @@ def vacuum_incrementally(using: str, progress: Callable[[int], object]) -> int:
         freed = now_freed
 
 
-def _vacuum_batch(connection: Any) -> None:
+def _vacuum_batch(connection: BaseDatabaseWrapper) -> None:
     with connection.wrap_database_errors:
-        store = for_connection(connection)
-        store.database_file.vacuum_batch(connection.connection)
+        store.vacuum_batch(connection.connection)
 
 
 def vacuum_fully(using: str) -> int:
@@ -87,8 +84,7 @@ def vacuum_fully(using: str) -> int:
     before = require_file(using, VACUUM_ADVICE)
     if in_callers_transaction(using) or connections[using].in_atomic_block:
         raise NotPossible("VACUUM cannot run inside a transaction.")
-    store = for_connection(connections[using])
-    store.database_file.vacuum_all(connections[using])
+    store.vacuum_all(connections[using])
     return max(0, before.size - storage(using).size)
 
 
@@ -127,11 +123,11 @@ def _back_up(using: str, path: Path, progress: Callable[[int, int], object]) -> 
 
 
 def _copy(using: str, path: Path, progress: Callable[[int, int], object]) -> list[str]:
-    connection: Any = connections[using]
+    connection = connections[using]
     connection.ensure_connection()
-    with connection.wrap_database_errors, closing(connection.Database.connect(path)) as copy:
-        store = for_connection(connection)
-        return store.database_file.back_up(connection.connection, copy, progress)
+    connect = connection.Database.connect  # type: ignore[attr-defined]
+    with connection.wrap_database_errors, closing(connect(path)) as copy:
+        return store.back_up(connection.connection, copy, progress)
 
 
 def _rename(partial: Path, path: Path) -> None:

@@ -1,23 +1,24 @@
 """Redrive and purge dead letters in batches, each in its own transaction."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import count
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import models
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals, timing
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
-from ..exceptions import GroupRequired, MessageTooLarge, UniqueKeyTaken
+from ..exceptions import GroupRequired, UniqueKeyTaken
 from ..limits import read_rate
-from ..message import encode_again
+from ..message import check_body_size, encode_again
 from ..signals import send_count_after_commit
 from ..store import for_connection
-from ..store.rows import Redelivery
+from ..store.rows import Finish, Redelivery
 from ..timing import Duration, milliseconds, moment
-from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
+from ..transactions import write_transaction
 from ..types import BulkCount, ErrorCount
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import (
@@ -28,14 +29,13 @@ from ..utils.validation import (
     optional_error_class,
     optional_text,
 )
-from .support.base import BATCH, M, Verbs, from_rows, get_model, require_queue
+from .support.base import MessageT, Verbs, from_rows, get_model, require_queue
+from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step
+from .support.decorator import async_twin, verb
 from .support.references import referenced, require_unreferenced
 
-BatchAction = Callable[[Sequence[int]], BulkCount]
-"""A redrive or purge of one batch; it returns how many of the ids were dead letters."""
-
-Progress = Callable[[int], object]
-"""A function that is called after each batch with the number of messages so far."""
+if TYPE_CHECKING:
+    from ..models import Message
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +53,7 @@ MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
 
 
-class DeadLetterVerbs(Verbs[M]):
+class DeadLetterVerbs(Verbs[MessageT]):
     """Redrive and purge dead letters in batches of 1,000, each in its own transaction."""
 
     def matching(
@@ -64,7 +64,7 @@ class DeadLetterVerbs(Verbs[M]):
         older_than: Duration | None = None,
         reason: str | None = None,
         error_class: str | None = None,
-    ) -> models.QuerySet[M]:
+    ) -> models.QuerySet[MessageT]:
         """Return the dead letters of `queue`, those with `ids` if given, to count or show them.
 
         The other arguments are as in redrive_queue() and purge_queue(). Raises QueueNotFound.
@@ -84,6 +84,7 @@ class DeadLetterVerbs(Verbs[M]):
             letters = letters.filter(error_class=error_class)
         return letters
 
+    @verb
     def count_by_error(self, queue: str | None = None, *, limit: int = 20) -> list[ErrorCount]:
         """Count the dead letters of `queue`, or of all queues, by the class of their last error.
 
@@ -92,19 +93,13 @@ class DeadLetterVerbs(Verbs[M]):
         """
         queue = optional_text(queue, "queue")
         limit = checked_integer(limit, "limit")
-        connection = self.connection
-        store = for_connection(connection)
-        if queue is None:
-            rows = store.dead_letters.COUNT_BY_ERROR.all(
-                connection, newest=MAX_COUNTED, limit=limit
-            )
-        else:
-            require_queue(connection, queue)
-            rows = store.dead_letters.COUNT_BY_ERROR_IN_QUEUE.all(
-                connection, queue=queue, newest=MAX_COUNTED, limit=limit
-            )
-        return [ErrorCount(*row) for row in rows]
+        if queue is not None:
+            require_queue(self.connection, queue)
+        return self._store.dead_letters.count_by_error(queue, newest=MAX_COUNTED, limit=limit)
 
+    acount_by_error = async_twin(count_by_error)
+
+    @verb
     def redrive(
         self,
         ids: Iterable[int],
@@ -126,8 +121,13 @@ class DeadLetterVerbs(Verbs[M]):
 
         Raises QueueNotFound and GroupRequired for the queue `into`.
         """
-        return self._in_batches(ids, self._redrive_action(into, rate, milliseconds(delay, "delay")))
+        redrive = self._redrive_action(into, rate, milliseconds(delay, "delay"))
+        # Without repeated ids, which would be copied twice.
+        return change_ids(self.database, checked_ids(ids), redrive)
 
+    aredrive = async_twin(redrive)
+
+    @verb
     def redrive_queue(  # noqa: PLR0913 - keywords that select and spread
         self,
         queue: str,
@@ -160,6 +160,9 @@ class DeadLetterVerbs(Verbs[M]):
         )
         return self._in_queue(queue, selection, self._redrive_action(into, rate))
 
+    aredrive_queue = async_twin(redrive_queue)
+
+    @verb
     def redrive_with(self, id: int, data: Any) -> Any:
         """Redrive a dead letter with `data` as its body; return the new message.
 
@@ -177,40 +180,44 @@ class DeadLetterVerbs(Verbs[M]):
         id, settings, letters = checked_id(id), get_settings(), self.using(self.database)
         types = letters.filter(pk=id).values_list("content_type", flat=True)
         body, content_type = encode_again(data, types.first(), settings.encoder)
-        if len(body) > settings.max_body_bytes:
-            raise MessageTooLarge(len(body), settings.max_body_bytes)
+        check_body_size(body, settings.max_body_bytes)
         return self._redrive_with(id, body, content_type)
 
-    @retry_conflicts
+    aredrive_with = async_twin(redrive_with)
+
+    @verb(retries=True)
     def _redrive_with(self, id: int, body: bytes, content_type: str | None) -> Any:
         """Store the encoded body: a retry must not encode an iterator that is used up."""
         letters = self.using(self.database)
         with write_transaction(self.database) as (connection, now):
-            letter: Any = letters.only("queue", "unique_key").filter(pk=id).first()
+            letter = letters.only("queue", "unique_key").filter(pk=id).first()
             if letter is None:
                 return None
             require_unreferenced(connection, id, "redrive_with")
-            store = for_connection(connection)
-            new_id = store.dead_letters.copy_edited(connection, id, body, content_type, now=now)
+            new_id = self._store.dead_letters.copy_edited(id, body, content_type, now=now)
             if new_id is None:
                 if not letters.filter(pk=id).exists():
                     return None
                 raise _key_taken(connection, letter)
-            store.dead_letters.purge(connection, [id])
+            self._store.dead_letters.purge([id])
             send_count_after_commit(
                 self.database, signals.messages_redriven, self.model, BulkCount(1)
             )
             ring_after_commit(self.connection)
             return get_model("Message").objects.db_manager(self.database).get(pk=new_id)
 
+    @verb
     def purge(self, ids: Iterable[int]) -> BulkCount:
         """Delete these dead letters; return their number. Other messages are ignored.
 
         Dead letters that a foreign key of the project refers to are kept, and the result's
         `referenced` lists them.
         """
-        return self._in_batches(ids, self._purge_batch)
+        return change_ids(self.database, checked_ids(ids), self._purge_batch)
 
+    apurge = async_twin(purge)
+
+    @verb
     def purge_queue(
         self,
         queue: str,
@@ -241,56 +248,45 @@ class DeadLetterVerbs(Verbs[M]):
             )
         return self._in_queue(queue, selection, self._purge_batch)
 
-    def peek(self, queue: str, *, limit: int = 10) -> list[M]:
+    apurge_queue = async_twin(purge_queue)
+
+    @verb
+    def peek(self, queue: str, *, limit: int = 10) -> list[MessageT]:
         """Return the oldest dead letters of `queue`. Raises QueueNotFound."""
         queue = checked_text(queue, "queue")
         limit = checked_integer(limit, "limit")
         connection = self.connection
-        store = for_connection(connection)
-        rows = store.find.peek_dead_letters(connection, queue, limit=limit)
+        rows = self._store.find.peek_dead_letters(queue, limit=limit)
         if not rows:
             require_queue(connection, queue)
         return from_rows(self.model, self.database, rows)
 
-    def _in_batches(self, ids: Iterable[int], action: BatchAction) -> BulkCount:
-        unique_ids = checked_ids(ids)  # a repeated id would be copied twice
-        done = BulkCount()
-        for start in range(0, len(unique_ids), BATCH):
-            with yield_to_other_writers(self.database):
-                done = done.plus(action(unique_ids[start : start + BATCH]))
-        return done
+    apeek = async_twin(peek)
 
-    def _in_queue(self, queue: str, selection: Selection, action: BatchAction) -> BulkCount:
+    def _in_queue(self, queue: str, selection: Selection, action: Change) -> BulkCount:
         queue = checked_text(queue, "queue")
         reason = optional_text(selection.reason, "reason")
         error_class = optional_error_class(selection.error_class)
-        limit = selection.limit
-        if limit is not None:
-            limit = checked_integer(limit, "limit")
+        limit = optional_limit(selection.limit)
         finished_before = self._last_finished_at(queue, selection.older_than)
-        done, last = BulkCount(), (-1, 0)
-        store = for_connection(self.connection)
-        while limit is None or done < limit:
-            batch_size = BATCH if limit is None else min(BATCH, limit - done)
-            batch = store.dead_letters.NEXT_BATCH.all(
-                self.connection,
-                queue=queue,
+        last = Finish(at=-1, id=0)
+
+        def step(size: int, done: BulkCount) -> tuple[int, int]:
+            nonlocal last
+            batch = self._store.dead_letters.next_batch(
+                queue,
+                after=last,
                 finished_before=finished_before,
-                after_finished_at=last[0],
-                after_id=last[1],
                 reason=reason,
                 error_class=error_class,
-                limit=batch_size,
+                limit=size,
             )
-            if batch:
-                last = batch[-1]
-                with yield_to_other_writers(self.database):
-                    done = done.plus(action([id for _, id in batch]))
-                if selection.progress is not None:
-                    selection.progress(done)
-            if len(batch) < batch_size:
-                break
-        return done
+            if not batch:
+                return 0, 0
+            last = batch[-1]
+            return len(batch), action([letter.id for letter in batch])
+
+        return repeat_step(self.database, step, limit=limit, progress=selection.progress)
 
     def _last_finished_at(self, queue: str, older_than: Duration | None) -> int:
         """Return the time up to which dead letters are selected.
@@ -302,12 +298,11 @@ class DeadLetterVerbs(Verbs[M]):
         require_queue(self.connection, queue)
         if finished_before is not None:
             return finished_before
-        store = for_connection(self.connection)
-        return store.dead_letters.NEWEST_FINISHED_AT.value(self.connection, queue=queue) or 0
+        return self._store.dead_letters.newest_finished_at(queue)
 
     def _redrive_action(
         self, into: str | None, rate: float | str | None, delay_ms: int = 0
-    ) -> BatchAction:
+    ) -> Change:
         """Return a function that redrives a batch; the rate continues from batch to batch."""
         into = optional_text(into, "into")
         if into is not None:
@@ -322,7 +317,7 @@ class DeadLetterVerbs(Verbs[M]):
 
         return redrive_batch
 
-    @retry_conflicts
+    @verb(retries=True)
     def _redrive_batch(self, redeliveries: Sequence[Redelivery], into: str | None) -> BulkCount:
         with write_transaction(self.database) as (connection, now):
             if into is None:
@@ -334,32 +329,35 @@ class DeadLetterVerbs(Verbs[M]):
         return redriven
 
     def _redrive_into(
-        self, connection: Any, redeliveries: Sequence[Redelivery], into: str, *, now: int
+        self,
+        connection: BaseDatabaseWrapper,
+        redeliveries: Sequence[Redelivery],
+        into: str,
+        *,
+        now: int,
     ) -> BulkCount:
         ids = [redelivery.id for redelivery in redeliveries]
         referenced_ids = self._referenced(connection, ids)
         ids = [id for id in ids if id not in referenced_ids]
-        store = for_connection(connection)
-        duplicates = store.dead_letters.duplicates_in_queue(connection, ids, into)
+        duplicates = self._store.dead_letters.duplicates_in_queue(ids, into)
         kept = {*referenced_ids, *duplicates}
         redeliveries = [redelivery for redelivery in redeliveries if redelivery.id not in kept]
         ids = [redelivery.id for redelivery in redeliveries]
-        ungrouped = store.dead_letters.ungrouped_dead_letter(connection, ids, into)
+        ungrouped = self._store.dead_letters.ungrouped_dead_letter(ids, into)
         if ungrouped is not None:
             raise GroupRequired(into, dead_letter=ungrouped)
-        redriven = store.dead_letters.redrive_into(connection, redeliveries, into, now=now)
+        redriven = self._store.dead_letters.redrive_into(redeliveries, into, now=now)
         return BulkCount(redriven, referenced_ids, duplicates)
 
-    @retry_conflicts
+    @verb(retries=True)
     def _purge_batch(self, ids: Sequence[int]) -> BulkCount:
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
-            store = for_connection(connection)
-            purged = store.dead_letters.purge(connection, [id for id in ids if id not in kept])
+            purged = self._store.dead_letters.purge([id for id in ids if id not in kept])
             send_count_after_commit(self.database, signals.messages_purged, self.model, purged)
         return BulkCount(purged, kept)
 
-    def _referenced(self, connection: Any, ids: Sequence[int]) -> tuple[int, ...]:
+    def _referenced(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> tuple[int, ...]:
         """Return the ids of those dead letters that cannot be deleted."""
         ids = sorted(referenced(connection, ids))
         letters = self.using(self.database).filter(pk__in=ids).order_by("pk")
@@ -367,20 +365,20 @@ class DeadLetterVerbs(Verbs[M]):
 
 
 def _redrive_in_place(
-    connection: Any, redeliveries: Sequence[Redelivery], *, now: int
+    connection: BaseDatabaseWrapper, redeliveries: Sequence[Redelivery], *, now: int
 ) -> BulkCount:
     store = for_connection(connection)
-    redriven = store.dead_letters.redrive(connection, redeliveries, now=now)
+    redriven = store.dead_letters.redrive(redeliveries, now=now)
     if redriven == len(redeliveries):
         return BulkCount(redriven)
     ids = [redelivery.id for redelivery in redeliveries]
-    return BulkCount(redriven, duplicates=store.dead_letters.skipped_duplicates(connection, ids))
+    return BulkCount(redriven, duplicates=store.dead_letters.skipped_duplicates(ids))
 
 
-def _key_taken(connection: Any, letter: Any) -> UniqueKeyTaken:
-    store = for_connection(connection)
-    (holder,) = store.duplicates.holders(connection, letter.queue, [letter.unique_key])
-    return UniqueKeyTaken(letter.pk, letter.unique_key, holder.id)
+def _key_taken(connection: BaseDatabaseWrapper, letter: "Message") -> UniqueKeyTaken:
+    key = letter.unique_key or ""
+    (holder,) = for_connection(connection).duplicates.holders(letter.queue, [key])
+    return UniqueKeyTaken(letter.pk, key, holder.id)
 
 
 def _finished_before(older_than: Duration) -> int:

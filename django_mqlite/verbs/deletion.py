@@ -1,26 +1,27 @@
 """Delete messages that an operator no longer wants: empty a queue, prune completed messages."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals, timing
 from ..doorbell import ring_after_commit
 from ..signals import send_count_after_commit
-from ..store import for_connection
+from ..store.rows import Finish
 from ..timing import Duration, milliseconds
-from ..transactions import write_transaction, yield_to_other_writers
+from ..transactions import write_transaction
 from ..types import BulkCount
-from ..utils.validation import checked_ids, checked_integer, checked_text, optional_text
-from .dead_letters import Progress
-from .support.async_twins import async_twin, has_async_twin
-from .support.base import BATCH, M, Verbs, require_queue
+from ..utils.validation import checked_ids, checked_text, optional_text
+from .support.base import M, Verbs, require_queue
+from .support.batches import BATCH, Progress, change_ids, optional_limit, repeat_step
+from .support.decorator import async_twin, verb
 from .support.references import referenced
 
 
 class DeletionVerbs(Verbs[M]):
     """Empty a queue, and prune completed messages."""
 
-    @has_async_twin
+    @verb
     def empty_queue(
         self, queue: str, *, limit: int | None = None, progress: Progress | None = None
     ) -> BulkCount:
@@ -35,31 +36,23 @@ class DeletionVerbs(Verbs[M]):
         `progress` is called after each with the number so far. Raises QueueNotFound.
         """
         queue = checked_text(queue, "queue")
-        limit = None if limit is None else checked_integer(limit, "limit")
+        limit = optional_limit(limit)
         require_queue(self.connection, queue)
-        store = for_connection(self.connection)
-        newest = store.explain.newest_id(self.connection)
-        done = BulkCount()
-        while limit is None or done < limit:
-            size = BATCH if limit is None else min(BATCH, limit - done)
-            with (
-                yield_to_other_writers(self.database),
-                write_transaction(self.database) as (connection, _),
-            ):
+        store = self._store
+        newest = store.explain.newest_id()
+
+        def step(size: int, done: BulkCount) -> tuple[int, int]:
+            with write_transaction(self.database) as (connection, _):
                 ids = store.deletion.waiting_ids(
-                    connection, queue, kept=done.referenced, newest=newest, limit=size
+                    queue, kept=done.referenced, newest=newest, limit=size
                 )
-                batch = self._delete_waiting(connection, ids)
-            done = done.plus(batch)
-            if ids and progress is not None:
-                progress(done)
-            if len(ids) < size:
-                break
-        return done
+                return len(ids), self._delete_waiting(connection, ids)
+
+        return repeat_step(self.database, step, limit=limit, progress=progress)
 
     aempty_queue = async_twin(empty_queue)
 
-    @has_async_twin
+    @verb
     def delete_waiting(self, ids: Iterable[int]) -> BulkCount:
         """Delete the waiting messages and dead letters with these ids; return their number.
 
@@ -71,26 +64,25 @@ class DeletionVerbs(Verbs[M]):
 
     adelete_waiting = async_twin(delete_waiting)
 
-    @has_async_twin
+    @verb
     def prune(self, ids: Iterable[int]) -> BulkCount:
         """Delete the completed messages with these ids; return their number.
 
         All are deleted in one transaction, so pass at most a few thousand.
         """
-        return self._prune_batch(checked_ids(ids), None, dry_run=False)
+        return self._prune_batch(checked_ids(ids))
 
     aprune = async_twin(prune)
 
-    def _delete_waiting(self, connection: Any, ids: Sequence[int]) -> BulkCount:
+    def _delete_waiting(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> BulkCount:
         deletable, kept = _deletable(connection, ids)
-        store = for_connection(connection)
-        count = store.deletion.delete_waiting(connection, deletable) if deletable else 0
+        count = self._store.deletion.delete_waiting(deletable) if deletable else 0
         send_count_after_commit(self.database, signals.messages_purged, self.model, count)
         if count:  # a message that arrived in the meantime may be the head of its line now
             ring_after_commit(self.connection)
         return BulkCount(count, kept)
 
-    @has_async_twin
+    @verb
     def prune_completed(
         self,
         queue: str | None = None,
@@ -114,7 +106,7 @@ class DeletionVerbs(Verbs[M]):
         so far. Raises QueueNotFound.
         """
         queue = optional_text(queue, "queue")
-        limit = None if limit is None else checked_integer(limit, "limit")
+        limit = optional_limit(limit)
         if older_than is None and limit is None and not everything:
             raise ValueError(
                 "prune_completed() deletes messages: pass older_than, limit or everything=True."
@@ -122,50 +114,34 @@ class DeletionVerbs(Verbs[M]):
         age_ms = 0 if older_than is None else milliseconds(older_than, "older_than", minimum=1)
         if queue is not None:
             require_queue(self.connection, queue)
-        store = for_connection(self.connection)
-        queues = store.queues.queue_names(self.connection) if queue is None else [queue]
-        done = BulkCount()
-        for batch in self._completed(queues, finished_before=timing.now_ms() - age_ms):
-            left = None if limit is None else limit - done
-            done = done.plus(self._prune_batch(batch, left, dry_run=dry_run))
-            if progress is not None:
-                progress(done)
-            if done == limit:
-                break
-        return done
+        queues = self._store.queues.queue_names() if queue is None else [queue]
+        ids = self._completed(queues, finished_before=timing.now_ms() - age_ms)
+        prune = self._count_prunable if dry_run else self._prune_batch
+        return change_ids(self.database, ids, prune, limit=limit, progress=progress)
 
     aprune_completed = async_twin(prune_completed)
 
-    def _completed(self, queues: Sequence[str], *, finished_before: int) -> Iterator[list[int]]:
-        """Yield batches of ids of completed messages, the oldest of each queue first."""
-        store = for_connection(self.connection)
+    def _completed(self, queues: Sequence[str], *, finished_before: int) -> Iterator[int]:
+        """Yield the ids of completed messages, the oldest of each queue first."""
         for queue in queues:
-            last = (-1, 0)
-            while batch := store.deletion.COMPLETED_BATCH.all(
-                self.connection,
-                queue=queue,
-                finished_before=finished_before,
-                after_finished_at=last[0],
-                after_id=last[1],
-                limit=BATCH,
+            last = Finish(at=-1, id=0)
+            while batch := self._store.deletion.completed_batch(
+                queue, after=last, finished_before=finished_before, limit=BATCH
             ):
                 last = batch[-1]
-                yield [id for _, id in batch]
+                yield from (message.id for message in batch)
 
-    def _prune_batch(self, ids: Sequence[int], limit: int | None, *, dry_run: bool) -> BulkCount:
-        if dry_run:
-            deletable, kept = _deletable(self.connection, ids)
-            return BulkCount(len(deletable[:limit]), kept)
-        with (
-            yield_to_other_writers(self.database),
-            write_transaction(self.database) as (connection, _),
-        ):
+    def _count_prunable(self, ids: Sequence[int]) -> BulkCount:
+        deletable, kept = _deletable(self.connection, ids)
+        return BulkCount(len(deletable), kept)
+
+    def _prune_batch(self, ids: Sequence[int]) -> BulkCount:
+        with write_transaction(self.database) as (connection, _):
             deletable, kept = _deletable(connection, ids)
-            store = for_connection(connection)
-            return BulkCount(store.retention.prune_completed(connection, deletable[:limit]), kept)
+            return BulkCount(self._store.retention.prune_completed(deletable), kept)
 
 
-def _deletable(connection: Any, ids: Sequence[int]) -> tuple[list[int], list[int]]:
+def _deletable(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> tuple[list[int], list[int]]:
     """Return the ids of messages that can be deleted, and those that a foreign key refers to."""
     kept = referenced(connection, ids) if ids else set()
     return [id for id in ids if id not in kept], sorted(kept)

@@ -4,21 +4,23 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from secrets import token_hex
 from typing import Any, TypeVar, Unpack
 
+from django.db.backends.base.base import BaseDatabaseWrapper
+
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..message import Draft, MessageOptions, new_message
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
-from ..tracing import current_trace, traced, with_trace
-from ..transactions import retry_conflicts, write_lock, write_transaction
+from ..tracing import current_trace, with_trace
+from ..transactions import write_lock, write_transaction
 from ..types import NewMessage, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text, suggestion
 from .match_counts import count_publishes
 from .routing import Publication, routes_of
-from .support.async_twins import async_twin, has_async_twin
-from .support.base import M, Verbs, duplicate_of, from_rows, from_stored
+from .support.base import MessageT, Verbs, duplicate_of, from_rows, from_stored
+from .support.decorator import async_twin, verb
 from .sweeps import end_expired
 
 T = TypeVar("T")
@@ -33,48 +35,51 @@ Duplicate = int | MessageRow
 """The id of the original in the deduplication window, or the message that has the unique key."""
 
 
-def store_in_one_statement(connection: Any, message: NewMessage, *, now: int) -> Stored | None:
+def store_in_one_statement(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | None:
     """Store the message, or return None if it may be a duplicate: use store_unless_duplicate().
 
     Raises QueueNotFound, GroupRequired or PriorityRefused.
     """
     store = for_connection(connection)
-    stored = store.enqueue.enqueue(connection, message, now=now)
+    stored = store.enqueue.enqueue(message, now=now)
     if stored is None:
-        store.enqueue.check_rules(connection, message.queue, [message])
+        store.enqueue.check_rules(message.queue, [message])
     return stored
 
 
-def store_unless_duplicate(connection: Any, message: NewMessage, *, now: int) -> Stored | Duplicate:
+def store_unless_duplicate(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | Duplicate:
     """Store the message, or return what it duplicates: the queue's window is checked first.
 
     Requires a write transaction, so that no other writer can come between check and insert. Raises
     DuplicateConflict.
     """
     store = for_connection(connection)
-    original = store.duplicates.original_of(connection, message, now=now)
+    original = store.duplicates.original_of(message, now=now)
     if original is not None:
         return original
     for holder in _holders(connection, [message], now=now).values():
         return holder
-    stored = store.enqueue.enqueue(connection, message, now=now, deduplicated=True)
+    stored = store.enqueue.enqueue(message, now=now, deduplicated=True)
     if stored is None:  # the queue or its rules have changed since they were checked
-        store.enqueue.check_rules(connection, message.queue, [message])
+        store.enqueue.check_rules(message.queue, [message])
         raise AssertionError(f"queue {message.queue!r} rejected a message without a reason")
-    store.duplicates.remember_key(connection, message, stored.id, now=now)
+    store.duplicates.remember_key(message, stored.id, now=now)
     return stored
 
 
 def store_many(
-    connection: Any, queue: str, messages: Sequence[NewMessage], *, now: int
+    connection: BaseDatabaseWrapper, queue: str, messages: Sequence[NewMessage], *, now: int
 ) -> list[Stored | Duplicate | DuplicateConflict]:
     """Store messages in order; with a window, a conflict is returned in place of its message.
 
     Requires a write transaction. Raises QueueNotFound, GroupRequired or PriorityRefused before
     anything is written.
     """
-    store = for_connection(connection)
-    if store.enqueue.check_rules(connection, queue, messages):
+    if for_connection(connection).enqueue.check_rules(queue, messages):
         return [_store_or_conflict(connection, message, now=now) for message in messages]
     stored: list[Stored | Duplicate | DuplicateConflict] = []
     for chunk in _chunks(messages):
@@ -83,7 +88,7 @@ def store_many(
 
 
 def _store_chunk(
-    connection: Any, chunk: Sequence[NewMessage], *, now: int
+    connection: BaseDatabaseWrapper, chunk: Sequence[NewMessage], *, now: int
 ) -> Sequence[Stored | Duplicate]:
     """Store messages of one queue in one statement: the first message of each unused unique key."""
     if all(message.unique_key is None for message in chunk):
@@ -103,12 +108,15 @@ def _store_chunk(
     return [stored.get(index) or holders[str(m.unique_key)] for index, m in enumerate(chunk)]
 
 
-def _store_new(connection: Any, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
-    store = for_connection(connection)
-    return store.enqueue.enqueue_many(connection, messages, now=now) if messages else []
+def _store_new(
+    connection: BaseDatabaseWrapper, messages: Sequence[NewMessage], *, now: int
+) -> list[Stored]:
+    return for_connection(connection).enqueue.enqueue_many(messages, now=now) if messages else []
 
 
-def _holders(connection: Any, messages: Sequence[NewMessage], *, now: int) -> dict[str, MessageRow]:
+def _holders(
+    connection: BaseDatabaseWrapper, messages: Sequence[NewMessage], *, now: int
+) -> dict[str, MessageRow]:
     """Return the unfinished messages that have the unique keys of these new ones, by key.
 
     A holder whose TTL has expired would never run, so it is ended.
@@ -117,8 +125,7 @@ def _holders(connection: Any, messages: Sequence[NewMessage], *, now: int) -> di
     if not keys:
         return {}
     queue = messages[0].queue
-    store = for_connection(connection)
-    rows = store.duplicates.holders(connection, queue, sorted(keys))
+    rows = for_connection(connection).duplicates.holders(queue, sorted(keys))
     expired = [row.id for row in rows if 0 < row.expires_at <= now and row.state != State.LOCKED]
     if expired:
         end_expired(connection.alias, queue, expired)
@@ -126,7 +133,7 @@ def _holders(connection: Any, messages: Sequence[NewMessage], *, now: int) -> di
 
 
 def _store_or_conflict(
-    connection: Any, message: NewMessage, *, now: int
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
 ) -> Stored | Duplicate | DuplicateConflict:
     try:
         return store_unless_duplicate(connection, message, now=now)
@@ -147,12 +154,11 @@ def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
         yield chunk
 
 
-class EnqueueVerbs(Verbs[M]):
+class EnqueueVerbs(Verbs[MessageT]):
     """Enqueue and publish messages."""
 
-    @has_async_twin
-    @traced
-    def enqueue(self, queue: str, data: Any, **options: Unpack[MessageOptions]) -> M:
+    @verb(sends=True)
+    def enqueue(self, queue: str, data: Any, **options: Unpack[MessageOptions]) -> MessageT:
         """Store a message in `queue`, in the caller's transaction if there is one.
 
         `data` is bytes, stored as they are, str, stored as UTF-8 text, or any other value, stored
@@ -172,8 +178,8 @@ class EnqueueVerbs(Verbs[M]):
 
     aenqueue = async_twin(enqueue)
 
-    @retry_conflicts
-    def _store_one(self, new: NewMessage) -> M:
+    @verb(retries=True)
+    def _store_one(self, new: NewMessage) -> MessageT:
         """Store a message that is already encoded, because encoding may consume an iterator."""
         stored: Stored | Duplicate | None
         begin = write_lock if new.unique_key is None else write_transaction  # a key may need a lock
@@ -185,11 +191,10 @@ class EnqueueVerbs(Verbs[M]):
         ring_after_commit(connection)
         return self._instance(connection.alias, new, stored)
 
-    @has_async_twin
-    @traced
+    @verb(sends=True)
     def enqueue_many(
         self, queue: str, items: Iterable[Any], **common: Unpack[MessageOptions]
-    ) -> list[M | DuplicateConflict]:
+    ) -> list[MessageT | DuplicateConflict]:
         """Store many messages in `queue` atomically, with ascending ids.
 
         Each item is the data of a message, or a Draft whose options override `common`. With a
@@ -208,9 +213,8 @@ class EnqueueVerbs(Verbs[M]):
 
     aenqueue_many = async_twin(enqueue_many)
 
-    @has_async_twin
-    @traced
-    def publish(self, topic: str, data: Any, **options: Unpack[MessageOptions]) -> list[M]:
+    @verb(sends=True)
+    def publish(self, topic: str, data: Any, **options: Unpack[MessageOptions]) -> list[MessageT]:
         """Copy a message atomically to each subscription of `topic` whose filter matches.
 
         The copies share their `message_id`, which is generated if you pass none, and each has its
@@ -227,11 +231,10 @@ class EnqueueVerbs(Verbs[M]):
 
     apublish = async_twin(publish)
 
-    @has_async_twin
-    @traced
+    @verb(sends=True)
     def publish_many(
         self, topic: str, items: Iterable[Any], **common: Unpack[MessageOptions]
-    ) -> list[list[M | DuplicateConflict]]:
+    ) -> list[list[MessageT | DuplicateConflict]]:
         """Publish many messages to `topic` atomically; return the copies of each.
 
         The items are those of enqueue_many(). Copies are sorted by the name of their queue. They
@@ -249,14 +252,14 @@ class EnqueueVerbs(Verbs[M]):
 
     apublish_many = async_twin(publish_many)
 
-    @retry_conflicts
+    @verb(retries=True)
     def _store_many(
         self, queue: str, messages: Sequence[NewMessage]
     ) -> list[Stored | Duplicate | DuplicateConflict]:
         with write_transaction(self.database) as (connection, now):
             return store_many(connection, queue, messages, now=now)
 
-    @retry_conflicts
+    @verb(retries=True)
     def _store_copies(
         self,
         topic: str,
@@ -284,17 +287,17 @@ class EnqueueVerbs(Verbs[M]):
 
     def _instance_or_conflict(
         self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
-    ) -> M | DuplicateConflict:
+    ) -> MessageT | DuplicateConflict:
         return (
             stored if isinstance(stored, DuplicateConflict) else self._instance(using, new, stored)
         )
 
-    def _instance(self, using: str, new: NewMessage, stored: Stored | Duplicate) -> M:
+    def _instance(self, using: str, new: NewMessage, stored: Stored | Duplicate) -> MessageT:
         if isinstance(stored, int):
             return duplicate_of(self.model, using, stored, new)
         if isinstance(stored, MessageRow):
             (message,) = from_rows(self.model, using, [stored])
-            message.duplicate = True  # type: ignore[attr-defined]
+            message.duplicate = True
             return message
         return from_stored(self.model, using, new, stored)
 
@@ -327,20 +330,20 @@ def _new_message(
     return with_trace(message, trace) if trace else message
 
 
-def _routes(connection: Any, topic: str) -> list[Route]:
+def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
     routes = routes_of(connection, topic)
     if not routes:
-        raise TopicNotFound(topic, for_connection(connection).topics.topic_names(connection))
+        raise TopicNotFound(topic, for_connection(connection).topics.topic_names())
     return routes
 
 
-def _store(connection: Any, new: NewMessage, now: int) -> Stored | Duplicate:
+def _store(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | Duplicate:
     stored = store_in_one_statement(connection, new, now=now)
     return store_unless_duplicate(connection, new, now=now) if stored is None else stored
 
 
 def _store_copy(
-    connection: Any, new: NewMessage, now: int
+    connection: BaseDatabaseWrapper, new: NewMessage, now: int
 ) -> Stored | Duplicate | DuplicateConflict:
     try:
         return _store(connection, new, now)

@@ -6,6 +6,7 @@ explain() reads the message's status and its context; the other functions are pu
 from dataclasses import dataclass, replace
 from typing import Any
 
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
@@ -59,7 +60,7 @@ class DeletedMessage:
     """True if a transaction that is rolled back or still open can have taken the id."""
 
 
-def explain(connection: Any, id: int, *, quote_errors: bool = True) -> Explanation:
+def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = True) -> Explanation:
     """Explain why the message is waiting, who is handling it, or how it ended. Reads only.
 
     `id` may be any number; the explanation names it unchanged. With `quote_errors` False, it names
@@ -67,16 +68,16 @@ def explain(connection: Any, id: int, *, quote_errors: bool = True) -> Explanati
     """
     stored_id = checked_id(id)
     store = for_connection(connection)
-    message = store.explain.message_status(connection, stored_id)
+    message = store.explain.message_status(stored_id)
     if message is not None:
         if not quote_errors:
             message = _without_error_texts(message)
         return explain_status(message, _read_context(connection, message, quote_errors))
-    before, after = store.explain.neighbours(connection, stored_id)
+    before, after = store.explain.neighbours(stored_id)
     deleted = DeletedMessage(
         id=int(id),
-        newest_id=store.explain.newest_id(connection),
-        settlement=store.explain.last_settlement(connection, stored_id),
+        newest_id=store.explain.newest_id(),
+        settlement=store.explain.last_settlement(stored_id),
         enqueued_after=before,
         enqueued_before=after,
         ids_have_gaps=store.explain.IDS_HAVE_GAPS,
@@ -90,7 +91,7 @@ def _without_error_texts(message: MessageStatus) -> MessageStatus:
 
 
 def _read_context(
-    connection: Any, message: MessageStatus, quote_errors: bool = True
+    connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool = True
 ) -> ExplainContext:
     workers = tuple(registered_workers(connection.alias))
     context = ExplainContext(now=timing.now_ms(), workers=workers)
@@ -99,10 +100,10 @@ def _read_context(
     if message.state != State.ACTIVE:
         return context
     store = for_connection(connection)
-    limits = store.limits.limits_of(connection, [message.queue], now=context.now)
+    limits = store.limits.limits_of([message.queue], now=context.now)
     context = replace(
         context,
-        ahead=store.explain.count_ahead(connection, message),
+        ahead=store.explain.count_ahead(message),
         limits=limits.get(message.queue, UNLIMITED),
     )
     serving = [worker.worker for worker in context.serving(message.queue)]
@@ -115,13 +116,10 @@ def _read_context(
 
 
 def _explain_head(
-    connection: Any, message: MessageStatus, quote_errors: bool
+    connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
 ) -> Explanation | None:
     """Explain the head of the message's line; None if the line has no head."""
-    store = for_connection(connection)
-    head = store.explain.HEAD_OF_LINE.value(
-        connection, queue=message.queue, line=message.line or ""
-    )
+    head = for_connection(connection).explain.head_of_line(message.queue, message.line or "")
     return None if head is None else explain(connection, head, quote_errors=quote_errors)
 
 

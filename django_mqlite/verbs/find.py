@@ -6,11 +6,11 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from django.db import models
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import F, Func
 
-from ..message import TASK
 from ..store import for_connection
-from ..store.rows import Criteria, MessageRow, Position
+from ..store.rows import Criteria, Position
 from ..timing import epoch_ms
 from ..types import Explanation, Page, State
 from ..utils.foreign_code import safe_repr
@@ -24,8 +24,8 @@ from ..utils.validation import (
     optional_text,
 )
 from .explain import explain
-from .support.async_twins import async_twin, has_async_twin
 from .support.base import M, Verbs, from_rows, parsed, require_queue
+from .support.decorator import async_twin, verb
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -75,7 +75,7 @@ class LastErrorText(Func):
     def __init__(self) -> None:
         super().__init__(F("errors"))
 
-    def as_postgresql(self, compiler: Any, connection: Any, **context: Any) -> Any:
+    def as_postgresql(self, compiler: Any, connection: BaseDatabaseWrapper, **context: Any) -> Any:
         """Return the JSON of a text with U+0000, which PostgreSQL cannot decode."""
         message = "(%(expressions)s -> -1 -> 'message')"
         template = (
@@ -88,6 +88,7 @@ class LastErrorText(Func):
 class FindVerbs(Verbs[M]):
     """Peek at, find and explain messages. Reads only."""
 
+    @verb
     def peek(self, queue: str, *, limit: int = 10) -> list[M]:
         """Return the next messages of `queue` in claim order, without a lease.
 
@@ -97,12 +98,14 @@ class FindVerbs(Verbs[M]):
         queue = checked_text(queue, "queue")
         limit = checked_integer(limit, "limit")
         connection = self.connection
-        store = for_connection(connection)
-        rows = store.find.peek(connection, queue, limit=limit)
+        rows = self._store.find.peek(queue, limit=limit)
         if not rows:
             require_queue(connection, queue)
         return from_rows(self.model, self.database, rows)
 
+    apeek = async_twin(peek)
+
+    @verb
     def browse(
         self,
         queue: str,
@@ -119,9 +122,7 @@ class FindVerbs(Verbs[M]):
         """
         queue = checked_text(queue, "queue")
         connection = self.connection
-        store = for_connection(connection)
-        rows = store.find.browse(
-            connection,
+        rows = self._store.find.browse(
             queue,
             from_id=checked_id(from_id, "from_id"),
             state=_optional_state(state),
@@ -132,8 +133,10 @@ class FindVerbs(Verbs[M]):
             require_queue(connection, queue)
         return from_rows(self.model, self.database, rows)
 
+    abrowse = async_twin(browse)
+
     # Overrides Django's explain() of a query, which every query set still has.
-    @has_async_twin
+    @verb
     def explain(self, id: int, *, quote_errors: bool = True) -> Explanation:  # type: ignore[override]
         """Explain why the message is waiting, who is handling it, or how it ended.
 
@@ -143,8 +146,9 @@ class FindVerbs(Verbs[M]):
         """
         return explain(self.connection, id, quote_errors=quote_errors)
 
-    aexplain = async_twin(explain)  # type: ignore[arg-type]
+    aexplain = async_twin(explain)  # type: ignore[assignment]
 
+    @verb
     def find(  # noqa: PLR0913 - criteria, and a page
         self,
         *,
@@ -199,14 +203,15 @@ class FindVerbs(Verbs[M]):
         if queue is not None:
             require_queue(connection, queue)
         first, end = self.ids_enqueued(since, until)
-        store = for_connection(connection)
         criteria = Criteria(queue=queue, state=state, group=group, text=text, first=first, end=end)
         limit = min(limit, MAX_INTEGER - 1)  # one more is read, for the next page
         position = _parse_position(after)
         if containing or among is not None:
             return self._search(criteria, containing or "", among, limit=limit, position=position)
-        ids, following = store.find.find(connection, criteria, limit=limit, position=position)
+        ids, following = self._store.find.find(criteria, limit=limit, position=position)
         return Page(ids=tuple(ids), next=_format_position(following))
+
+    afind = async_twin(find)
 
     def ids_enqueued(self, since: datetime | None, until: datetime | None) -> tuple[int, int]:
         """Return the first id of the messages enqueued from `since`, and the first from `until`.
@@ -214,12 +219,11 @@ class FindVerbs(Verbs[M]):
         Without a time, it is the lowest or the highest possible id.
         """
         bounds = [-MAX_INTEGER - 1, MAX_INTEGER]
-        store = for_connection(self.connection)
         for index, (name, at) in enumerate((("since", since), ("until", until))):
             if at is not None:
                 if not isinstance(at, datetime):
                     raise TypeError(f"{name} must be an aware datetime, not {safe_repr(at)}")
-                bounds[index] = store.find.first_id_since(self.connection, epoch_ms(at))
+                bounds[index] = self._store.find.first_id_since(epoch_ms(at))
         return bounds[0], bounds[1]
 
     def _search(
@@ -232,21 +236,19 @@ class FindVerbs(Verbs[M]):
         position: Position,
     ) -> Page:
         """Read the list in batches until a page is full, its end is reached, or a limit is."""
-        connection: Any = self.connection
         matching: list[int] = []
         searched = read_bytes = 0
         batch = max(MIN_SEARCH_BATCH, limit)
-        store = for_connection(connection)
         while True:
-            ids, following = store.find.find(connection, criteria, limit=batch, position=position)
+            ids, following = self._store.find.find(criteria, limit=batch, position=position)
             kept = self._matching(ids, text, among)
             wanted = [id for id in ids if id in kept][: limit - len(matching)]
             matching += wanted
             searched += len(ids)
-            read_bytes += store.find.total_bytes(connection, ids) if text else 0
+            read_bytes += self._store.find.total_bytes(ids) if text else 0
             if len(matching) == limit and wanted[-1] != ids[-1]:
                 count = ids.index(wanted[-1]) + 1
-                _, following = store.find.find(connection, criteria, limit=count, position=position)
+                _, following = self._store.find.find(criteria, limit=count, position=position)
             next_page = _format_position(following)
             if following is None or len(matching) == limit:
                 return Page(ids=tuple(matching), next=next_page)
@@ -264,32 +266,29 @@ class FindVerbs(Verbs[M]):
             rows = among.filter(pk__in=ids).order_by()
             kept &= set(rows.values_list("pk", flat=True))
         if text and kept:
-            store = for_connection(self.connection)
-            kept &= store.find.containing(self.connection, sorted(kept), text)
+            kept &= self._store.find.containing(sorted(kept), text)
         return kept
 
     def heads_of(self, ids: Iterable[int]) -> dict[int, int]:
         """Return the message that each of these blocked messages waits for, by its id."""
-        store = for_connection(self.connection)
-        heads = store.queues.blocking_heads(self.connection, checked_ids(ids))
+        heads = self._store.queues.blocking_heads(checked_ids(ids))
         return {blocked: head.id for blocked, head in heads.items()}
 
     def newest_id(self) -> int:
         """Return the id of the message stored last, even if it has been deleted; 0 for none."""
-        store = for_connection(self.connection)
-        return store.explain.newest_id(self.connection)
+        return self._store.explain.newest_id()
 
     def of_task(self, task_id: str) -> M | None:
         """Return the newest message of the task with this id, or None if there is none."""
         if "\0" in task_id:  # PostgreSQL rejects NUL characters
             return None
         connection = self.connection
-        store = for_connection(connection)
-        row = store.find.NEWEST_TASK.one(connection, task_id=task_id, content_type=TASK)
-        if row is None:
+        newest = for_connection(connection).find.newest_task(task_id)
+        if newest is None:
             return None
-        (message,) = from_rows(self.model, connection.alias, [MessageRow._make(row[1:])])
-        vars(message)["progress"] = row[0] and parsed(row[0])
+        row, progress = newest
+        (message,) = from_rows(self.model, connection.alias, [row])
+        vars(message)["progress"] = progress and parsed(progress)
         return message
 
     def arrivals(self, after: int, *, queue: str | None = None, limit: int = 100) -> list[M]:
@@ -300,8 +299,7 @@ class FindVerbs(Verbs[M]):
         connection = self.connection
         if queue is not None:
             require_queue(connection, queue)
-        store = for_connection(connection)
-        rows = store.find.arrivals(connection, queue, after=after, limit=limit)
+        rows = self._store.find.arrivals(queue, after=after, limit=limit)
         return from_rows(self.model, self.database, rows)
 
     def data_version(self) -> int:
@@ -309,8 +307,7 @@ class FindVerbs(Verbs[M]):
         connection = self.connection
         connection.ensure_connection()
         with connection.wrap_database_errors:
-            store = for_connection(connection)
-            return store.base.data_version(connection.connection)
+            return self._store.storage.data_version()
 
 
 def _parse_position(text: str | None) -> Position:

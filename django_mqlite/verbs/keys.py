@@ -6,20 +6,24 @@ import re
 import secrets
 from collections.abc import Iterable
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from asgiref.sync import sync_to_async
 from django.db import DatabaseError
 from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..store import for_connection
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_name, checked_text
-from .support.base import M, Verbs
+from .support.base import Verbs
+from .support.decorator import async_twin, verb
+
+if TYPE_CHECKING:
+    from ..models import AccessKey
 
 logger = get_logger("django_mqlite")
 
@@ -41,17 +45,21 @@ _recorded_at: dict[tuple[str, str], int] = {}
 """The time of the last attempt to record the use of each key, even if it failed."""
 
 
+KeyT = TypeVar("KeyT", bound="AccessKey")
+
+
 class NewKey(NamedTuple):
     """A new access key and its secret, which cannot be retrieved later."""
 
-    key: Any
+    key: "AccessKey"
     secret: str
 
 
-class KeyVerbs(Verbs[M]):
+class KeyVerbs(Verbs[KeyT]):
     """Create, check and revoke access keys."""
 
     @sensitive_variables()
+    @verb
     def create_key(
         self,
         name: str,
@@ -86,12 +94,10 @@ class KeyVerbs(Verbs[M]):
             expires_in if expires_in is None else milliseconds(expires_in, "expires_in", minimum=1)
         )
         secret = f"mqk_{secrets.token_hex(32)}"
-        with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            added = store.keys.ADD_KEY.run(
-                connection,
-                name=name,
-                digest=digest_of(secret),
+        with write_transaction(self.database) as (_, now):
+            added = self._store.keys.add(
+                name,
+                digest_of(secret),
                 rights=json.dumps({right: names for right, names in rights.items() if names}),
                 expires_at=0 if lifetime is None else now + lifetime,
                 now=now,
@@ -100,8 +106,11 @@ class KeyVerbs(Verbs[M]):
             raise AccessKeyExists(name)
         return NewKey(self.get(name=name), secret)
 
+    acreate_key = async_twin(create_key)
+
     @sensitive_variables()
-    def authenticate(self, secret: str) -> M | None:
+    @verb
+    def authenticate(self, secret: str) -> KeyT | None:
         """Return the valid access key with this secret; None if there is none.
 
         A key that was read is used for two seconds without reading it again, so a revocation takes
@@ -113,19 +122,30 @@ class KeyVerbs(Verbs[M]):
         return key
 
     @sensitive_variables()
-    def find_key(self, secret: str) -> M | None:
+    async def aauthenticate(self, secret: str) -> KeyT | None:
+        """Run authenticate() from a coroutine; no frame of an error report shows the secret."""
+        return await sync_to_async(sensitive_variables()(lambda: self.authenticate(secret)))()
+
+    @sensitive_variables()
+    @verb
+    def find_key(self, secret: str) -> KeyT | None:
         """Return the same key as authenticate(), without recording its use. Reads only."""
         if not isinstance(secret, str):
             raise TypeError(f"secret must be a str, not {type(secret).__name__}")
         if not SECRET.fullmatch(secret):
             return None
         digest = digest_of(secret)
-        key: Any = cached_key(self.database, digest) or self._read(digest)
+        key = cached_key(self.database, digest) or self._read(digest)
         if key is None or not hmac.compare_digest(key.digest, digest) or key.status != "valid":
             return None
         return key
 
-    def _read(self, digest: str) -> M | None:
+    @sensitive_variables()
+    async def afind_key(self, secret: str) -> KeyT | None:
+        """Run find_key() from a coroutine; no frame of an error report shows the secret."""
+        return await sync_to_async(sensitive_variables()(lambda: self.find_key(secret)))()
+
+    def _read(self, digest: str) -> KeyT | None:
         now = timing.now_ms()
         key = self.using(self.database).filter(digest=digest).first()
         for known, (read_at, _) in _cache.copy().items():  # other threads change it
@@ -135,7 +155,8 @@ class KeyVerbs(Verbs[M]):
             _cache[self.database, digest] = (now, key)
         return key
 
-    def record_use(self, key: Any) -> None:
+    @verb
+    def record_use(self, key: "AccessKey") -> None:
         """Record the use of the key, unless it was recorded in the last minute.
 
         A failure is logged and does not matter: a request must not fail because of it.
@@ -147,28 +168,29 @@ class KeyVerbs(Verbs[M]):
         _recorded_at[self.database, key.digest] = now
         key.last_used_at = timing.moment(now)
         try:
-            with write_transaction(self.database) as (connection, now):
-                store = for_connection(connection)
-                store.keys.RECORD_USE.run(
-                    connection, digest=key.digest, interval=USE_INTERVAL_MS, now=now
-                )
+            with write_transaction(self.database) as (_, now):
+                self._store.keys.record_use(key.digest, interval=USE_INTERVAL_MS, now=now)
         except DatabaseError as error:
             logger.warning("the use of access key %s was not recorded: %s", key.name, error)
 
+    arecord_use = async_twin(record_use)
+
+    @verb
     def revoke(self, name: str) -> bool:
         """Revoke an access key permanently; return False if it was already revoked.
 
         It takes effect within 5 seconds, in every process. Raises AccessKeyNotFound.
         """
         name = checked_text(name, "name")
-        with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            revoked = store.keys.REVOKE.run(connection, name=name, now=now) > 0
+        with write_transaction(self.database) as (_, now):
+            revoked = self._store.keys.revoke(name, now=now)
             if not revoked:
-                names = [known for (known,) in store.keys.KEY_NAMES.all(connection)]
+                names = self._store.keys.names()
                 if name not in names:
                     raise AccessKeyNotFound(name, names)
         return revoked
+
+    arevoke = async_twin(revoke)
 
 
 def checked_patterns(patterns: Iterable[str], right: str) -> list[str]:

@@ -11,7 +11,7 @@ from typing import Any
 from django.core.management.color import no_style
 from django.db import connections
 
-from ..store.move import ADVANCE_IDS
+from ..store.move import without_sequence_reset
 
 
 def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
@@ -25,4 +25,4 @@ def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
 
 
 def _replace_reset(resets: list[str], execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
-    return execute(ADVANCE_IDS.sql if sql in resets else sql, *rest)
+    return execute(without_sequence_reset(sql, resets), *rest)

@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..store import for_connection
 from ..store.rows import Route
 from ..transactions import write_transaction
-from .support.any_text import retry_with_any_text
 from .support.base import get_model
 
 
@@ -33,7 +33,11 @@ class MatchCount(NamedTuple):
 
 
 def count_publishes(
-    connection: Any, routes: Iterable[Route], matching: Sequence[Iterable[str]], *, now: int
+    connection: BaseDatabaseWrapper,
+    routes: Iterable[Route],
+    matching: Sequence[Iterable[str]],
+    *,
+    now: int,
 ) -> None:
     """Count messages in the transaction that publishes them.
 
@@ -56,18 +60,16 @@ def match_counts(using: str, filters: Mapping[str, str]) -> dict[str, MatchCount
     filters = {name: filter for name, filter in filters.items() if filter}
     if not filters:
         return {}
-    store = for_connection(connections[using])
-    return _sum(store.topics.MATCH_COUNTS.all(connections[using]), filters)
+    return _sum(for_connection(connections[using]).topics.match_counts(), filters)
 
 
-@retry_with_any_text
 def merge_match_counts(using: str, *, limit: int) -> int:
     """Merge rows of counts into one; return the number of rows that this saves, at most `limit`."""
     store = for_connection(connections[using])
-    if not store.topics.MATCH_COUNTS_TO_MERGE.value(connections[using]):
+    if not store.topics.has_match_counts_to_merge():
         return 0
     with write_transaction(using) as (connection, now):
-        rows = store.topics.TAKE_MATCH_COUNTS.all(connection, limit=limit + 1)
+        rows = store.topics.take_match_counts(limit=limit + 1)
         subscriptions = get_model("Subscription").objects.using(using).exclude(filter="")
         filters = dict(subscriptions.values_list("pk", "filter"))
         if rows and filters:
@@ -76,11 +78,15 @@ def merge_match_counts(using: str, *, limit: int) -> int:
 
 
 def _insert(
-    connection: Any, counts: Mapping[str, MatchCount], filters: Mapping[str, str], *, now: int
+    connection: BaseDatabaseWrapper,
+    counts: Mapping[str, MatchCount],
+    filters: Mapping[str, str],
+    *,
+    now: int,
 ) -> None:
     document = {_label(name, filters[name]): count for name, count in counts.items() if any(count)}
-    for_connection(connection).topics.ADD_MATCH_COUNTS.run(
-        connection, id=f"{now}:{token_hex(8)}", counts=json.dumps(document), now=now
+    for_connection(connection).topics.add_match_counts(
+        f"{now}:{token_hex(8)}", json.dumps(document), now=now
     )
 
 

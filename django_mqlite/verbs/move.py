@@ -2,23 +2,15 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
 
 from django.db import DatabaseError, DataError, IntegrityError, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import MoveUnfinished
 from ..schema import check_schema, schema_differences
 from ..store import for_connection
-from ..store.move import (
-    BEGIN_MOVE,
-    CONTINUE_IDS,
-    END_MOVE,
-    LOCK_MESSAGES,
-    UNFINISHED_MOVE,
-    Row,
-    Table,
-    tables,
-)
+from ..store import move as store
+from ..store.move import Row, Table
 from ..transactions import write_transaction
 from .database_file import NotPossible
 from .workers import live_workers
@@ -35,8 +27,8 @@ class Move:
         for alias in (source, target):
             if alias not in connections:
                 raise NotPossible(f"There is no database {alias!r}: add it to DATABASES.")
-        self._source: Any = connections[source]
-        self._target: Any = connections[target]
+        self._source = connections[source]
+        self._target = connections[target]
         if (self._source.vendor, self._target.vendor) != ("sqlite", "postgresql"):
             raise NotPossible(
                 f"Cannot move from {source!r} ({self._source.display_name}) to {target!r} "
@@ -44,7 +36,7 @@ class Move:
             )
         _check_ready(self._source)
         _check_ready(self._target)
-        self._tables = tables(self._target)
+        self._tables = store.tables(self._target)
 
     def counts(self) -> dict[str, int]:
         """Return the number of rows in each table of the source."""
@@ -57,20 +49,18 @@ class Move:
         NotPossible if the target has data of its own, or cannot store a value.
         """
         with write_transaction(self._source.alias):
-            newest = UNFINISHED_MOVE.value(self._target)
+            newest = store.unfinished_move(self._target)
             if newest is None and self._first_difference() is None and self._has_same_ids:
                 return self.counts()
             self._check_target_is_unused(newest)
-            # In this order, because a sequence is not rolled back.
-            BEGIN_MOVE.run(self._target, newest=_newest_id(self._source))
-            CONTINUE_IDS.run(self._target, newest=_newest_id(self._source))
+            store.begin_move(self._target, newest=_newest_id(self._source))
             self._copy(on_progress)
             if table := self._first_difference():
                 raise NotPossible(
                     f"The copy of {table} differs from the original. Stop everything that uses "
                     f"database {self._target.alias!r}, and run the command again."
                 )
-            END_MOVE.run(self._target)
+            store.end_move(self._target)
             return self.counts()
 
     @property
@@ -110,7 +100,7 @@ class Move:
         """Write the batch in one transaction; if it is refused, halve it to find the row."""
         try:
             with transaction.atomic(self._target.alias):
-                LOCK_MESSAGES.run(self._target)
+                store.lock_all_messages(self._target)
                 self._check_target_is_unused(_newest_id(self._source))
                 table.replace_after(self._target, after, batch)
         except DatabaseError as error:
@@ -144,11 +134,11 @@ def _is_bad_value(error: DatabaseError) -> bool:
     return isinstance(error, DataError | IntegrityError) or too_large_for_an_index
 
 
-def _newest_id(connection: Any) -> int:
-    return for_connection(connection).explain.newest_id(connection)
+def _newest_id(connection: BaseDatabaseWrapper) -> int:
+    return for_connection(connection).explain.newest_id()
 
 
-def _check_ready(connection: Any) -> None:
+def _check_ready(connection: BaseDatabaseWrapper) -> None:
     alias = connection.alias
     if "mqlite_meta" not in connection.introspection.table_names():
         raise NotPossible(

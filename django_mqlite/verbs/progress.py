@@ -2,20 +2,28 @@
 
 import json
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..store import for_connection
 from ..transactions import beside_callers_transaction, would_hold_rows, write_transaction
+from ..types import Lease
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 
-def set_progress(using: str, message: Any, fraction: float, text: str) -> bool:
+def set_progress(using: str, message: "Message", fraction: float, text: str) -> bool:
     """Store the progress of a claimed message; return False if its lease is lost.
 
     On PostgreSQL it is not part of the caller's transaction, which would hold the row, so that
     nobody could renew the lease or discard the message. If that write fails, it is done later.
     """
+    lease = message.lease
+    if lease is None:
+        return False
     if would_hold_rows(using):
         try:
             with beside_callers_transaction(using):
@@ -23,42 +31,47 @@ def set_progress(using: str, message: Any, fraction: float, text: str) -> bool:
                     return True
         except Error:
             connection = connections[using]
-            return bool(for_connection(connection).settle.held(connection, [message.lease]))
+            return bool(for_connection(connection).leases.held([lease]))
         # The lease is lost, or only the caller's transaction sees it, as in a TestCase.
     with write_transaction(using) as (connection, now):
-        return _write(connection, message, (fraction, text), now=now)
+        return _write(connection, message, lease, (fraction, text), now=now)
 
 
-def write_newest_progress(using: str, messages: Sequence[Any]) -> None:
+def write_newest_progress(using: str, messages: Sequence["Message"]) -> None:
     """Write the progress that has not been written yet; skip rows that are in use."""
-    unwritten = {message.lease: message for message in messages if has_unwritten(message)}
+    unwritten = {m.lease: m for m in messages if m.lease and has_unwritten(m)}
     if not unwritten:
         return
     with write_transaction(using) as (connection, now):
-        in_use = for_connection(connection).settle.leases_in_use(connection, list(unwritten))
+        in_use = for_connection(connection).leases.leases_in_use(list(unwritten))
         for lease, message in unwritten.items():
-            if lease not in in_use:
-                _write(connection, message, message.newest_progress, now=now)
+            if lease not in in_use and message.newest_progress:
+                _write(connection, message, lease, message.newest_progress, now=now)
 
 
-def has_unwritten(message: Any) -> bool:
+def has_unwritten(message: "Message") -> bool:
     """Return whether the newest progress of the message has not been written."""
     return message.newest_progress not in (None, message.written_progress)
 
 
-def keep_newest_progress(connection: Any, message: Any, *, now: int) -> None:
+def keep_newest_progress(connection: BaseDatabaseWrapper, message: "Message", *, now: int) -> None:
     """Write the unwritten progress of a message that this transaction has just settled."""
+    if not (message.newest_progress and has_unwritten(message)):
+        return
     message.progress = _document(message.newest_progress, now)
-    for_connection(connection).settle.KEEP_PROGRESS.run(
-        connection, id=message.id, progress=json.dumps(message.progress)
-    )
+    for_connection(connection).leases.keep_progress(message.id, json.dumps(message.progress))
 
 
-def _write(connection: Any, message: Any, progress: tuple[float, str], *, now: int) -> bool:
+def _write(
+    connection: BaseDatabaseWrapper,
+    message: "Message",
+    lease: Lease,
+    progress: tuple[float, str],
+    *,
+    now: int,
+) -> bool:
     document = _document(progress, now)
-    is_held: bool = for_connection(connection).settle.set_progress(
-        connection, message.lease, json.dumps(document), now=now
-    )
+    is_held = for_connection(connection).leases.set_progress(lease, json.dumps(document), now=now)
     if is_held:  # under the lock, so that the last of two threads to write is the last to say so
         message.progress, message.written_progress = document, progress
     return is_held

@@ -2,9 +2,10 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..conf import get_settings, queue_columns, queue_config
@@ -13,14 +14,18 @@ from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..handlers import queues_of_kinds
 from ..limits import QueueLimits
 from ..store import for_connection
-from ..transactions import write_transaction, yield_to_other_writers
+from ..transactions import write_transaction
 from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, QueueStats, WorkerRecord
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_name, checked_text
 from .delivery_stats import delivery_times, periods
-from .support.base import BATCH, M, Verbs, require_queue
-from .support.references import naming_references
+from .support.base import M, Verbs, require_queue
+from .support.batches import repeat_step
+from .support.decorator import async_twin, verb
 from .workers import busy_slots, counted_deliveries, live_workers
+
+if TYPE_CHECKING:
+    from ..models import Queue
 
 KINDS = ("queue", "subscription")
 
@@ -28,6 +33,7 @@ KINDS = ("queue", "subscription")
 class QueueVerbs(Verbs[M]):
     """Create, configure, pause and count queues."""
 
+    @verb
     def create_queue(self, name: str, **options: Any) -> M:
         """Create the queue `name` with `options`, as in MQLITE['QUEUES'].
 
@@ -42,6 +48,9 @@ class QueueVerbs(Verbs[M]):
         self.declare(name, queue_config(options, f"queue {name!r}"))
         return self.get(name=name)
 
+    acreate_queue = async_twin(create_queue)
+
+    @verb
     def configure(self, name: str, **options: Any) -> M:
         """Change these options of a queue, or of a subscription's queue, and keep the others.
 
@@ -50,14 +59,16 @@ class QueueVerbs(Verbs[M]):
         name = checked_text(name, "name")
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            store.queues.lock_configuration(connection)
-            config = store.queues.queue_config(connection, name)
+            self._store.queues.lock_configuration()
+            config = self._store.queues.queue_config(name)
             if config is None:
-                raise QueueNotFound(name, store.queues.queue_names(connection))
+                raise QueueNotFound(name, self._store.queues.queue_names())
             _declare(connection, name, replace(config, **columns), now=now)
         return self.get(name=name)
 
+    aconfigure = async_twin(configure)
+
+    @verb
     def create_or_configure(self, name: str, *, kind: str = "queue", **options: Any) -> M:
         """Create the queue `name` with `options`, or update them if it exists.
 
@@ -72,14 +83,15 @@ class QueueVerbs(Verbs[M]):
             raise ValueError(f"kind must be one of {', '.join(KINDS)}, not {safe_repr(kind)}")
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            store.queues.lock_configuration(connection)
+            self._store.queues.lock_configuration()
             _check_owner(connection, name, kind)
-            config = store.queues.queue_config(connection, name) or QueueConfig(kind=kind)
+            config = self._store.queues.queue_config(name) or QueueConfig(kind=kind)
             _declare(connection, name, replace(config, **columns), now=now)
         return self.get(name=name)
 
-    @naming_references
+    acreate_or_configure = async_twin(create_or_configure)
+
+    @verb(deletes=True)
     def delete_queue(self, name: str, *, everything: bool = False) -> bool:
         """Delete a queue and its completed messages; return False if it does not exist.
 
@@ -95,10 +107,11 @@ class QueueVerbs(Verbs[M]):
         name = checked_text(name, "name")
         delete_messages(self.database, name, kind="queue", keep_work=not everything)
         with write_transaction(self.database) as (connection, _):
-            store = for_connection(connection)
-            store.queues.lock_queue(connection, name)
+            self._store.queues.lock_queue(name)
             _check_without_work(connection, name, everything)
-            return store.queues.DELETE_QUEUE.run(connection, name=name, kind="queue") > 0
+            return self._store.queues.delete_queue(name, kind="queue")
+
+    adelete_queue = async_twin(delete_queue)
 
     def check_deletable(self, name: str, *, everything: bool = False) -> None:
         """Raise QueueNotDeletable if delete_queue() would. Reads only."""
@@ -116,71 +129,76 @@ class QueueVerbs(Verbs[M]):
                 "first",
             )
         connection = self.connection
-        store = for_connection(connection)
-        if store.topics.NAME_OWNER.value(connection, name=name) == "a subscription":
+        if self._store.topics.name_owner(name) == "a subscription":
             raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
         _check_without_work(connection, name, everything)
 
+    @verb
     def sync(self) -> list[str]:
         """Apply the queues declared in settings to the database; return the changed names.
 
         Queues named in a tasks backend in TASKS are created with default options if they do not
         exist. Queues that are no longer declared are kept, with their messages.
         """
-        store = for_connection(self.connection)
-        with write_transaction(self.database) as (connection, now):
-            store.base.write_schema_token(connection, now=now)
+        with write_transaction(self.database) as (_, now):
+            self._store.schema.write_schema_token(now=now)
         declared = get_settings().queues
-        existing = store.queues.queue_names(self.connection)
+        existing = self._store.queues.queue_names()
         missing = queues_of_kinds() - declared.keys() - set(existing)
         configs = {**declared, **{name: QueueConfig() for name in sorted(missing)}}
         return [name for name, config in configs.items() if self.declare(name, config)]
+
+    async_ = async_twin(sync)
 
     def declare(self, name: str, config: QueueConfig) -> bool:
         """Create the queue or change its row to `config`; return whether anything was written."""
         name = checked_name(name)
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            if store.queues.queue_config(connection, name) == config:
+            if self._store.queues.queue_config(name) == config:
                 return False  # without the lock, which waits for other changes
-            store.queues.lock_configuration(connection)
+            self._store.queues.lock_configuration()
             _check_owner(connection, name, config.kind)
             return _declare(connection, name, config, now=now)
 
-    def set_paused(self, queue: Any, paused: bool) -> bool:
+    def set_paused(self, queue: "Queue", paused: bool) -> bool:
         """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
         name = checked_text(queue.pk, "name")
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            changed = store.queues.PAUSE_QUEUE.run(connection, name=name, paused=paused, now=now)
+            changed = self._store.queues.set_paused(name, paused=paused, now=now)
             if not changed:
                 require_queue(connection, name)
             ring_after_commit(self.connection)
         queue.paused = paused
-        return changed > 0
+        return changed
 
+    @verb
     def limits(self, name: str) -> QueueLimits:
         """Return the queue's limits and their current use. Raises QueueNotFound."""
         name = checked_text(name, "name")
-        store = for_connection(self.connection)
-        limits = store.limits.limits_of(self.connection, [name], now=timing.now_ms())
+        limits = self._store.limits.limits_of([name], now=timing.now_ms())
         if name not in limits:
-            raise QueueNotFound(name, store.queues.queue_names(self.connection))
+            raise QueueNotFound(name, self._store.queues.queue_names())
         return limits[name]
 
+    alimits = async_twin(limits)
+
+    @verb
     def stats(self) -> list[QueueStats]:
         """Return the number of messages per state for every queue, sorted by queue name."""
-        store = for_connection(self.connection)
-        return store.queues.queue_stats(self.connection, now=timing.now_ms())
+        return self._store.queues.queue_stats(now=timing.now_ms())
 
+    astats = async_twin(stats)
+
+    @verb
     def stats_of(self, name: str) -> QueueStats:
         """Return the number of messages per state for one queue. Raises QueueNotFound."""
         name = checked_text(name, "name")
-        store = for_connection(self.connection)
-        stats = store.queues.stats_of(self.connection, name, now=timing.now_ms())
+        stats = self._store.queues.stats_of(name, now=timing.now_ms())
         if stats is None:
-            raise QueueNotFound(name, store.queues.queue_names(self.connection))
+            raise QueueNotFound(name, self._store.queues.queue_names())
         return stats
+
+    astats_of = async_twin(stats_of)
 
     def oldest_enqueued_at(self, name: str) -> int | None:
         """Return when the oldest active or locked message of a queue was enqueued.
@@ -188,10 +206,9 @@ class QueueVerbs(Verbs[M]):
         The time is in epoch milliseconds, None if there is no such message.
         """
         name = checked_text(name, "name")
-        store = for_connection(self.connection)
-        at: int | None = store.queues.OLDEST_ENQUEUED_AT.value(self.connection, queue=name)
-        return at
+        return self._store.queues.oldest_enqueued_at(name)
 
+    @verb
     def overview(
         self, workers: Sequence[WorkerRecord] | None = None, *, queue: str | None = None
     ) -> list[QueueOverview]:
@@ -231,28 +248,30 @@ class QueueVerbs(Verbs[M]):
             )
         return overviews
 
+    aoverview = async_twin(overview)
+
     def _blocking_heads(self, all_stats: list[QueueStats]) -> dict[int, BlockingHead]:
         ids = [stats.oldest_blocked for stats in all_stats if stats.oldest_blocked is not None]
-        store = for_connection(self.connection)
-        return store.queues.blocking_heads(self.connection, ids) if ids else {}
+        return self._store.queues.blocking_heads(ids) if ids else {}
 
+    @verb
     def named(self, name: str) -> M:
         """Return the queue with this name. Raises QueueNotFound, which suggests a similar name."""
         name = checked_text(name, "name")
         require_queue(self.connection, name)
         return self.get(name=name)
 
+    anamed = async_twin(named)
 
-def _check_owner(connection: Any, name: str, kind: str) -> None:
-    store = for_connection(connection)
-    owner = store.topics.NAME_OWNER.value(connection, name=name)
+
+def _check_owner(connection: BaseDatabaseWrapper, name: str, kind: str) -> None:
+    owner = for_connection(connection).topics.name_owner(name)
     if owner not in (None, f"a {kind}"):
         raise NameConflict(name, owner)
 
 
-def _check_without_work(connection: Any, name: str, everything: bool) -> None:
-    store = for_connection(connection)
-    if not everything and store.queues.HAS_WORK.value(connection, queue=name):
+def _check_without_work(connection: BaseDatabaseWrapper, name: str, everything: bool) -> None:
+    if not everything and for_connection(connection).queues.has_work(name):
         raise QueueNotDeletable(
             name, "it has unfinished messages or dead letters, which only `everything` deletes"
         )
@@ -263,29 +282,30 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
 
     A queue that is subscribed to a topic is not touched.
     """
-    deleted = BATCH
-    while deleted == BATCH:
-        with yield_to_other_writers(using), write_transaction(using) as (connection, _):
+
+    def step(size: int, done: int) -> tuple[int, int]:
+        with write_transaction(using) as (connection, _):
             store = for_connection(connection)
-            config = store.queues.queue_config(connection, name)
-            if config is None or config.kind != kind:
-                return
-            if store.topics.SUBSCRIPTION_TOPIC.value(connection, subscription=name) is not None:
-                return
+            config = store.queues.queue_config(name)
+            if config is None or config.kind != kind or store.topics.topic_of(name) is not None:
+                return 0, 0
             if keep_work:
-                store.queues.lock_queue(connection, name)
-            if keep_work and store.queues.HAS_WORK.value(connection, queue=name):
-                return
-            deleted = store.queues.empty_queue(connection, name, limit=BATCH)
+                store.queues.lock_queue(name)
+            if keep_work and store.queues.has_work(name):
+                return 0, 0
+            deleted = store.queues.empty_queue(name, limit=size)
+        return deleted, deleted
+
+    repeat_step(using, step)
 
 
-def _declare(connection: Any, name: str, config: QueueConfig, *, now: int) -> bool:
+def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int) -> bool:
     """Write the queue's row, unless it has messages that rely on another ordering mode."""
     store = for_connection(connection)
-    current = store.queues.queue_config(connection, name)
+    current = store.queues.queue_config(name)
     if current is not None and _sender_rules(current) != _sender_rules(config):
-        store.queues.lock_queue(connection, name)
-    ordered = store.queues.ORDERED_MESSAGES.one(connection, name=name)
+        store.queues.lock_queue(name)
+    ordered = store.queues.ordering(name)
     if ordered is not None:
         mode, has_messages = ordered
         strict = OrderingMode.STRICT_FIFO
@@ -295,7 +315,7 @@ def _declare(connection: Any, name: str, config: QueueConfig, *, now: int) -> bo
                 f"{config.ordering_mode} when it is empty."
             )
         _keep_tokens(connection, name, config, now=now)
-    is_written = store.queues.declare_queue(connection, name, config, now=now)
+    is_written = store.queues.declare_queue(name, config, now=now)
     if is_written:
         ring_after_commit(connection)
     return is_written
@@ -306,12 +326,14 @@ def _sender_rules(config: QueueConfig) -> tuple[str, bool]:
     return config.ordering_mode, config.dedup_window_ms > 0
 
 
-def _keep_tokens(connection: Any, name: str, config: QueueConfig, *, now: int) -> None:
+def _keep_tokens(
+    connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int
+) -> None:
     """Keep the tokens of a rate that changes, at most the new count. A first rate starts full."""
     store = for_connection(connection)
-    limits = store.limits.limits_for_claim(connection, name, now=now)  # waits for claims
+    limits = store.limits.limits_for_claim(name, now=now)  # waits for claims
     bucket = limits.bucket if limits else None
     if bucket is None or bucket.rate == config.rate:
         return
     rate = config.rate
-    store.limits.write_bucket(connection, name, None if rate is None else bucket.with_rate(rate))
+    store.limits.write_bucket(name, None if rate is None else bucket.with_rate(rate))

@@ -6,12 +6,13 @@ Running totals would need triggers, and transactions on PostgreSQL would wait to
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..conf import get_settings
 from ..store import for_connection
-from ..store.rows import Bounds, Death
+from ..store.rows import Bounds, Finish
 from ..store.rules import BATCH_BYTES
 
 STEP = 1_000
@@ -26,21 +27,21 @@ class _Count:
     """A count of a queue's dead letters, from the newest to the first that exceeds a limit."""
 
     bounds: Bounds
-    position: Death = field(default_factory=Death)
+    position: Finish = field(default_factory=Finish)
     letters: int = 0
     size: int = 0
     ended_at: int | None = None
     batches_left: int = 0
     """Steps in which dead letters up to `position` may be deleted without a new count."""
 
-    def advance(self, connection: Any, *, now: int, limit: int) -> int:
+    def advance(self, connection: BaseDatabaseWrapper, *, now: int, limit: int) -> int:
         """Count at most `limit` more dead letters; return the number that were read."""
         queue, _, max_count, max_bytes = self.bounds
         at, id = self.position
         if max_count > 0:
             limit = min(limit, max_count - self.letters + 1)
-        rows = for_connection(connection).retention.SIZES_BEFORE.all(
-            connection, queue=queue, at=at, id=id, with_sizes=max_bytes > 0, limit=limit
+        rows = for_connection(connection).retention.sizes_before(
+            queue, self.position, with_sizes=max_bytes > 0, limit=limit
         )
         for at, id, size in rows:  # noqa: B007 - the last position is kept
             self.letters += 1
@@ -48,7 +49,7 @@ class _Count:
             if 0 < max_count < self.letters or 0 < max_bytes < self.size:
                 self.batches_left = max(1, self.letters // STEP)
                 break
-        self.position = Death(at, id)
+        self.position = Finish(at, id)
         if self.batches_left or len(rows) < limit:
             self.ended_at = now
         return len(rows)
@@ -77,7 +78,9 @@ class Retention:
     def _is_counting(self) -> bool:
         return any(count.ended_at is None for count in self._counts.values())
 
-    def step(self, connection: Any, delete: Callable[[list[int]], int], *, limit: int) -> int:
+    def step(
+        self, connection: BaseDatabaseWrapper, delete: Callable[[list[int]], int], *, limit: int
+    ) -> int:
         """Count further, and call `delete` with at most `limit` ids; return its result."""
         now = timing.now_ms()
         self._stuck = {queue: at for queue, at in self._stuck.items() if 0 <= now - at < PAUSE_MS}
@@ -104,7 +107,7 @@ class Retention:
             elif count.batches_left:
                 count.batches_left -= 1
 
-    def _advance_counts(self, connection: Any, now: int) -> None:
+    def _advance_counts(self, connection: BaseDatabaseWrapper, now: int) -> None:
         left = STEP
         for count in self._counts.values():
             if count.ended_at is None and left > 0:
@@ -124,20 +127,20 @@ class Retention:
         }
 
     def _next_batch(
-        self, connection: Any, all_bounds: list[Bounds], *, now: int, limit: int
+        self, connection: BaseDatabaseWrapper, all_bounds: list[Bounds], *, now: int, limit: int
     ) -> tuple[list[int], Bounds | None]:
         """Return the ids to delete, and the limits of the queue that filled the batch, if any."""
         ids: list[int] = []
         size = 0
         for bounds in all_bounds:
             count = self._counts.get(bounds)
-            cutoffs = [Death(at=now - bounds.max_age_ms)] if bounds.max_age_ms > 0 else []
+            cutoffs = [Finish(at=now - bounds.max_age_ms)] if bounds.max_age_ms > 0 else []
             if count and count.batches_left:
                 cutoffs.append(count.position)
             if not cutoffs:
                 continue
             for id, body_size in for_connection(connection).retention.dead_letters_until(
-                connection, bounds.queue, max(cutoffs), limit=limit - len(ids)
+                bounds.queue, max(cutoffs), limit=limit - len(ids)
             ):
                 ids.append(id)
                 size += body_size
@@ -148,7 +151,7 @@ class Retention:
         return ids, None
 
 
-def _bounds_of_queues(connection: Any) -> list[Bounds]:
+def _bounds_of_queues(connection: BaseDatabaseWrapper) -> list[Bounds]:
     """Return the limits of each queue that has dead letters; 0 or less is no limit."""
     settings = get_settings()
     return [
@@ -158,5 +161,5 @@ def _bounds_of_queues(connection: Any) -> list[Bounds]:
             max_count=own.max_count or settings.dlq_max_count,
             max_bytes=own.max_bytes or settings.dlq_max_bytes,
         )
-        for own in for_connection(connection).retention.dead_letter_bounds(connection)
+        for own in for_connection(connection).retention.dead_letter_bounds()
     ]

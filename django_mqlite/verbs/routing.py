@@ -7,6 +7,7 @@ from time import thread_time
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..formatting import printable
 from ..store import for_connection
@@ -18,9 +19,9 @@ from .topic_filters import BODY_VARIABLES, FilterVariables, evaluate
 logger = logging.getLogger("django_mqlite")
 
 
-def routes_of(connection: Any, topic: str) -> list[Route]:
+def routes_of(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
     """Return the subscriptions of the topic, sorted by name."""
-    routes: list[Route] = for_connection(connection).topics.routes(connection, topic)
+    routes: list[Route] = for_connection(connection).topics.routes(topic)
     return routes
 
 

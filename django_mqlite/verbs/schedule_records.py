@@ -8,9 +8,9 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, fields, replace
-from typing import Any
 
 from django.db import OperationalError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..exceptions import MqliteError
@@ -72,13 +72,13 @@ def stored_schedules(using: str) -> StoredSchedules:
     """Return all records and copies, from one statement."""
     connection = connections[using]
     rows: dict[bool, dict[str, ScheduleRecord | None]] = {False: {}, True: {}}
-    for is_copy, name, text in for_connection(connection).schedules.SCHEDULE_ROWS.all(connection):
+    for is_copy, name, text in for_connection(connection).schedules.rows():
         rows[bool(is_copy)][name] = parse_record(text)
     return StoredSchedules(records=rows[False], copies=rows[True])
 
 
 @contextmanager
-def impatient_transaction(using: str) -> Iterator[tuple[Any, int]]:
+def impatient_transaction(using: str) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
     """Open a write transaction that raises ScheduleHeld instead of waiting for another one.
 
     The loop that dispatches also claims and settles. On SQLite, there is only the write lock, for
@@ -88,7 +88,7 @@ def impatient_transaction(using: str) -> Iterator[tuple[Any, int]]:
     try:
         with write_transaction(using) as (connection, now):
             if is_outermost:  # the limit would last until the end of the caller's transaction
-                for_connection(connection).schedules.limit_lock_waits(connection)
+                for_connection(connection).schedules.limit_lock_waits()
             yield connection, now
     except OperationalError as error:
         if is_lock_timeout(error) or isinstance(error, TransactionConflict):
@@ -116,11 +116,11 @@ def sync_schedules(
                 _start(connection, schedules[name], resume=resume, now=now)
             else:
                 _copy(connection, name, now=now)
-                for_connection(connection).schedules.DELETE_SCHEDULE.run(connection, name=name)
+                for_connection(connection).schedules.delete_record(name)
     return stored_schedules(using) if names else stored
 
 
-def _start(connection: Any, schedule: Schedule, *, resume: bool, now: int) -> None:
+def _start(connection: BaseDatabaseWrapper, schedule: Schedule, *, resume: bool, now: int) -> None:
     before, record = read_record(connection, schedule, now=now, resume=resume)
     if record.definition != schedule.ticks.text:
         record = _with_ticks(record, schedule, position=record.position if resume else now)
@@ -147,18 +147,18 @@ def update_copies(using: str, stored: StoredSchedules) -> None:
             impatient_transaction(using) as (connection, now),
         ):
             if name in expired:
-                for_connection(connection).schedules.DELETE_COPY.run(connection, name=name)
+                for_connection(connection).schedules.delete_copy(name)
             _copy(connection, name, now=now)
 
 
-def _copy(connection: Any, name: str, *, now: int) -> None:
-    before = for_connection(connection).schedules.SCHEDULE_RECORD.value(connection, name=name)
+def _copy(connection: BaseDatabaseWrapper, name: str, *, now: int) -> None:
+    before = for_connection(connection).schedules.record(name)
     if record := parse_record(before):
         store_record(connection, name, before, record, now=now)
 
 
 def read_record(
-    connection: Any, schedule: Schedule, *, now: int, resume: bool = False
+    connection: BaseDatabaseWrapper, schedule: Schedule, *, now: int, resume: bool = False
 ) -> tuple[str | None, ScheduleRecord]:
     """Return the stored text and its record, which may have other ticks than the schedule.
 
@@ -166,12 +166,12 @@ def read_record(
     write transaction, because a record that another program has damaged is deleted.
     """
     store = for_connection(connection)
-    text = store.schedules.SCHEDULE_RECORD.value(connection, name=schedule.name)
+    text = store.schedules.record(schedule.name)
     if record := parse_record(text):
         return text, record
     if text is not None:
-        store.schedules.DELETE_SCHEDULE.run(connection, name=schedule.name)
-    copy = parse_record(store.schedules.SCHEDULE_COPY.value(connection, name=schedule.name))
+        store.schedules.delete_record(schedule.name)
+    copy = parse_record(store.schedules.copy(schedule.name))
     if copy is None:
         return None, ScheduleRecord(definition=schedule.ticks.text, position=now)
     return None, _with_ticks(copy, schedule, position=copy.position if resume else now)
@@ -182,12 +182,17 @@ def _with_ticks(record: ScheduleRecord, schedule: Schedule, *, position: int) ->
 
 
 def store_record(
-    connection: Any, name: str, before: str | None, record: ScheduleRecord, *, now: int
+    connection: BaseDatabaseWrapper,
+    name: str,
+    before: str | None,
+    record: ScheduleRecord,
+    *,
+    now: int,
 ) -> None:
     """Store the record and its copy; raise AnotherProcessWasFaster unless `before` is stored."""
     text = json.dumps(asdict(record))
     store = for_connection(connection)
-    if not store.schedules.replace_record(connection, name, before=before, record=text, now=now):
+    if not store.schedules.replace_record(name, before=before, record=text, now=now):
         raise AnotherProcessWasFaster(f"The record of schedule {name!r} has changed.")
 
 

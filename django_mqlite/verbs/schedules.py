@@ -8,6 +8,7 @@ from typing import Any
 from uuid import uuid4
 
 from django.db import InterfaceError, OperationalError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..exceptions import ScheduleNotFound
@@ -32,8 +33,8 @@ from .schedule_records import (
     store_record,
     stored_schedules,
 )
-from .support.async_twins import async_twin, has_async_twin
 from .support.base import M, Verbs, get_model
+from .support.decorator import async_twin, verb
 from .workers import registered_workers
 
 logger = get_logger("django_mqlite")
@@ -77,9 +78,7 @@ def dispatch_due(using: str, schedule: Schedule) -> int | None:
 
 def _dispatch(using: str, schedule: Schedule) -> int | None:
     store = for_connection(connections[using])
-    record = parse_record(
-        store.schedules.SCHEDULE_RECORD.value(connections[using], name=schedule.name)
-    )
+    record = parse_record(store.schedules.record(schedule.name))
     if record is None or record.definition != schedule.ticks.text:
         return None  # removed or changed by a process that was started later
     if record.paused:
@@ -88,7 +87,7 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
     if due is None or due > timing.now_ms():
         return due
     with impatient_transaction(using) as (connection, now):
-        before = store.schedules.SCHEDULE_RECORD.value(connection, name=schedule.name)
+        before = store.schedules.record(schedule.name)
         record = parse_record(before)
         if record is None or record.definition != schedule.ticks.text or record.paused:
             return now  # changed since it was read: read it again
@@ -103,7 +102,12 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
 
 
 def _enqueue_tick(
-    connection: Any, schedule: Schedule, record: ScheduleRecord, tick: int, *, now: int
+    connection: BaseDatabaseWrapper,
+    schedule: Schedule,
+    record: ScheduleRecord,
+    tick: int,
+    *,
+    now: int,
 ) -> ScheduleRecord:
     """Enqueue the message of a tick, unless it would overlap; return the new record."""
     if schedule.overlap == "skip" and _unfinished_state(connection, record) is not None:
@@ -128,12 +132,11 @@ def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") 
     return messages.enqueue(schedule.queue, schedule.data, **options)
 
 
-def _unfinished_state(connection: Any, record: ScheduleRecord) -> str | None:
+def _unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) -> str | None:
     """Return the state of the previous message if it is unfinished."""
     if not record.last_id:
         return None
-    store = for_connection(connection)
-    state: str | None = store.schedules.UNFINISHED_STATE.value(connection, id=record.last_id)
+    state: str | None = for_connection(connection).schedules.unfinished_state(record.last_id)
     return state
 
 
@@ -144,8 +147,7 @@ def _error_text(error: Exception) -> str:
 
 def _record_error(using: str, schedule: Schedule, error: str) -> None:
     with impatient_transaction(using) as (connection, now):
-        store = for_connection(connection)
-        before = store.schedules.SCHEDULE_RECORD.value(connection, name=schedule.name)
+        before = for_connection(connection).schedules.record(schedule.name)
         record = parse_record(before)
         if record is None or record.error == error:
             return
@@ -158,7 +160,7 @@ def _record_error(using: str, schedule: Schedule, error: str) -> None:
 class ScheduleVerbs(Verbs[M]):
     """List, pause, resume and run the project's recurring schedules."""
 
-    @has_async_twin
+    @verb
     def statuses(self) -> list[ScheduleStatus]:
         """Return the status of every schedule, sorted by name. Reads only.
 
@@ -171,7 +173,7 @@ class ScheduleVerbs(Verbs[M]):
 
     astatuses = async_twin(statuses)
 
-    @has_async_twin
+    @verb
     def status(self, name: str) -> ScheduleStatus:
         """Return a schedule's status. Raises ScheduleNotFound, which suggests a similar name."""
         schedule = self._named(name)
@@ -180,7 +182,7 @@ class ScheduleVerbs(Verbs[M]):
 
     astatus = async_twin(status)
 
-    @has_async_twin
+    @verb
     def pause(self, name: str) -> bool:
         """Stop the schedule until resume(); return False if it is already paused.
 
@@ -190,7 +192,7 @@ class ScheduleVerbs(Verbs[M]):
 
     apause = async_twin(pause)
 
-    @has_async_twin
+    @verb
     def resume(self, name: str) -> bool:
         """Resume the schedule from its next tick; return False if the schedule is not paused."""
         return self._set_paused(name, False)
@@ -208,7 +210,7 @@ class ScheduleVerbs(Verbs[M]):
             store_record(connection, name, before, record, now=now)
         return True
 
-    @has_async_twin
+    @verb
     def run_now(self, name: str) -> Any:
         """Enqueue the schedule's message now, and return it; the next tick does not change.
 

@@ -1,14 +1,14 @@
-"""Settle and renew leases."""
+"""Settle deliveries: complete, abandon, reject and defer."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from random import random
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
-from django.db import Error
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
 from ..doorbell import ring_after_commit
@@ -16,31 +16,29 @@ from ..exceptions import Retry
 from ..signals import send_after_commit
 from ..store import for_connection
 from ..store.rows import SettleResult
-from ..timing import MAX_DURATION_MS, Duration, epoch_ms, moment
+from ..timing import epoch_ms, moment
 from ..transactions import (
     after_commit,
-    beside_callers_transaction,
-    retry_conflicts,
     would_hold_rows,
     write_transaction,
 )
 from ..types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails, describe_error, details_json, is_error
-from ..utils.foreign_code import safe_repr
-from ..utils.validation import checked_integer
+from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
-from .progress import has_unwritten, keep_newest_progress, set_progress
-from .support.any_text import retry_with_any_text
-from .support.async_twins import async_twin, has_async_twin
-from .support.base import M, Verbs, get_model, lock_ms
-from .support.references import naming_references
+from .progress import keep_newest_progress
+from .support.base import MessageT, get_model
+from .support.decorator import async_twin, verb
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 
 @dataclass(slots=True)  # frozen or keyword-only instances are slower to create
 class Settlement:
     """A delivery and its outcome."""
 
-    message: Any
+    message: "Message"
     outcome: Outcome
     error: BaseException | str | None = None
     details: ErrorDetails | None = None
@@ -60,7 +58,7 @@ class Settlement:
 
 @dataclass(slots=True, kw_only=True)
 class LeasedMessage:
-    """A message of which the caller has only the lease, with the facts for its signals."""
+    """A stand-in for a message of which the caller has only the lease, with what a settle uses."""
 
     lease: Lease
     line: str | None = None
@@ -85,10 +83,9 @@ class LeasedMessage:
         return self.lease.queue
 
 
-def _leased_messages(connection: Any, leases: Sequence[Lease]) -> list[LeasedMessage]:
+def _leased_messages(connection: BaseDatabaseWrapper, leases: Sequence[Lease]) -> list["Message"]:
     """Return the messages of the leases; of a lease that was settled or lost, only the lease."""
-    store = for_connection(connection)
-    rows = store.settle.held(connection, leases)
+    rows = for_connection(connection).leases.held(leases)
     messages = []
     for lease in leases:
         message = LeasedMessage(lease=lease)
@@ -100,10 +97,12 @@ def _leased_messages(connection: Any, leases: Sequence[Lease]) -> list[LeasedMes
             message.content_type, message.delivery_count = row.content_type, row.delivery_count
             message.locked_at = moment(row.locked_at)
         messages.append(message)
-    return messages
+    return cast("list[Message]", messages)
 
 
-def settle(connection: Any, settlements: Sequence[Settlement], *, now: int) -> list[bool]:
+def settle(
+    connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], *, now: int
+) -> list[bool]:
     """Settle each delivery by its outcome; return for each whether its lease was still held.
 
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
@@ -117,9 +116,7 @@ def settle(connection: Any, settlements: Sequence[Settlement], *, now: int) -> l
             completions[lease] = settlement
         makes_room = makes_room or message.line is not None or message.in_flight_limited
     if len(settlements) > max(1, len(completions)):  # several statements follow
-        for_connection(connection).settle.lock_batch(
-            connection, [s.message.id for s in settlements]
-        )
+        for_connection(connection).settle.lock_batch([s.message.id for s in settlements])
     completed = _complete(connection, completions, now=now) if completions else {}
     if len(completed) == len(settlements):
         held = [True] * len(settlements)
@@ -140,7 +137,7 @@ POSTPONED_LEASE_MS = 5_000
 
 
 def settle_or_postpone(
-    connection: Any, settlements: Sequence[Settlement], *, now: int
+    connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], *, now: int
 ) -> Sequence[bool | None]:
     """Settle as settle() does, but do not wait for a long transaction that holds a line or a row.
 
@@ -148,38 +145,28 @@ def settle_or_postpone(
     """
     store = for_connection(connection)
     in_lines = [s.message.id for s in settlements if s.message.line is not None]
-    in_use = store.settle.lines_in_use(connection, in_lines) if in_lines else set()
-    checked = [
-        s.message.lease for s in settlements if s.skips_row_in_use and s.message.id not in in_use
-    ]
+    in_use = store.lines.lines_in_use(in_lines) if in_lines else set()
+    checked = _leases(s for s in settlements if s.skips_row_in_use and s.message.id not in in_use)
     if checked:
-        held_rows = store.settle.leases_in_use(connection, checked, to_delete=True)
+        held_rows = store.leases.leases_in_use(checked, to_delete=True)
         in_use |= {lease.id for lease in held_rows}
     if not in_use:
         return settle(connection, settlements, now=now)
-    leases = [s.message.lease for s in settlements if s.message.id in in_use]
-    _renew_free(connection, leases, now=now, lock_duration=None, at_least=POSTPONED_LEASE_MS)
+    leases = _leases(s for s in settlements if s.message.id in in_use)
+    renew_free(connection, leases, now=now, lock_duration=None, at_least=POSTPONED_LEASE_MS)
     held = iter(settle(connection, [s for s in settlements if s.message.id not in in_use], now=now))
     return [None if s.message.id in in_use else next(held) for s in settlements]
 
 
-def _renew_free(
-    connection: Any, leases: Sequence[Lease], *, now: int, **durations: int | None
-) -> dict[Lease, int]:
-    """Renew the leases whose rows are not in use; return the deadlines of all that are held."""
-    store = for_connection(connection)
-    in_use = store.settle.leases_in_use(connection, leases)
-    free = [lease for lease in leases if lease not in in_use]
-    renewed: dict[Lease, int] = store.settle.renew(connection, free, now=now, **durations)
-    return renewed | {lease: until for lease, until in in_use.items() if until > now}
+def _leases(settlements: Iterable[Settlement]) -> list[Lease]:
+    return [lease for settlement in settlements if (lease := settlement.message.lease)]
 
 
 def _complete(
-    connection: Any, settlements: Mapping[Lease, Settlement], *, now: int
+    connection: BaseDatabaseWrapper, settlements: Mapping[Lease, Settlement], *, now: int
 ) -> dict[Lease, SettleResult]:
     completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
-    store = for_connection(connection)
-    results = store.settle.complete(connection, completions, now=now)
+    results = for_connection(connection).settle.complete(completions, now=now)
     using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
     has_listeners = bool(signals.message_completed.receivers)
     for lease, result in results.items():
@@ -187,7 +174,7 @@ def _complete(
             continue
         message = settlements[lease].message
         message.state, message.finished_at = state, finished_at
-        if message.newest_progress and has_unwritten(message):
+        if message.newest_progress:
             keep_newest_progress(connection, message, now=now)
         if has_listeners:
             send_after_commit(
@@ -202,14 +189,15 @@ def _complete(
     return results
 
 
-def _settle_one(connection: Any, settlement: Settlement, lease: Lease, *, now: int) -> bool:
+def _settle_one(
+    connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
+) -> bool:
     result = _settle_in_store(connection, settlement, lease, now=now)
     if result is None or result.repeated:
         return result is not None
     message = settlement.message
     message.state = result.state
-    if has_unwritten(message):
-        keep_newest_progress(connection, message, now=now)
+    keep_newest_progress(connection, message, now=now)
     send = partial(
         send_after_commit,
         connection.alias,
@@ -238,7 +226,7 @@ def _settle_one(connection: Any, settlement: Settlement, lease: Lease, *, now: i
     return True
 
 
-def _sender(message: Any) -> type[Any]:
+def _sender(message: object) -> type[Any]:
     return get_model("Message") if isinstance(message, LeasedMessage) else type(message)
 
 
@@ -248,22 +236,17 @@ def _is_requested(error: object) -> bool:
 
 
 def _settle_in_store(
-    connection: Any, settlement: Settlement, lease: Lease, *, now: int
+    connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
 ) -> SettleResult | None:
     error = _error_document(settlement, now)
     store = for_connection(connection)
     match settlement.outcome:
         case Abandonment(delay_ms=int(delay), counts=False):
-            return store.settle.retry_uncounted(
-                connection, lease, now=now, delay=delay, error=error
-            )
+            return store.settle.retry_uncounted(lease, now=now, delay=delay, error=error)
         case Abandonment(delay_ms=delay):
-            return store.settle.abandon(
-                connection, lease, now=now, delay=delay, chance=random(), error=error
-            )
+            return store.settle.abandon(lease, now=now, delay=delay, chance=random(), error=error)
         case Rejection(reason=reason, description=description):
             return store.settle.reject(
-                connection,
                 lease,
                 now=now,
                 reason=reason,
@@ -271,7 +254,7 @@ def _settle_in_store(
                 error=error,
             )
         case Deferral():
-            return store.settle.defer(connection, lease, now=now)
+            return store.settle.defer(lease, now=now)
         case Completion():
             raise AssertionError("completions are settled as a batch")
 
@@ -295,18 +278,12 @@ def _description(settlement: Settlement) -> str:
     return (settlement.details.short if settlement.details else "") or "no reason given"
 
 
-def _refuse_iterator(values: object, name: str) -> None:
-    if isinstance(values, Iterator):  # it would be empty when it is read again
-        raise TypeError(f"{name} must be a list, not {safe_repr(values)}")
+class SettleVerbs(LeaseVerbs[MessageT]):
+    """Settle deliveries: complete, abandon, reject and defer."""
 
-
-class SettleVerbs(Verbs[M]):
-    """Settle and renew leases."""
-
-    @naming_references
-    @retry_conflicts
+    @verb(retries=True, deletes=True)
     def settle(
-        self, message: Any, outcome: Outcome, *, error: BaseException | str | None = None
+        self, message: "Message", outcome: Outcome, *, error: BaseException | str | None = None
     ) -> bool:
         """Settle the message's lease by `outcome`; return False and write nothing if it is lost."""
         settlement = Settlement(message=message, outcome=outcome, error=error)
@@ -323,15 +300,13 @@ class SettleVerbs(Verbs[M]):
         """
         return self.settle_each([(lease, outcome, None) for lease in leases])
 
-    @naming_references
-    @retry_with_any_text
-    @retry_conflicts
+    @verb(retries=True, deletes=True)
     def settle_each(self, deliveries: Sequence[tuple[Lease, Outcome, str | None]]) -> list[bool]:
         """Settle each lease by its own outcome, with an error to record; all in one transaction.
 
         Returns the same as settle_leases().
         """
-        _refuse_iterator(deliveries, "deliveries")
+        refuse_iterator(deliveries, "deliveries")
         with write_transaction(self.database) as (connection, now):
             messages = _leased_messages(connection, [lease for lease, _, _ in deliveries])
             settlements = [
@@ -340,10 +315,8 @@ class SettleVerbs(Verbs[M]):
             ]
             return settle(connection, settlements, now=now)
 
-    @has_async_twin
-    @naming_references
-    @retry_conflicts
-    def complete_many(self, messages: Sequence[Any]) -> list[bool]:
+    @verb(retries=True, deletes=True)
+    def complete_many(self, messages: Sequence["Message"]) -> list[bool]:
         """Complete the messages in one commit; return for each whether its lease was still held.
 
         Repeating the call within 30 minutes returns True again and changes nothing. Raises
@@ -356,92 +329,6 @@ class SettleVerbs(Verbs[M]):
             return settle(connection, settlements, now=now)
 
     acomplete_many = async_twin(complete_many)
-
-    @has_async_twin
-    def renew_many(
-        self,
-        messages: Sequence[Any],
-        lock_duration: Duration | None = None,
-        *,
-        at_least_ms: int = 0,
-        wait: bool = True,
-    ) -> list[bool]:
-        """Renew the leases in one statement; return for each whether it was still held.
-
-        The new lease lasts `lock_duration` (timedelta or seconds) from now, by default the queue's,
-        and is stored in `locked_until`. A lease is never shortened, and an expired one never
-        renewed. Repeating the call renews again. Unless `wait`, a message that another transaction
-        holds keeps its deadline. Raises ValueError for messages of another database.
-        """
-        self._check_messages(messages)
-        leases = [lease for message in messages if (lease := message.lease)]
-        until = self.renew_leases(leases, lock_duration, at_least_ms=at_least_ms, wait=wait)
-        for message in messages:
-            if message.lease in until:
-                message.locked_until = moment(until[message.lease])
-        return [message.lease in until for message in messages]
-
-    arenew_many = async_twin(renew_many)
-
-    def set_progress(self, message: Any, fraction: float, text: str) -> bool:
-        """Store the progress of a claimed message; return False if its lease is lost."""
-        return message.lease is not None and set_progress(self.database, message, fraction, text)
-
-    @retry_conflicts
-    def renew_leases(
-        self,
-        leases: Sequence[Lease],
-        lock_duration: Duration | None = None,
-        *,
-        at_least_ms: int = 0,
-        wait: bool = True,
-    ) -> dict[Lease, int]:
-        """Renew leases without their messages; return the deadlines of those still held.
-
-        On PostgreSQL this is not part of the caller's transaction, which would hold the rows.
-        """
-        _refuse_iterator(leases, "leases")
-        lock_duration_ms = lock_ms(lock_duration)
-        at_least_ms = checked_integer(
-            at_least_ms, "at_least_ms", minimum=0, maximum=MAX_DURATION_MS
-        )
-        if not isinstance(wait, bool):
-            raise TypeError(f"wait must be a bool, not {safe_repr(wait)}")
-
-        def renew(leases: Sequence[Lease]) -> dict[Lease, int]:
-            with write_transaction(self.database) as (connection, now):
-                write = for_connection(connection).settle.renew if wait else _renew_free
-                return write(
-                    connection,
-                    leases,
-                    now=now,
-                    lock_duration=lock_duration_ms,
-                    at_least=at_least_ms,
-                )
-
-        if not would_hold_rows(self.database):
-            return renew(leases)
-        until = {}
-        with suppress(Error), beside_callers_transaction(self.database):
-            until = renew(leases)
-        # The others are lost, or the caller's transaction holds their rows already.
-        others = [lease for lease in leases if lease not in until]
-        return until | renew(others) if others else until
-
-    def _check_messages(self, messages: Any) -> None:
-        model, databases = self.model._meta.concrete_model or (), (None, self.database)
-        if not isinstance(messages, Sequence) or not all(
-            isinstance(message, model) for message in messages
-        ):
-            raise TypeError(
-                f"messages must be a list of claimed messages, not {safe_repr(messages)}"
-            )
-        for message in messages:
-            if message._state.db not in databases:
-                raise ValueError(
-                    f"{message} is in database {message._state.db!r}: use "
-                    f"Message.objects.db_manager({message._state.db!r})"
-                )
 
 
 @contextmanager

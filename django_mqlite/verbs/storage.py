@@ -50,7 +50,7 @@ class DatabaseServer:
 def storage(using: str) -> DatabaseFile | DatabaseServer:
     """Return the facts about the database. Reads only."""
     connection = connections[using]
-    facts = for_connection(connection).storage.facts(connection)
+    facts = for_connection(connection).storage.facts()
     if isinstance(facts, ServerFacts):
         return DatabaseServer(
             location=_address(connection.settings_dict, facts.database),
@@ -113,4 +113,4 @@ def oldest_transaction(using: str) -> int | None:
     None on SQLite, which does not know its readers.
     """
     connection = connections[using]
-    return for_connection(connection).storage.oldest_transaction(connection)
+    return for_connection(connection).storage.oldest_transaction()

@@ -1,45 +1,41 @@
 """The sweeps of the reaper; each call handles one bounded batch in one transaction."""
 
 import time
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Sequence
+from functools import partial
 
 from django.db import connections
 
 from .. import timing
 from ..doorbell import ring_after_commit
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
-from ..store import for_connection
+from ..store import Store, for_connection
 from ..store.rows import LinePosition, Released
-from ..transactions import retry_conflicts, write_transaction
+from ..transactions import write_transaction
 from ..types import Lease
 from ..utils.foreign_code import get_logger
 from .retention import Retention
-from .support.any_text import retry_with_any_text
 from .support.base import get_model
+from .support.batches import Change
+from .support.decorator import verb
 from .support.references import format_ids, referenced
 
 logger = get_logger("django_mqlite")
 
 
-@retry_with_any_text
 def release_expired_leases(using: str, *, limit: int) -> int:
     """End at most `limit` expired leases; requeue or dead-letter their messages."""
     with write_transaction(using) as (connection, now):
-        store = for_connection(connection)
-        released = store.leases.release_expired_leases(connection, now=now, limit=limit)
+        released = for_connection(connection).leases.release_expired_leases(now=now, limit=limit)
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 
 
-@retry_with_any_text
 def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
     """End at most `limit` leases of a dead worker before they expire."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        released = store.leases.release_worker(
-            connection, worker, reason=reason, now=now, limit=limit
-        )
+        released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
         _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")
     return len(released)
 
@@ -65,19 +61,18 @@ def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
     return ids
 
 
-@retry_with_any_text
-@retry_conflicts
+@verb(retries=True)
 def _interrupt_free(
     using: str, leases: Sequence[Lease], *, reason: str
 ) -> tuple[set[int], list[Lease]]:
     """Return the ids of the released messages, and the leases whose rows are in use."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        in_use = store.settle.lines_in_use(connection, [lease.id for lease in leases])
+        in_use = store.lines.lines_in_use([lease.id for lease in leases])
         free = [lease for lease in leases if lease.id not in in_use]
-        held_rows = store.settle.leases_in_use(connection, free)
+        held_rows = store.leases.leases_in_use(free)
         free = [lease for lease in free if lease not in held_rows]
-        released = store.leases.interrupt(connection, free, reason=reason, now=now)
+        released = store.leases.interrupt(free, reason=reason, now=now)
         _send_released(using, released, now=now, reason=f"interrupted: {reason}")
     return {message.id for message in released}, list(held_rows)
 
@@ -92,45 +87,37 @@ def _send_released(using: str, released: Sequence[Released], *, now: int, reason
 def activate_due(using: str, *, limit: int) -> int:
     """Make at most `limit` due scheduled messages claimable."""
     with write_transaction(using) as (connection, now):
-        store = for_connection(connection)
-        count = store.sweeps.ACTIVATE_DUE.run(connection, now=now, limit=limit)
+        count = for_connection(connection).sweeps.activate_due(now=now, limit=limit)
         if count:
             ring_after_commit(connection)
     return count
 
 
-@retry_with_any_text
 def expire(using: str, *, limit: int) -> int:
     """Dead-letter or delete at most `limit` messages whose TTL has expired."""
     store = for_connection(connections[using])
-    dead_letters, deletions = store.sweeps.find_ttl_expired(
-        connections[using], now=timing.now_ms(), limit=limit
-    )
+    dead_letters, deletions = store.sweeps.find_ttl_expired(now=timing.now_ms(), limit=limit)
     count = 0
     if dead_letters:
-        with write_transaction(using) as (connection, _):
-            count = _dead_letter_ttl_expired(connection, dead_letters)
-    return count + _delete_skipping_referenced(
-        using, deletions, _delete_ttl_expired, _dead_letter_ttl_expired
-    )
+        with write_transaction(using):
+            count = _dead_letter_ttl_expired(using, dead_letters)
+    return count + _delete_ttl_expired(using, deletions)
 
 
 def end_expired(using: str, queue: str, ids: Sequence[int]) -> None:
     """Dead-letter or delete these messages of `queue` now, because their time to live is over."""
     queues = get_model("Queue").objects.using(using).filter(name=queue)
-    with write_transaction(using) as (connection, _):
+    with write_transaction(using):
         if queues.values_list("dead_letter_on_expire", flat=True).first():
-            _dead_letter_ttl_expired(connection, ids)
+            _dead_letter_ttl_expired(using, ids)
         else:
-            _delete_skipping_referenced(using, ids, _delete_ttl_expired, _dead_letter_ttl_expired)
+            _delete_ttl_expired(using, ids)
 
 
-def _dead_letter_ttl_expired(connection: Any, ids: Sequence[int]) -> int:
-    using, model = connection.alias, get_model("Message")
-    with write_transaction(using) as (_, now):  # a savepoint, for the time that counts
-        expired = for_connection(connection).sweeps.dead_letter_ttl_expired(
-            connection, ids, now=now
-        )
+def _dead_letter_ttl_expired(using: str, ids: Sequence[int]) -> int:
+    model = get_model("Message")
+    with write_transaction(using) as (connection, now):  # a savepoint, for the time that counts
+        expired = for_connection(connection).sweeps.dead_letter_ttl_expired(ids, now=now)
     for message in expired:
         send_dead_letter_after_commit(
             using, message, model, reason="TTLExpired", description="its time to live was over"
@@ -139,20 +126,23 @@ def _dead_letter_ttl_expired(connection: Any, ids: Sequence[int]) -> int:
     return len(expired)
 
 
-def _delete_ttl_expired(connection: Any, ids: Sequence[int]) -> int:
-    using = connection.alias
-    ring_after_commit(connection)
-    with write_transaction(using) as (_, now):
-        return for_connection(connection).sweeps.delete_ttl_expired(connection, ids, now=now)
+def _delete_ttl_expired(using: str, ids: Sequence[int]) -> int:
+    """Delete the messages; dead-letter those that a foreign key refers to."""
+
+    def delete(ids: Sequence[int]) -> int:
+        ring_after_commit(connections[using])
+        with write_transaction(using) as (connection, now):
+            return for_connection(connection).sweeps.delete_ttl_expired(ids, now=now)
+
+    return _delete_skipping_referenced(using, ids, delete, partial(_dead_letter_ttl_expired, using))
 
 
 def prune_completed(using: str, *, limit: int) -> int:
     """Delete at most `limit` completed messages whose retention period has ended."""
     store = for_connection(connections[using])
-    ids = store.retention.completed_to_prune(connections[using], now=timing.now_ms(), limit=limit)
-    return _delete_skipping_referenced(
-        using, ids, store.retention.prune_completed, _restart_retention
-    )
+    ids = store.retention.completed_to_prune(now=timing.now_ms(), limit=limit)
+    prune = store.retention.prune_completed
+    return _delete_skipping_referenced(using, ids, prune, partial(_restart_retention, store))
 
 
 def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
@@ -160,22 +150,18 @@ def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
 
     Call it again while `retention.is_unfinished`.
     """
-    purge = for_connection(connections[using]).dead_letters.purge
+    store = for_connection(connections[using])
+    purge, restart = store.dead_letters.purge, partial(_restart_retention, store)
     return retention.step(
         connections[using],
-        lambda ids: _delete_skipping_referenced(using, ids, purge, _restart_retention),
+        lambda ids: _delete_skipping_referenced(using, ids, purge, restart),
         limit=limit,
     )
 
 
-def _restart_retention(connection: Any, ids: Sequence[int]) -> int:
-    store = for_connection(connection)
-    for id in ids:
-        store.retention.KEEP_LONGER.run(connection, id=id, now=timing.now_ms())
+def _restart_retention(store: Store, ids: Sequence[int]) -> int:
+    store.retention.keep_longer(ids, now=timing.now_ms())
     return 0
-
-
-Change = Callable[[Any, Sequence[int]], int]
 
 
 def _delete_skipping_referenced(
@@ -193,21 +179,17 @@ def _delete_skipping_referenced(
             logger.warning(
                 "messages not deleted because a foreign key refers to them: %s", format_ids(kept)
             )
-            change_referenced(connection, kept)
-        return delete(connection, [id for id in ids if id not in kept])
+            change_referenced(kept)
+        return delete([id for id in ids if id not in kept])
 
 
 def prune_records(using: str, *, limit: int) -> int:
     """Delete at most `limit` each of expired receipts, attempts and deduplication keys."""
     store = for_connection(connections[using])
-    if not store.retention.RECORDS_TO_PRUNE.value(connections[using], now=timing.now_ms()):
+    if not store.retention.has_records_to_prune(now=timing.now_ms()):
         return 0
-    with write_transaction(using) as (connection, now):
-        return max(
-            store.settle.PRUNE_RECEIPTS.run(connection, now=now, limit=limit),
-            store.claim.PRUNE_ATTEMPTS.run(connection, now=now, limit=limit),
-            store.duplicates.PRUNE_KEYS.run(connection, now=now, limit=limit),
-        )
+    with write_transaction(using) as (_, now):
+        return store.retention.prune_records(now=now, limit=limit)
 
 
 LINES_PER_REPAIR = 1_000
@@ -221,13 +203,11 @@ def repair_lines(using: str, after: LinePosition) -> LinePosition:
     without the triggers, as logical replication does, or after lines.end_without_waiting().
     """
     store = for_connection(connections[using])
-    lines, last = store.sweeps.find_lines_without_head(
-        connections[using], after, limit=LINES_PER_REPAIR
-    )
+    lines, last = store.lines.find_lines_without_head(after, limit=LINES_PER_REPAIR)
     for line in lines:
         with write_transaction(using) as (connection, _):
-            if store.sweeps.promote_first(connection, line):
-                if not store.sweeps.was_passed(connection, line):
+            if store.lines.promote_first(line):
+                if not store.lines.was_passed(line):
                     logger.warning("group %r of queue %r had no head", line.line, line.queue)
                 ring_after_commit(connection)
     return last
@@ -235,8 +215,7 @@ def repair_lines(using: str, after: LinePosition) -> LinePosition:
 
 def next_event_in(using: str) -> float | None:
     """Return the seconds until the next sweep, or None if nothing is scheduled. Reads only."""
-    store = for_connection(connections[using])
-    at = store.sweeps.NEXT_EVENT.value(connections[using])
+    at = for_connection(connections[using]).sweeps.next_event()
     return None if at is None else max(0.0, (at - timing.now_ms()) / 1000)
 
 
@@ -245,6 +224,5 @@ def has_leftovers(using: str, *, due_at: int) -> bool:
 
     A short batch does not prove that none is left, because large messages end it early.
     """
-    store = for_connection(connections[using])
     due_at = min(due_at, timing.now_ms())  # the clock may have been set back
-    return store.sweeps.has_leftovers(connections[using], due_at=due_at)
+    return for_connection(connections[using]).sweeps.has_leftovers(due_at=due_at)

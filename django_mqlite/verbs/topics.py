@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from django.db.backends.base.base import BaseDatabaseWrapper
+
 from ..conf import queue_config
 from ..exceptions import NameConflict
 from ..store import for_connection
@@ -9,12 +11,14 @@ from ..transactions import write_transaction
 from ..utils.validation import checked_name, checked_text
 from .queues import delete_messages
 from .support.base import M, Verbs
+from .support.decorator import async_twin, verb
 from .topic_filters import MAX_FILTER, check_filter
 
 
 class TopicVerbs(Verbs[M]):
     """Subscribe to and unsubscribe from topics."""
 
+    @verb
     def subscribe(
         self,
         topic: str,
@@ -49,24 +53,22 @@ class TopicVerbs(Verbs[M]):
         config = queue_config(options, f"subscription {subscription!r}", kind="subscription")
         with write_transaction(self.database) as (connection, now):
             store = for_connection(connection)
-            store.queues.lock_configuration(connection)
+            store.queues.lock_configuration()
             if not _has_queue(connection, topic, subscription):
-                store.queues.declare_queue(connection, subscription, config, now=now)
+                store.queues.declare_queue(subscription, config, now=now)
             elif options:
                 raise ValueError(
                     f"The queue of subscription {subscription!r} exists, and subscribing only sets "
                     "the filter: change the queue's options with Queue.objects.configure()."
                 )
-            store.topics.SUBSCRIBE.run(
-                connection,
-                subscription=subscription,
-                topic=topic,
-                filter=filter,
-                expression=expression,
-                now=now,
+            store.topics.subscribe(
+                topic, subscription, filter=filter, expression=expression, now=now
             )
         return self.get(subscription=subscription)
 
+    asubscribe = async_twin(subscribe)
+
+    @verb
     def unsubscribe(self, subscription: str) -> bool:
         """Delete the subscription and its queue with all messages; return False if neither exists.
 
@@ -75,33 +77,30 @@ class TopicVerbs(Verbs[M]):
         subscribes the queue meanwhile, it is kept with the rest of its messages.
         """
         subscription = checked_text(subscription, "subscription")
-        store = for_connection(self.connection)
-        with write_transaction(self.database) as (connection, _):
-            existed = store.topics.UNSUBSCRIBE.run(connection, subscription=subscription) > 0
+        with write_transaction(self.database):
+            existed = self._store.topics.unsubscribe(subscription)
         delete_messages(self.database, subscription, kind="subscription")
-        with write_transaction(self.database) as (connection, _):
-            store.queues.lock_queue(connection, subscription)
-            if store.topics.SUBSCRIPTION_TOPIC.value(connection, subscription=subscription) is None:
-                deleted = store.queues.DELETE_QUEUE.run(
-                    connection, name=subscription, kind="subscription"
-                )
-                existed |= deleted > 0
+        with write_transaction(self.database):
+            self._store.queues.lock_queue(subscription)
+            if self._store.topics.topic_of(subscription) is None:
+                existed |= self._store.queues.delete_queue(subscription, kind="subscription")
         return existed
 
+    aunsubscribe = async_twin(unsubscribe)
 
-def _has_queue(connection: Any, topic: str, subscription: str) -> bool:
+
+def _has_queue(connection: BaseDatabaseWrapper, topic: str, subscription: str) -> bool:
     """Return whether the subscription's queue exists; raise NameConflict if a name is taken."""
     store = for_connection(connection)
-    current = store.topics.SUBSCRIPTION_TOPIC.value(connection, subscription=subscription)
+    current = store.topics.topic_of(subscription)
     if current == topic:
         return True
     if current is not None:
         raise NameConflict(subscription, f"a subscription of topic {current!r}")
     if subscription == topic:
         raise NameConflict(subscription, "the topic itself")
-    owners = {}
+    owners = {name: store.topics.name_owner(name) for name in (subscription, topic)}
     for name, allowed_owner in ((subscription, "a subscription"), (topic, "a topic")):
-        owners[name] = store.topics.NAME_OWNER.value(connection, name=name)
-        if owners[name] not in (None, allowed_owner):
-            raise NameConflict(name, owners[name])
+        if (owner := owners[name]) is not None and owner != allowed_owner:
+            raise NameConflict(name, owner)
     return owners[subscription] is not None

@@ -4,22 +4,26 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db.models import QuerySet
 
 from .. import timing
 from ..conf import get_settings
-from ..exceptions import MessageTooLarge, PriorityRefused
+from ..exceptions import PriorityRefused
 from ..formatting import format_duration
-from ..message import encode_json
+from ..message import check_body_size, encode_json
 from ..store import for_connection
 from ..store.rules import BATCH_BYTES
-from ..transactions import retry_conflicts, write_transaction, yield_to_other_writers
+from ..transactions import write_transaction, yield_to_other_writers
 from ..types import NewMessage, OrderingMode, State
-from .dead_letters import Progress
-from .support.base import BATCH, get_model
+from .support.base import get_model
+from .support.batches import BATCH, Progress
+from .support.decorator import verb
 from .transfer_format import columns_of, document_of
+
+if TYPE_CHECKING:
+    from ..models import Queue
 
 IMPORTED_FROM = "imported_from"
 """The property in which an imported dead letter has the idempotency key of its original."""
@@ -53,7 +57,7 @@ def _read(letters: "QuerySet[Any]", limit: int | None = None) -> Iterator[Any]:
 class _Destination:
     """A queue, and the dead letters that it will have after the import."""
 
-    queue: Any
+    queue: "Queue"
     fingerprints: set[bytes] = field(default_factory=set)
     count: int = 0
     size: int = 0
@@ -122,8 +126,7 @@ class Import:
         if fingerprint in destination.fingerprints:
             self.skipped += 1
             return
-        if (size := len(columns["body"])) > (limit := get_settings().max_body_bytes):
-            raise MessageTooLarge(size, limit)
+        check_body_size(columns["body"], get_settings().max_body_bytes)
         destination.check_order(columns)
         destination.add(columns["body"], origin)
         destination.check_retention(columns)
@@ -163,16 +166,16 @@ class Import:
                 self._pending.remove(fingerprint)
                 yield columns | {"properties": _with_origin(columns["properties"], origin)}
 
-    @retry_conflicts
+    @verb(retries=True)
     def _store_batch(self, batch: Sequence[Columns]) -> None:
         with write_transaction(self.database) as (connection, _):
             store = for_connection(connection)
             for queue in sorted({columns["queue"] for columns in batch}):
                 # Again under the lock, because the queue may have changed since check().
                 messages = [_new_message(columns) for columns in batch if columns["queue"] == queue]
-                store.enqueue.check_rules(connection, queue, messages)
+                store.enqueue.check_rules(queue, messages)
             for columns in batch:
-                store.dead_letters.IMPORT.run(connection, **columns)
+                store.dead_letters.store_imported(columns)
 
 
 def _fingerprint(queue: str, body: bytes, origin: object) -> bytes:

@@ -6,6 +6,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Any
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..message import stored_timeout_ms
@@ -13,7 +14,6 @@ from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import Lease, Tallies, WorkerRecord
 from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
-from .support.any_text import retry_with_any_text
 
 LIVE_WITHIN_MS = 60_000
 """A worker updates its record every 15 s, so a worker that is not live missed four updates."""
@@ -49,8 +49,7 @@ def split_by_life(
 
 def registered_workers(using: str) -> list[WorkerRecord]:
     """Return every worker on the register, including those whose record is out of date."""
-    store = for_connection(connections[using])
-    rows = store.workers.WORKER_RECORDS.all(connections[using])
+    rows = for_connection(connections[using]).workers.records()
     return [record for row in rows if (record := _parse_record(*row)) is not None]
 
 
@@ -60,7 +59,7 @@ def dead_workers(using: str, registered: Iterable[WorkerRecord]) -> list[WorkerR
     A worker that only seemed dead is among the `registered` workers again, and is left out.
     """
     store = for_connection(connections[using])
-    deaths = _recent_deaths(store.workers.DEATHS.value(connections[using]), now=timing.now_ms())
+    deaths = _recent_deaths(store.workers.deaths(), now=timing.now_ms())
     names = {worker.worker for worker in registered}
     records = (_parse_record(name, *death[1:]) for name, death in deaths.items())
     return [record for record in records if record is not None and record.worker not in names]
@@ -131,18 +130,13 @@ def register(
     values = {name: value for name, value in asdict(record).items() if name in RECORD_FIELDS}
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        store.workers.RECORD_WORKER.run(
-            connection, worker=record.worker, record=json.dumps(values), now=now
-        )
-        if previous and not store.workers.DELETE_DELIVERIES.value(connection, worker=record.worker):
+        store.workers.write_record(record.worker, json.dumps(values), now=now)
+        if previous and not store.workers.take_tallies(record.worker):
             keep_tallies(connection, negated(previous), now=now)
         if deliveries:
-            store.workers.RECORD_DELIVERIES.run(
-                connection, worker=record.worker, tallies=json.dumps(deliveries), now=now
-            )
+            store.workers.write_tallies(record.worker, json.dumps(deliveries), now=now)
 
 
-@retry_with_any_text
 def unregister(using: str, worker: str, *, died: bool = False) -> None:
     """Remove the worker from the register, and keep the deliveries that it has counted.
 
@@ -151,22 +145,25 @@ def unregister(using: str, worker: str, *, died: bool = False) -> None:
     """
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        row = store.workers.DELETE_WORKER.one(connection, worker=worker)
-        text = store.workers.DELETE_DELIVERIES.value(connection, worker=worker)
+        row = store.workers.take_record(worker)
+        text = store.workers.take_tallies(worker)
         if died and row:
-            deaths = _recent_deaths(store.workers.deaths(connection), now=now)
+            store.workers.lock_totals()
+            deaths = _recent_deaths(store.workers.deaths(), now=now)
             newest = [*deaths.items(), (worker, (now, *row))][-MAX_DEATHS:]
-            store.workers.RECORD_DEATHS.run(connection, deaths=json.dumps(dict(newest)), now=now)
+            store.workers.write_deaths(json.dumps(dict(newest)), now=now)
         if tallies := checked_tallies(_parse(text)):
             keep_tallies(connection, tallies, now=now)
 
 
-def keep_tallies(connection: Any, tallies: Tallies, *, now: int) -> None:
+def keep_tallies(connection: BaseDatabaseWrapper, tallies: Tallies, *, now: int) -> None:
     """Add counts to those of unregistered workers, inside a write transaction."""
     store = for_connection(connection)
-    tallies = merge_tallies([_unregistered_tallies(connection), tallies], now=now)
-    tallies = of_queues(tallies, store.queues.queue_names(connection))
-    store.workers.RECORD_UNREGISTERED_TALLIES.run(connection, tallies=json.dumps(tallies), now=now)
+    store.workers.lock_totals()
+    earlier = checked_tallies(_parse(store.workers.unregistered_tallies()))
+    tallies = merge_tallies([earlier, tallies], now=now)
+    tallies = of_queues(tallies, store.queues.queue_names())
+    store.workers.write_unregistered_tallies(json.dumps(tallies), now=now)
 
 
 def counted_deliveries(using: str) -> Tallies:
@@ -175,15 +172,9 @@ def counted_deliveries(using: str) -> Tallies:
     One statement reads them, so a worker that unregisters meanwhile is neither missed nor counted
     twice, and totals never decrease.
     """
-    store = for_connection(connections[using])
-    texts = [text for (text,) in store.workers.DELIVERIES.all(connections[using])]
+    texts = for_connection(connections[using]).workers.all_tallies()
     tallies = [checked_tallies(_parse(text)) for text in texts]
     return merge_tallies(tallies, now=timing.now_ms())
-
-
-def _unregistered_tallies(connection: Any) -> Tallies:
-    store = for_connection(connection)
-    return checked_tallies(_parse(store.workers.unregistered_tallies(connection)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,8 +198,7 @@ class HeldLease:
 def held_leases(using: str, workers: Sequence[str]) -> list[HeldLease]:
     """Return the live leases of these workers. Reads only."""
     now = timing.now_ms()
-    store = for_connection(connections[using])
-    rows = store.workers.held_leases(connections[using], workers, now=now)
+    rows = for_connection(connections[using]).workers.held_leases(workers, now=now)
     return [
         HeldLease(
             worker=worker,
@@ -227,12 +217,10 @@ def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
     if not workers:
         return {}
     now = timing.now_ms()
-    store = for_connection(connections[using])
-    return dict(store.workers.busy_slots(connections[using], workers, now=now))
+    return dict(for_connection(connections[using]).workers.busy_slots(workers, now=now))
 
 
 def ended_leases(using: str, leases: Sequence[Lease]) -> dict[str, bool]:
     """Return the tokens of those leases that have ended, and whether by a discard. Reads only."""
-    store = for_connection(connections[using])
-    ended = store.leases.ended_leases(connections[using], leases)
+    ended = for_connection(connections[using]).leases.ended_leases(leases)
     return {token: reason == "Discarded" for token, reason in ended.items()}

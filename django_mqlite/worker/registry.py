@@ -14,7 +14,7 @@ from ..models import Message
 from ..timing import MILLISECOND, epoch_ms
 from ..types import Tallies, WorkerRecord
 from ..verbs.delivery_stats import Tally
-from ..verbs.support.base import BATCH
+from ..verbs.support.batches import BATCH
 from ..verbs.sweeps import release_worker
 from ..verbs.workers import is_live, register, registered_workers, unregister
 from .identity import ProcessIdentity, boot_id, this_process

@@ -33,7 +33,7 @@ def check_writable(using: str) -> None:
         with write_transaction(using) as (connection, _):
             # On a read-only file BEGIN IMMEDIATE alone does not fail.
             store = for_connection(connection)
-            store.base.ACQUIRE_WRITE_LOCK.run(connection)
+            store.storage.acquire_write_lock()
             differences = schema_differences(connection)
     except Error as error:
         raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error

@@ -138,7 +138,7 @@ class DatabaseFiles:
     def __init__(self, using: str, path: Path) -> None:
         with suppress(Error):  # the worker's own queries report it
             store = for_connection(connections[using])
-            store.storage.facts(connections[using])  # the first read creates the files
+            store.storage.facts()  # the first read creates the files
         files = [path, *(sidecar(path, suffix) for suffix in SIDECARS)]
         self._seen: dict[Path, Identity | None] = dict.fromkeys(files)
         self.gone()

@@ -11,12 +11,23 @@ from django.db import transaction
 from django.http import JsonResponse
 from django.test import AsyncClient
 from django.urls import path
+from django.views.debug import ExceptionReporter
 
 import django_mqlite
-from django_mqlite import LockLost, TopicNotFound, aenqueue, aenqueue_many, apublish, handlers
-from django_mqlite.models import Message, Schedule, Subscription
+from django_mqlite import (
+    LockLost,
+    TopicNotFound,
+    aenqueue,
+    aenqueue_many,
+    apublish,
+    handlers,
+    managers,
+    models,
+)
+from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
 from django_mqlite.testing import drain
 from django_mqlite.types import State
+from tests.docs.write_api import PUBLIC, twin_name
 from tests.support.steps import QUEUE, work
 from tests.support.verbs import claim_one
 
@@ -48,6 +59,9 @@ MANAGER_VERBS = [
     ("prune", ([1],), {}),
     ("prune_completed", (), {"everything": True}),
     ("explain", (1,), {}),
+    ("peek", ("jobs",), {}),
+    ("browse", ("jobs",), {}),
+    ("find", (), {}),
 ]
 MESSAGE_VERBS = [
     ("complete", (), {}),
@@ -67,6 +81,30 @@ SCHEDULE_VERBS = [
     ("pause", ("s",), {}),
     ("resume", ("s",), {}),
     ("run_now", ("s",), {}),
+]
+
+OTHER_VERBS = [
+    (DeadLetter, "peek", ("jobs",)),
+    (DeadLetter, "count_by_error", ()),
+    (DeadLetter, "redrive", ([1],)),
+    (DeadLetter, "redrive_queue", ("jobs",)),
+    (DeadLetter, "redrive_with", (1, "edited")),
+    (DeadLetter, "purge", ([1],)),
+    (Queue, "create_queue", ("new",)),
+    (Queue, "configure", ("jobs",)),
+    (Queue, "create_or_configure", ("new",)),
+    (Queue, "delete_queue", ("jobs",)),
+    (Queue, "sync", ()),
+    (Queue, "named", ("jobs",)),
+    (Queue, "limits", ("jobs",)),
+    (Queue, "stats", ()),
+    (Queue, "stats_of", ("jobs",)),
+    (Queue, "overview", ()),
+    (Subscription, "subscribe", ("prices", "stock")),
+    (Subscription, "unsubscribe", ("stock",)),
+    (AccessKey, "find_key", ("mqk_" + "0" * 64,)),
+    (AccessKey, "authenticate", ("mqk_" + "0" * 64,)),
+    (AccessKey, "revoke", ("shop",)),
 ]
 
 
@@ -96,6 +134,68 @@ def own_twins(cls):
 )
 def test_tables_of_this_module_name_every_async_twin(cls, verbs):
     assert own_twins(cls) == {f"a{name}" for name, _, _ in verbs}
+
+
+def test_every_documented_operation_has_an_async_twin():
+    without_query = {"AccessKey.allows"}
+    operations = [
+        (getattr(module, name), member)
+        for module in (managers, models)
+        for name, members in PUBLIC[module.__name__].items()
+        for member in members.split()
+        if f"{name}.{member}" not in without_query
+        and inspect.isfunction(getattr(getattr(module, name), member, None))
+    ]
+
+    assert len(operations) > 60
+    assert [
+        f"{owner.__name__}.{member}"
+        for owner, member in operations
+        if not inspect.iscoroutinefunction(getattr(owner, twin_name(member), None))
+    ] == []
+
+
+@pytest.mark.parametrize(("model", "name", "args"), OTHER_VERBS)
+def test_verb_of_another_manager_in_an_event_loop_names_its_twin(queue, model, name, args):
+    async def call():
+        getattr(model.objects, name)(*args)
+
+    with pytest.raises(SynchronousOnlyOperation, match=rf"`await {twin_name(name)}\(\)`"):
+        async_to_sync(call)()
+
+
+def test_async_twins_operate_queues_dead_letters_and_keys(queue):
+    Message.objects.enqueue("jobs", 1)
+    claim_one("jobs").reject("Invalid")
+
+    async def operate():
+        new = await Queue.objects.acreate_queue("new")
+        _, secret = await AccessKey.objects.acreate_key("shop", send=["new"])
+        key = await AccessKey.objects.aauthenticate(secret)
+        return (
+            await new.apause(),
+            await DeadLetter.objects.aredrive_queue("jobs", into="new"),
+            [message.data for message in await Message.objects.apeek("new")],
+            await key.arevoke(),
+            await AccessKey.objects.arevoke("shop"),
+        )
+
+    assert async_to_sync(operate)() == (True, 1, [1], True, False)
+
+
+@pytest.mark.parametrize("name", ["aauthenticate", "afind_key"])
+def test_error_report_of_an_async_twin_hides_the_secret(queue, monkeypatch, name):
+    monkeypatch.setattr("django_mqlite.verbs.keys.digest_of", lambda secret: 1 / 0)
+
+    async def call():
+        await getattr(AccessKey.objects, name)("mqk_" + "7" * 64)
+
+    with pytest.raises(ZeroDivisionError) as caught:
+        async_to_sync(call)()
+
+    report = ExceptionReporter(None, caught.type, caught.value, caught.tb).get_traceback_html()
+    assert "digest_of" in report
+    assert "7" * 64 not in report
 
 
 @pytest.mark.parametrize(("name", "args", "kwargs"), MANAGER_VERBS)

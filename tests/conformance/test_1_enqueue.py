@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
@@ -104,13 +105,14 @@ def test_committed_id_is_never_used_again(clock, queue):
 @pytest.mark.rule("1.3")
 def test_enqueue_to_an_unknown_queue_writes_nothing(clock, queue):
     with another_connection() as other:
-        version = for_connection(connection).base.data_version
-        before = version(other)
+        wrapper = SimpleNamespace(vendor=connection.vendor, connection=other)
+        version = for_connection(wrapper).storage.data_version
+        before = version()
 
         with pytest.raises(QueueNotFound) as caught:
             enqueue("orders", None)
 
-        assert version(other) == before
+        assert version() == before
     assert caught.value.queue == "orders"
     assert [queue.name for queue in Queue.objects.all()] == ["jobs"]
 

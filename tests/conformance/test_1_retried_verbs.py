@@ -4,7 +4,7 @@ import json
 from functools import partial
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import connection
 
 from django_mqlite import enqueue, publish
 from django_mqlite.models import DeadLetter, Message, Subscription
@@ -13,16 +13,10 @@ from tests.support.verbs import enqueue_and_claim
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-NOT_UTF_8 = pytest.mark.sqlite_only("PostgreSQL refuses text that is not UTF-8")
-ERRORS = [
-    pytest.param(TransactionConflict("deadlock detected"), id="conflict"),
-    pytest.param(OperationalError("Could not decode to UTF-8"), id="text", marks=NOT_UTF_8),
-]
 
-
-def failing_once(error, statement="SET state = 'locked'"):
-    """Return a context in which the first statement with this text raises the error."""
-    errors = [error]
+def failing_once(statement="SET state = 'locked'"):
+    """Return a context in which the first statement with this text raises a conflict."""
+    errors = [TransactionConflict("deadlock detected")]
 
     def execute(run, sql, *arguments):
         if errors and statement in sql:
@@ -32,22 +26,20 @@ def failing_once(error, statement="SET state = 'locked'"):
     return connection.execute_wrapper(execute)
 
 
-@pytest.mark.parametrize("error", ERRORS)
-def test_retried_claim_deferred_claims_the_ids_of_a_generator(queue, error):
+def test_retried_claim_deferred_claims_the_ids_of_a_generator(queue):
     message = enqueue_and_claim("jobs", None)
     message.defer()
 
-    with failing_once(error):
+    with failing_once():
         claimed = Message.objects.claim_deferred("jobs", (id for id in [message.pk]))
 
     assert claimed == [message]
 
 
-@pytest.mark.parametrize("error", ERRORS)
-def test_retried_turn_of_a_worker_claims_from_the_queues_of_an_iterator(queue, error):
+def test_retried_turn_of_a_worker_claims_from_the_queues_of_an_iterator(queue):
     message = enqueue("jobs", None)
 
-    with failing_once(error):
+    with failing_once():
         _, claimed = Message.objects.settle_and_claim([], iter(["jobs"]), limit=1, worker="w")
 
     assert claimed == [message]
@@ -70,7 +62,7 @@ def test_retried_verb_stores_the_data_of_an_iterator(queue, settings, verb):
         "redrive_with": partial(DeadLetter.objects.redrive_with, dead.pk),
     }[verb]
 
-    with failing_once(TransactionConflict("deadlock detected"), "INSERT INTO mqlite_messages"):
+    with failing_once("INSERT INTO mqlite_messages"):
         store({"ids": iter([1, 2])})
 
     assert Message.objects.get(state="active").data == {"ids": [1, 2]}

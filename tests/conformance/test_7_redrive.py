@@ -96,7 +96,7 @@ def test_group_fifo_queue_takes_all_moved_messages_or_none(clock, queue, group_q
 @pytest.mark.parametrize("into", [None, "other"])
 @pytest.mark.parametrize("how", ["ids", "queue"])
 def test_rate_spreads_out_redriven_messages(clock, queue, make_queue, into, how, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.dead_letters.BATCH", 2)
+    monkeypatch.setattr("django_mqlite.verbs.support.batches.BATCH", 2)
     make_queue("other")
     ids = dead_letters("jobs", 5)
 

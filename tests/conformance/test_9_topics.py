@@ -1,7 +1,5 @@
 """9.1 to 9.3 and 9.5 Topics."""
 
-from types import SimpleNamespace
-
 import pytest
 from django.contrib.auth.models import Group
 from django.db import connections, transaction
@@ -95,16 +93,14 @@ def test_queue_that_belongs_to_no_topic_is_subscribed_as_it_is(clock, db):
 def test_queue_that_is_subscribed_during_unsubscribe_is_kept(orders, monkeypatch):
     publish("orders", "kept")
     store = for_connection(connections["default"])
-    unsubscribed = store.topics.UNSUBSCRIBE
+    unsubscribe = store.topics.unsubscribe
 
-    def unsubscribe_then_subscribe(connection, **params):
-        count = unsubscribed.run(connection, **params)
+    def unsubscribe_then_subscribe(subscription):
+        existed = unsubscribe(subscription)
         subscribe("orders", "stock")
-        return count
+        return existed
 
-    monkeypatch.setattr(
-        store.topics, "UNSUBSCRIBE", SimpleNamespace(run=unsubscribe_then_subscribe)
-    )
+    monkeypatch.setattr(store.topics, "unsubscribe", unsubscribe_then_subscribe)
     Subscription.objects.unsubscribe("stock")
 
     assert queues_of(publish("orders", "new")) == ["mailing", "stock"]

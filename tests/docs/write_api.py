@@ -150,7 +150,7 @@ def public_names() -> dict[str, set[str]]:
         for label, members in labels.items():
             owner, name = locate(module, label)
             value = getattr(owner, name)
-            twins = [f"a{member}" for member in members.split() if has_twin(value, member)]
+            twins = [twin_name(member) for member in members.split() if has_twin(value, member)]
             names[f"{owner.__name__}.{name}"] = {*members.split(), *twins}
             if has_twin(owner, name):
                 names[f"{owner.__name__}.a{name}"] = set()
@@ -162,8 +162,12 @@ def locate(module: str, label: str) -> tuple[ModuleType, str]:
     return import_module(path), name
 
 
+def twin_name(name: str) -> str:
+    return "async_" if name == "sync" else f"a{name}"
+
+
 def has_twin(owner: Any, name: str) -> bool:
-    twin: Any = getattr(owner, f"a{name}", None)
+    twin: Any = getattr(owner, twin_name(name), None)
     return inspect.iscoroutinefunction(twin) and twin.__module__.startswith("django_mqlite")
 
 
@@ -200,7 +204,7 @@ def item(owner: Any, name: str, label: str) -> str:
     value = getattr(owner, name)
     if inspect.isfunction(value) or name in CONSTRUCTED:
         label += f"({parameters(value)})"
-    twin = f", `a{name}`" if has_twin(owner, name) else ""
+    twin = f", `{twin_name(name)}`" if has_twin(owner, name) else ""
     has_fields = hasattr(value, "__dataclass_fields__") or hasattr(value, "_fields")
     attributes = f" Attributes: `{', '.join(fields(value))}`." if has_fields else ""
     return f"`{label}`{twin}: {summary(owner, name)}{attributes}"

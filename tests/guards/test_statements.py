@@ -1,58 +1,27 @@
 """Statements are whole literals, each is used, and each names its columns."""
 
 import ast
-import inspect
 import re
-from collections.abc import Iterator
-from dataclasses import fields, is_dataclass
-from types import CodeType, ModuleType
+from collections.abc import Iterable
+from pathlib import Path
 
 import pytest
 
-from django_mqlite.store import postgresql, sqlite
-from django_mqlite.store.statement import Statement
-from tests.support.source import PACKAGE, python_files, store_imports, store_uses, tree_of
+from django_mqlite.store import common, postgresql, sqlite
+from tests.support.source import PACKAGE, python_files, tree_of
 from tests.support.statements import statements
 
 each_store = pytest.mark.parametrize("store", [sqlite, postgresql], ids=["sqlite", "postgresql"])
 
 
-def names_read(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from names_read(constant)
-
-
-def references(value: object) -> list[object]:
-    """Return the globals that a function of the store reads, or the parts of a container."""
-    if isinstance(value, dict):
-        return list(value.values())
-    if inspect.ismethod(value):
-        return [value.__func__, value.__self__]
-    if is_dataclass(value) and not isinstance(value, type):
-        return [getattr(value, field.name) for field in fields(value)]
-    if inspect.isfunction(value) and value.__module__.startswith("django_mqlite.store."):
-        function = inspect.unwrap(value)
-        return [function.__globals__.get(name) for name in names_read(function.__code__)]
-    return []
-
-
-def entry_points(store: ModuleType) -> list[object]:
-    """Return everything that the rest of the package uses of this store, or imports from it."""
-    uses = [*store_uses(), *store_imports(store.__name__.rpartition(".")[2])]
-    return [getattr(getattr(store, module, None), name, None) for module, name in uses]
-
-
-def reachable_statements(store: ModuleType) -> list[Statement]:
-    """Return the statements that the rest of the package can run through this store."""
-    pending, reached = entry_points(store), {}
-    while pending:
-        value = pending.pop()
-        if id(value) not in reached:
-            reached[id(value)] = value
-            pending += references(value)
-    return [value for value in reached.values() if isinstance(value, Statement)]
+def names_read(paths: Iterable[Path]) -> set[str]:
+    """Return the variables and attributes that the code of these files reads."""
+    nodes = (node for path in paths for node in ast.walk(tree_of(path)))
+    return {
+        node.id if isinstance(node, ast.Name) else node.attr
+        for node in nodes
+        if isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load)
+    }
 
 
 @each_store
@@ -62,9 +31,39 @@ def test_statements_were_found(store):
 
 @each_store
 def test_statement_is_used(store):
-    used = set(map(id, reachable_statements(store)))
+    def is_used(subject: str, name: str) -> bool:
+        paths = [Path(*package.__path__, f"{subject}.py") for package in (common, store)]
+        return name in names_read(filter(Path.exists, paths))
 
-    assert [name for name, value in statements(store).items() if id(value) not in used] == []
+    assert [name for name in statements(store) if not is_used(*name.split("."))] == []
+
+
+def test_function_of_the_store_is_used():
+    used = names_read(python_files(PACKAGE))
+    defined = {
+        node.name
+        for path in python_files(PACKAGE / "store")
+        for node in ast.walk(tree_of(path))
+        if isinstance(node, ast.FunctionDef) and not node.name.startswith("__")
+    }
+
+    assert len(defined) > 150
+    assert defined - used == set()
+
+
+@each_store
+def test_no_statement_is_used_outside_the_store(store):
+    outside = [path for path in python_files(PACKAGE) if PACKAGE / "store" not in path.parents]
+    attributes = {
+        f"{node.value.attr}.{node.attr}"
+        for path in outside
+        for node in ast.walk(tree_of(path))
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Attribute)
+    }
+
+    assert "claim.claim" in attributes
+    assert attributes & statements(store).keys() == set()
+    assert "Statement" not in names_read(outside)
 
 
 @each_store
@@ -76,14 +75,14 @@ def test_statement_names_its_columns(store):
 
 
 def is_literal(node: ast.expr) -> bool:
-    """Return whether `node` is a string, a constant of the module, or a sum of these."""
+    """Return whether `node` is a string, a constant of the module, or an f-string of these."""
     match node:
         case ast.Constant():
             return True
-        case ast.Name(id=name):
+        case ast.JoinedStr(values=parts):
+            return all(map(is_literal, parts))
+        case ast.Name(id=name) | ast.FormattedValue(value=ast.Name(id=name)):
             return name.isupper()
-        case ast.BinOp(left=left, op=ast.Add(), right=right):
-            return is_literal(left) and is_literal(right)
     return False
 
 

@@ -181,12 +181,12 @@ def request(body, queue="jobs", **fields):
 
 
 def test_concurrent_sends_share_a_statement(queue, monkeypatch):
-    store, sizes = for_connection(connection).enqueue, []
+    store, sizes = type(for_connection(connection).enqueue), []
     enqueue_many = store.enqueue_many
 
-    def counted(connection, messages, **options):
+    def counted(self, messages, **options):
         sizes.append(len(messages))
-        return enqueue_many(connection, messages, **options)
+        return enqueue_many(self, messages, **options)
 
     monkeypatch.setattr(store, "enqueue_many", counted)
 

@@ -15,7 +15,8 @@ from django_mqlite import handlers
 from django_mqlite.checks import drift, sqlite
 from django_mqlite.handlers import Handler
 from django_mqlite.routers import MqliteRouter
-from django_mqlite.store.sqlite import storage
+from django_mqlite.store import for_connection
+from django_mqlite.store.sqlite.storage import Storage
 from tests.support import postgresql
 from tests.support.source import PACKAGE, ROOT
 
@@ -250,8 +251,8 @@ def test_database_that_cannot_be_opened_is_reported(monkeypatch):
 @pytest.mark.sqlite_only("PostgreSQL has another setting for this")
 @pytest.mark.parametrize("synchronous", [0, 1, 2, 3])
 def test_synchronous_off_is_reported(monkeypatch, synchronous):
-    facts = storage.facts(connection)._replace(synchronous=synchronous)
-    monkeypatch.setattr(storage, "facts", lambda _: facts)
+    facts = for_connection(connection).storage.facts()._replace(synchronous=synchronous)
+    monkeypatch.setattr(Storage, "facts", lambda _: facts)
 
     assert list(messages(databases=["default"])) == ["mqlite.W008"] * (synchronous == 0)
 

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 
 from django_mqlite.models import DeadLetter, Queue
-from django_mqlite.store import for_connection
 from tests.model.dead_letters import DeadLetters
 from tests.model.reference import MAX_UNCOUNTED
 from tests.model.strategies import lengths, places, queues
@@ -74,7 +73,7 @@ class QueueMachine(DeadLetters):
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("examples", runs())
 def test_queue_behaves_like_the_model(clock, caplog, monkeypatch, examples):
-    monkeypatch.setattr(for_connection(connection).settle, "MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
+    monkeypatch.setattr("django_mqlite.store.common.settle.MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every dead letter is logged
     if connection.vendor == "sqlite":
         with connection.cursor() as cursor:

@@ -3,7 +3,7 @@
 import pytest
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs import dead_letters
+from django_mqlite.verbs.support import batches
 from tests.support.verbs import dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
@@ -57,7 +57,7 @@ def test_selection_takes_the_oldest_dead_letters_of_the_queue(letters, verb, sel
 
 @pytest.mark.parametrize("limit", [None, 1, 3, 4, 5, 9])
 def test_selection_larger_than_a_batch_takes_several(letters, verb, limit, monkeypatch):
-    monkeypatch.setattr(dead_letters, "BATCH", 2)
+    monkeypatch.setattr(batches, "BATCH", 2)
     everything = {"everything": True} if verb.__name__ == "purge_queue" else {}
     expected = min(limit or 5, 5)
     counts = []
@@ -69,7 +69,7 @@ def test_selection_larger_than_a_batch_takes_several(letters, verb, limit, monke
 
 
 def test_ids_larger_than_a_batch_take_several(letters, monkeypatch):
-    monkeypatch.setattr(dead_letters, "BATCH", 2)
+    monkeypatch.setattr(batches, "BATCH", 2)
 
     assert DeadLetter.objects.redrive(iter(letters)) == 5
 
@@ -89,7 +89,7 @@ def test_unbounded_purge_is_refused(letters, bound):
 
 
 def test_reason_selects_over_many_batches(clock, queue, verb, monkeypatch):
-    monkeypatch.setattr(dead_letters, "BATCH", 3)
+    monkeypatch.setattr(batches, "BATCH", 3)
     ids = {"Broken": set(), "Lost": set()}
     for number in range(20):
         reason = "Lost" if number % 4 == 0 else "Broken"

@@ -44,12 +44,12 @@ def pretend_durable(monkeypatch: Any) -> None:
     """Let the facts about the tests' server say that it keeps its commits."""
     from django_mqlite.store.postgresql import storage  # noqa: PLC0415 - not for the settings
 
-    read = storage.facts
+    read = storage.Storage.facts
 
-    def facts(connection: Any) -> Any:
-        return read(connection)._replace(fsync=True, autovacuum=True, synchronous_commit="on")
+    def facts(self: Any) -> Any:
+        return read(self)._replace(fsync=True, autovacuum=True, synchronous_commit="on")
 
-    monkeypatch.setattr(storage, "facts", facts)
+    monkeypatch.setattr(storage.Storage, "facts", facts)
 
 
 def create_database(template: str = "template1") -> str:

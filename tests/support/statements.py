@@ -1,26 +1,32 @@
 """Every SQL statement of the store, collected from its modules, so that none is forgotten."""
 
 import importlib
+import inspect
 import pkgutil
 import re
 from collections.abc import Iterable, Mapping
 from types import ModuleType
 
-from django_mqlite.store import sqlite
+from django_mqlite.store import VENDORS, sqlite
 from django_mqlite.store.statement import Statement
 
 PARAMETER = re.compile(r"%\((\w+)\)s")
 
 
 def statements(package: ModuleType = sqlite) -> dict[str, Statement]:
-    """Return the statements of a store by the name of their constant: `claim.CLAIM`."""
-    by_name = {}
-    for module in pkgutil.iter_modules(package.__path__):
-        imported = importlib.import_module(f"{package.__name__}.{module.name}")
-        for name, value in vars(imported).items():
-            if isinstance(value, Statement):
-                by_name[f"{module.name}.{name}"] = value
-    return by_name
+    """Return the statements of a store, shared ones included, by their names: `claim.CLAIM`."""
+    vendor = package.__name__.rpartition(".")[2]
+    modules = {
+        module.name: importlib.import_module(f"{package.__name__}.{module.name}")
+        for module in pkgutil.iter_modules(package.__path__)
+    }
+    subjects = vars(VENDORS[vendor](None))
+    return {
+        f"{owner_name}.{name}": value
+        for owner_name, owner in [*modules.items(), *subjects.items()]
+        for name, value in inspect.getmembers(owner)
+        if isinstance(value, Statement)
+    }
 
 
 def parameters_of(statement: Statement) -> set[str]:

@@ -44,15 +44,13 @@ def dead_letter(queue: Queue | str, data: Any = None, **options: Any) -> DeadLet
 def reap(limit: int = 1_000) -> list[Released]:
     """Run one sweep that ends expired leases."""
     return for_connection(connection).leases.release_expired_leases(
-        connection, now=timing.now_ms(), limit=limit
+        now=timing.now_ms(), limit=limit
     )
 
 
 def activate(limit: int = 1_000) -> int:
     """Run one sweep that activates due messages."""
-    return for_connection(connection).sweeps.ACTIVATE_DUE.run(
-        connection, now=timing.now_ms(), limit=limit
-    )
+    return for_connection(connection).sweeps.activate_due(now=timing.now_ms(), limit=limit)
 
 
 def poll_until_idle(using: str) -> None:

@@ -1,60 +1,67 @@
-"""The queue's SQL and invariants on PostgreSQL: the modules and functions of the SQLite store.
+"""The store on PostgreSQL, where many transactions write at the same time, at READ COMMITTED.
 
-Many transactions write at the same time, at READ COMMITTED. Each statement therefore guards the
-rows that it writes, and takes the locks of `base` where a rule concerns rows that another
-transaction may be about to store. SQL that is equal is imported from the SQLite store.
+Each statement therefore guards the rows that it writes, and takes the locks of `locks` where a rule
+concerns rows that another transaction may be about to store.
 
 Statements that find rows by id write their guard as `state || '' = …`. The statistics of a queue
 are often out of date, and the planner would walk a partial index that it believes to be empty.
 No statement is prepared: many poolers reject that, and a plan for an empty queue would be kept.
 """
 
-from . import (
-    base,
-    claim,
-    dead_letters,
-    deletion,
-    duplicates,
-    enqueue,
-    explain,
-    find,
-    keys,
-    leases,
-    limits,
-    operations,
-    queues,
-    references,
-    retention,
-    schedules,
-    schema,
-    settle,
-    storage,
-    sweeps,
-    topics,
-    workers,
-)
+from ..common import Store, keys
+from ..statement import Connection
+from .activate import Activate
+from .base import PostgreSQL
+from .claim import Claim
+from .dead_letters import DeadLetters
+from .deletion import Deletion
+from .discard import Discard
+from .duplicates import Duplicates
+from .enqueue import Enqueue
+from .explain import Explain
+from .find import Find
+from .leases import Leases
+from .limits import Limits
+from .lines import Lines
+from .queues import Queues
+from .references import References
+from .retention import Retention
+from .schedules import Schedules
+from .schema import Schema
+from .settle import Settle
+from .storage import Storage
+from .sweeps import Sweeps
+from .topics import Topics
+from .workers import Workers
 
-__all__ = [
-    "base",
-    "claim",
-    "dead_letters",
-    "deletion",
-    "duplicates",
-    "enqueue",
-    "explain",
-    "find",
-    "keys",
-    "leases",
-    "limits",
-    "operations",
-    "queues",
-    "references",
-    "retention",
-    "schedules",
-    "schema",
-    "settle",
-    "storage",
-    "sweeps",
-    "topics",
-    "workers",
-]
+
+class Keys(PostgreSQL, keys.Keys):
+    """The access keys, whose statements are the same on both databases."""
+
+
+class PostgreSQLStore(Store):
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.activate = Activate(self)
+        self.claim = Claim(self)
+        self.dead_letters = DeadLetters(self)
+        self.deletion = Deletion(self)
+        self.discard = Discard(self)
+        self.duplicates = Duplicates(self)
+        self.enqueue = Enqueue(self)
+        self.explain = Explain(self)
+        self.find = Find(self)
+        self.keys = Keys(self)
+        self.leases = Leases(self)
+        self.limits = Limits(self)
+        self.lines = Lines(self)
+        self.queues = Queues(self)
+        self.references = References(self)
+        self.retention = Retention(self)
+        self.schedules = Schedules(self)
+        self.schema = Schema(self)
+        self.settle = Settle(self)
+        self.storage = Storage(self)
+        self.sweeps = Sweeps(self)
+        self.topics = Topics(self)
+        self.workers = Workers(self)

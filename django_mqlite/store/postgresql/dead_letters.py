@@ -3,161 +3,13 @@
 import json
 from collections.abc import Sequence
 
+from ..common import dead_letters as common
+from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
 from ..rules import UNFINISHED
-from ..sqlite.dead_letters import IMPORT, NEWEST_FINISHED_AT
-from ..statement import Connection, Statement
-from .base import ERRORS, LINES, UNIQUE_KEYS, lock_messages, lock_rows
-
-__all__ = [
-    "COPY_EDITED",
-    "COUNT_BY_ERROR",
-    "COUNT_BY_ERROR_IN_QUEUE",
-    "DUPLICATES_IN_QUEUE",
-    "IMPORT",
-    "LOCK_LINES_OF_COPIES",
-    "LOCK_UNIQUE_KEYS_OF",
-    "MOVE_DEAD_LETTERS",
-    "NEWEST_FINISHED_AT",
-    "NEXT_BATCH",
-    "PROPERTIES",
-    "PURGE",
-    "REDRIVE",
-    "SKIPPED_DUPLICATES",
-    "UNGROUPED_DEAD_LETTER",
-    "copy_edited",
-    "duplicates_in_queue",
-    "purge",
-    "redrive",
-    "redrive_into",
-    "skipped_duplicates",
-    "ungrouped_dead_letter",
-]
-
-# Whoever stores or redrives a message with a unique key holds the lock of the key, so that nobody
-# stores another one between the look and the write. `queue` NULL is each message's own.
-LOCK_UNIQUE_KEYS_OF = Statement(
-    """
-    SELECT mqlite_lock_all(%(kind)s, array_agg(coalesce(%(queue)s::text, queue)),
-                           array_agg(unique_key))
-      FROM mqlite_messages
-     WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
-    """,
-)
-
-# The message is changed in place: it keeps its id, its age and its place in its line, which the
-# trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]' if there is
-# none, because a redriven message cannot be cancelled. The TTL is removed, because a redriven
-# message is meant to be handled.
-#
-# A dead letter is skipped if an unfinished message has its unique key. Of several dead letters with
-# the same key, only the first is redriven.
-REDRIVE = Statement(
-    """
-    UPDATE mqlite_messages AS m
-       SET state = CASE WHEN redelivery.delay > 0 THEN 'scheduled' ELSE 'active' END,
-           blocked = line IS NOT NULL,
-           delivery_count = 0, interruptions = 0, uncounted_retries = 0, progress = NULL,
-           visible_at = %(now)s + redelivery.delay,
-           expires_at = 0, finished_at = 0,
-           errors = """
-    + ERRORS
-    + """,
-           dead_letter_reason = NULL, dead_letter_description = NULL
-      FROM (SELECT d.id AS dead, requested.delay,
-                   row_number() OVER (PARTITION BY d.queue, d.unique_key,
-                                          CASE WHEN d.unique_key IS NULL THEN d.id END
-                                      ORDER BY d.id) AS key_rank
-              FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
-              JOIN mqlite_messages AS d ON d.id = requested.id
-             WHERE d.state || '' = 'dead_lettered') AS redelivery
-     WHERE m.id = redelivery.dead AND m.state || '' = 'dead_lettered' AND redelivery.key_rank = 1
-       AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
-                        WHERE holder.queue = m.queue
-                          AND holder.unique_key = m.unique_key
-                          AND holder."""
-    + UNFINISHED
-    + """)
-    """,
-)
-
-
-def redrive(connection: Connection, redeliveries: Sequence[Redelivery], *, now: int) -> int:
-    """Make these dead letters active again, with a delivery count of 0; return their number."""
-    arrays = _arrays(redeliveries)
-    LOCK_UNIQUE_KEYS_OF.all(connection, kind=UNIQUE_KEYS, ids=arrays["ids"], queue=None)
-    now = lock_messages(connection, arrays["ids"], now=now)
-    return REDRIVE.run(connection, now=now, **arrays)
-
-
-def _arrays(redeliveries: Sequence[Redelivery]) -> dict[str, list[int]]:
-    return {
-        "ids": [redelivery.id for redelivery in redeliveries],
-        "delays": [redelivery.delay_ms for redelivery in redeliveries],
-    }
-
-
-# Returns the dead letters that REDRIVE skipped because of their unique key.
-SKIPPED_DUPLICATES = Statement(
-    """
-    SELECT id FROM mqlite_messages
-     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL
-     ORDER BY id
-    """,
-)
-
-
-def skipped_duplicates(connection: Connection, ids: Sequence[int]) -> list[int]:
-    """Return the ids of the dead letters that redrive() skipped because of their unique key."""
-    return [id for (id,) in SKIPPED_DUPLICATES.all(connection, ids=list(ids))]
-
-
-# Returns the dead letters that cannot be redriven into a queue, because an unfinished message there
-# or an earlier one of these dead letters has the same unique key.
-DUPLICATES_IN_QUEUE = Statement(
-    """
-    SELECT id
-      FROM (SELECT id, unique_key,
-                   row_number() OVER (PARTITION BY unique_key ORDER BY id) AS key_rank
-              FROM mqlite_messages
-             WHERE id = ANY(%(ids)s::bigint[])
-               AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL) AS dead
-     WHERE key_rank > 1
-        OR EXISTS (SELECT 1 FROM mqlite_messages AS holder
-                    WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
-                      AND holder."""
-    + UNFINISHED
-    + """)
-     ORDER BY id
-    """,
-)
-
-
-def duplicates_in_queue(connection: Connection, ids: Sequence[int], queue: str) -> list[int]:
-    """Return the ids of the dead letters that would be duplicates in `queue`."""
-    rows = DUPLICATES_IN_QUEUE.all(connection, ids=list(ids), queue=queue)
-    return [id for (id,) in rows]
-
-
-# Copies of dead letters are new messages. As in enqueue, the locks of their lines are taken before
-# their ids, so that the order of the ids in a line is the order of the commits.
-LOCK_LINES_OF_COPIES = Statement(
-    """
-    SELECT mqlite_lock_all(%(kind)s, array_agg(q.name), array_agg(
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END))
-      FROM mqlite_messages AS m
-      JOIN mqlite_queues AS q ON q.name = coalesce(%(queue)s::text, m.queue)
-     WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' = 'dead_lettered'
-    """,
-)
-
-
-def _lock_copies(connection: Connection, ids: Sequence[int], queue: str | None, now: int) -> int:
-    """Lock dead letters that are copied to `queue`, or to their own; return the time after that."""
-    LOCK_UNIQUE_KEYS_OF.all(connection, kind=UNIQUE_KEYS, ids=list(ids), queue=queue)
-    LOCK_LINES_OF_COPIES.all(connection, kind=LINES, ids=list(ids), queue=queue)
-    return lock_rows(connection, ids, now=now)
-
+from ..statement import Statement
+from .base import ERRORS, PostgreSQL
+from .locks import LINES, UNIQUE_KEYS, lock_rows
 
 COPIED_COLUMNS = """
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -166,200 +18,235 @@ COPIED_COLUMNS = """
 
 NEXT_ID = "nextval(pg_get_serial_sequence('mqlite_messages', 'id'))"
 
-UNLESS_DUPLICATE = (
-    """
-        ON CONFLICT (queue, unique_key) WHERE unique_key IS NOT NULL AND """
-    + UNFINISHED
-    + """ DO NOTHING"""
-)
-
-# The copies are new messages: the queue's rules apply, and they go to the end of its lines. A dead
-# letter stays if another transaction has stored a message with its unique key meanwhile.
-MOVE_DEAD_LETTERS = Statement(
-    """
-    WITH dead AS (
-        SELECT m.id, requested.delay
-          FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
-          JOIN mqlite_messages AS m ON m.id = requested.id
-         WHERE m.state || '' = 'dead_lettered'
-         ORDER BY m.id),
-    copies AS MATERIALIZED (
-        SELECT dead.id, dead.delay, """
-    + NEXT_ID
-    + """ AS new_id FROM dead),
-    stored AS (
-        INSERT INTO mqlite_messages ("""
-    + COPIED_COLUMNS
-    + """) OVERRIDING SYSTEM VALUE
-        SELECT copies.new_id, q.name, CASE WHEN copies.delay > 0 THEN 'scheduled' ELSE 'active' END,
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
-               q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
-               %(now)s + copies.delay, %(now)s, m.max_delivery_count,
-               m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject, m.content_type,
-               m.properties, m.body, m.unique_key, """
-    + ERRORS
-    + """
-          FROM copies
-          JOIN mqlite_messages AS m ON m.id = copies.id
-          JOIN mqlite_queues AS q ON q.name = %(queue)s
-         ORDER BY copies.new_id"""
-    + UNLESS_DUPLICATE
-    + """
-        RETURNING id)
-    DELETE FROM mqlite_messages AS m
-     USING copies, stored
-     WHERE m.id = copies.id AND copies.new_id = stored.id AND m.state || '' = 'dead_lettered'
-    """,
-)
-
-# The functions of PostgreSQL for JSON objects reject NUL characters, so the object is changed in
-# Python.
-PROPERTIES = Statement("SELECT properties::text FROM mqlite_messages WHERE id = %(id)s")
-
-# The copy with another body is a new message at the end of its line. It is not stored if an
-# unfinished message has its unique key.
-COPY_EDITED = Statement(
-    """
-    INSERT INTO mqlite_messages ("""
-    + COPIED_COLUMNS
-    + """) OVERRIDING SYSTEM VALUE
-    SELECT """
-    + NEXT_ID
-    + """, q.name, 'active',
-           CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
-           CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
-           q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
-           %(now)s, %(now)s, m.max_delivery_count,
-           m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject,
-           %(content_type)s::text,
-           %(properties)s::json, %(body)s::bytea, m.unique_key, """
-    + ERRORS
-    + """
-      FROM mqlite_messages AS m
-      JOIN mqlite_queues AS q ON q.name = m.queue
-     WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'"""
-    + UNLESS_DUPLICATE
-    + """
-    RETURNING id
-    """,
-)
-
-
-def copy_edited(
-    connection: Connection, id: int, body: bytes, content_type: str | None, *, now: int
-) -> int | None:
-    """Store a copy of the dead letter with this body; return its id.
-
-    Returns None if there is no such dead letter or an unfinished message has its unique key.
-    """
-    now = _lock_copies(connection, [id], None, now)
-    properties = json.loads(PROPERTIES.value(connection, id=id) or "{}")
-    if not isinstance(properties, dict):
-        properties = {}
-    new_id: int | None = COPY_EDITED.value(
-        connection,
-        id=id,
-        body=body,
-        content_type=content_type,
-        properties=json.dumps(properties | {"redriven_from": str(id)}),
-        now=now,
-    )
-    return new_id
-
-
-# A group_fifo queue does not accept messages without a group.
-UNGROUPED_DEAD_LETTER = Statement(
-    """
-    SELECT m.id
-      FROM mqlite_messages AS m
-      JOIN mqlite_queues AS q ON q.name = %(queue)s
-     WHERE m.id = ANY(%(ids)s::bigint[])
-       AND m.state || '' = 'dead_lettered' AND m.group_id IS NULL
-       AND q.ordering_mode = 'group_fifo'
-     LIMIT 1
-    """,
-)
-
-
-def ungrouped_dead_letter(connection: Connection, ids: Sequence[int], queue: str) -> int | None:
-    """Return the id of a dead letter that has no group although `queue` requires one, or None."""
-    id: int | None = UNGROUPED_DEAD_LETTER.value(connection, ids=list(ids), queue=queue)
-    return id
-
-
-def redrive_into(
-    connection: Connection, redeliveries: Sequence[Redelivery], queue: str, *, now: int
-) -> int:
-    """Move these dead letters to `queue` under new ids; return their number.
-
-    The deduplication window does not apply, because a redrive is deliberate. Do not pass dead
-    letters that duplicates_in_queue() returns.
-    """
-    arrays = _arrays(redeliveries)
-    now = _lock_copies(connection, arrays["ids"], queue, now)
-    return MOVE_DEAD_LETTERS.run(connection, queue=queue, now=now, **arrays)
-
-
-PURGE = Statement(
-    """
-    DELETE FROM mqlite_messages
-     WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
-    """,
-)
-
-
-def purge(connection: Connection, ids: Sequence[int]) -> int:
-    """Delete these dead letters; return their number."""
-    lock_rows(connection, ids, now=0)
-    return PURGE.run(connection, ids=list(ids))
-
-
-# Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
-NEXT_BATCH = Statement(
-    """
-    SELECT finished_at, id FROM mqlite_messages
-     WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
-       AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
-       AND (%(reason)s::text IS NULL OR dead_letter_reason = %(reason)s::text)
-       AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
-     ORDER BY finished_at, id
-     LIMIT %(limit)s
-    """,
-)
-
-CLASSES = "SELECT error_class, dead_letter_reason FROM mqlite_messages"
+UNLESS_DUPLICATE = f"""
+        ON CONFLICT (queue, unique_key) WHERE unique_key IS NOT NULL AND {UNFINISHED} DO NOTHING"""
 
 COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
            count(*)"""
 
-# Served by mqlite_messages_died and mqlite_messages_dead.
-COUNT_BY_ERROR = Statement(
-    COUNTS
-    + """
-      FROM ("""
-    + CLASSES
-    + """
-             WHERE state = 'dead_lettered'
-             ORDER BY finished_at DESC, id DESC
-             LIMIT %(newest)s) AS newest
-     GROUP BY 1, 2
-     ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
-     LIMIT %(limit)s
-    """,
-)
 
-COUNT_BY_ERROR_IN_QUEUE = Statement(
-    COUNTS
-    + """
-      FROM ("""
-    + CLASSES
-    + """
-             WHERE queue = %(queue)s AND state = 'dead_lettered'
-             ORDER BY finished_at DESC, id DESC
-             LIMIT %(newest)s) AS newest
-     GROUP BY 1, 2
-     ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
-     LIMIT %(limit)s
-    """,
-)
+class DeadLetters(PostgreSQL, common.DeadLetters):
+    # Whoever stores or redrives a message with a unique key holds the lock of the key, so that
+    # nobody stores another one between the look and the write. `queue` NULL is each message's own.
+    LOCK_UNIQUE_KEYS_OF = Statement("""
+        SELECT mqlite_lock_all(%(kind)s, array_agg(coalesce(%(queue)s::text, queue)),
+                               array_agg(unique_key))
+          FROM mqlite_messages
+         WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+    """)
+
+    # The message is changed in place: it keeps its id, its age and its place in its line, which the
+    # trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]' if there
+    # is none, because a redriven message cannot be cancelled. The TTL is removed, because a
+    # redriven message is meant to be handled.
+    #
+    # A dead letter is skipped if an unfinished message has its unique key. Of several dead letters
+    # with the same key, only the first is redriven.
+    REDRIVE = Statement(f"""
+        UPDATE mqlite_messages AS m
+           SET state = CASE WHEN redelivery.delay > 0 THEN 'scheduled' ELSE 'active' END,
+               blocked = line IS NOT NULL,
+               delivery_count = 0, interruptions = 0, uncounted_retries = 0, progress = NULL,
+               visible_at = %(now)s + redelivery.delay,
+               expires_at = 0, finished_at = 0,
+               errors = {ERRORS},
+               dead_letter_reason = NULL, dead_letter_description = NULL
+          FROM (SELECT d.id AS dead, requested.delay,
+                       row_number() OVER (PARTITION BY d.queue, d.unique_key,
+                                              CASE WHEN d.unique_key IS NULL THEN d.id END
+                                          ORDER BY d.id) AS key_rank
+                  FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
+                  JOIN mqlite_messages AS d ON d.id = requested.id
+                 WHERE d.state || '' = 'dead_lettered') AS redelivery
+         WHERE m.id = redelivery.dead AND m.state || '' = 'dead_lettered'
+           AND redelivery.key_rank = 1
+           AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
+                            WHERE holder.queue = m.queue
+                              AND holder.unique_key = m.unique_key
+                              AND holder.{UNFINISHED})
+    """)
+
+    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
+        arrays = _arrays(redeliveries)
+        self.LOCK_UNIQUE_KEYS_OF.all(
+            self.connection, kind=UNIQUE_KEYS, ids=arrays["ids"], queue=None
+        )
+        now = self.lock_messages(arrays["ids"], now=now)
+        return self.REDRIVE.run(self.connection, now=now, **arrays)
+
+    # Returns the dead letters that REDRIVE skipped because of their unique key.
+    SKIPPED_DUPLICATES = Statement("""
+        SELECT id FROM mqlite_messages
+         WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+           AND unique_key IS NOT NULL
+         ORDER BY id
+    """)
+
+    # Returns the dead letters that cannot be redriven into a queue, because an unfinished message
+    # there or an earlier one of these dead letters has the same unique key.
+    DUPLICATES_IN_QUEUE = Statement(f"""
+        SELECT id
+          FROM (SELECT id, unique_key,
+                       row_number() OVER (PARTITION BY unique_key ORDER BY id) AS key_rank
+                  FROM mqlite_messages
+                 WHERE id = ANY(%(ids)s::bigint[])
+                   AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL) AS dead
+         WHERE key_rank > 1
+            OR EXISTS (SELECT 1 FROM mqlite_messages AS holder
+                        WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
+                          AND holder.{UNFINISHED})
+         ORDER BY id
+    """)
+
+    # Copies of dead letters are new messages. As in enqueue, the locks of their lines are taken
+    # before their ids, so that the order of the ids in a line is the order of the commits.
+    LOCK_LINES_OF_COPIES = Statement("""
+        SELECT mqlite_lock_all(%(kind)s, array_agg(q.name), array_agg(
+                   CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END))
+          FROM mqlite_messages AS m
+          JOIN mqlite_queues AS q ON q.name = coalesce(%(queue)s::text, m.queue)
+         WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' = 'dead_lettered'
+    """)
+
+    def _lock_copies(self, ids: Sequence[int], queue: str | None, now: int) -> int:
+        """Lock dead letters to copy to `queue` or to their own; return the time after the wait."""
+        self.LOCK_UNIQUE_KEYS_OF.all(self.connection, kind=UNIQUE_KEYS, ids=list(ids), queue=queue)
+        self.LOCK_LINES_OF_COPIES.all(self.connection, kind=LINES, ids=list(ids), queue=queue)
+        return lock_rows(self.connection, ids, now=now)
+
+    # The copies are new messages: the queue's rules apply, and they go to the end of its lines. A
+    # dead letter stays if another transaction has stored a message with its unique key meanwhile.
+    MOVE_DEAD_LETTERS = Statement(f"""
+        WITH dead AS (
+            SELECT m.id, requested.delay
+              FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
+              JOIN mqlite_messages AS m ON m.id = requested.id
+             WHERE m.state || '' = 'dead_lettered'
+             ORDER BY m.id),
+        copies AS MATERIALIZED (
+            SELECT dead.id, dead.delay, {NEXT_ID} AS new_id FROM dead),
+        stored AS (
+            INSERT INTO mqlite_messages ({COPIED_COLUMNS}) OVERRIDING SYSTEM VALUE
+            SELECT copies.new_id, q.name,
+                   CASE WHEN copies.delay > 0 THEN 'scheduled' ELSE 'active' END,
+                   CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
+                   CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
+                   q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
+                   %(now)s + copies.delay, %(now)s, m.max_delivery_count,
+                   m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject,
+                   m.content_type,
+                   m.properties, m.body, m.unique_key, {ERRORS}
+              FROM copies
+              JOIN mqlite_messages AS m ON m.id = copies.id
+              JOIN mqlite_queues AS q ON q.name = %(queue)s
+             ORDER BY copies.new_id{UNLESS_DUPLICATE}
+            RETURNING id)
+        DELETE FROM mqlite_messages AS m
+         USING copies, stored
+         WHERE m.id = copies.id AND copies.new_id = stored.id AND m.state || '' = 'dead_lettered'
+    """)
+
+    # The functions of PostgreSQL for JSON objects reject NUL characters, so the object is changed
+    # in Python.
+    PROPERTIES = Statement("SELECT properties::text FROM mqlite_messages WHERE id = %(id)s")
+
+    # The copy with another body is a new message at the end of its line. It is not stored if an
+    # unfinished message has its unique key.
+    COPY_EDITED = Statement(f"""
+        INSERT INTO mqlite_messages ({COPIED_COLUMNS}) OVERRIDING SYSTEM VALUE
+        SELECT {NEXT_ID}, q.name, 'active',
+               CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
+               CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
+               q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
+               %(now)s, %(now)s, m.max_delivery_count,
+               m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject,
+               %(content_type)s::text,
+               %(properties)s::json, %(body)s::bytea, m.unique_key, {ERRORS}
+          FROM mqlite_messages AS m
+          JOIN mqlite_queues AS q ON q.name = m.queue
+         WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'{UNLESS_DUPLICATE}
+        RETURNING id
+    """)
+
+    def copy_edited(
+        self, id: int, body: bytes, content_type: str | None, *, now: int
+    ) -> int | None:
+        now = self._lock_copies([id], None, now)
+        properties = json.loads(self.PROPERTIES.value(self.connection, id=id) or "{}")
+        if not isinstance(properties, dict):
+            properties = {}
+        new_id: int | None = self.COPY_EDITED.value(
+            self.connection,
+            id=id,
+            body=body,
+            content_type=content_type,
+            properties=json.dumps(properties | {"redriven_from": str(id)}),
+            now=now,
+        )
+        return new_id
+
+    # A group_fifo queue does not accept messages without a group.
+    UNGROUPED_DEAD_LETTER = Statement("""
+        SELECT m.id
+          FROM mqlite_messages AS m
+          JOIN mqlite_queues AS q ON q.name = %(queue)s
+         WHERE m.id = ANY(%(ids)s::bigint[])
+           AND m.state || '' = 'dead_lettered' AND m.group_id IS NULL
+           AND q.ordering_mode = 'group_fifo'
+         LIMIT 1
+    """)
+
+    def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:
+        arrays = _arrays(redeliveries)
+        now = self._lock_copies(arrays["ids"], queue, now)
+        return self.MOVE_DEAD_LETTERS.run(self.connection, queue=queue, now=now, **arrays)
+
+    PURGE = Statement("""
+        DELETE FROM mqlite_messages
+         WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+    """)
+
+    def purge(self, ids: Sequence[int]) -> int:
+        lock_rows(self.connection, ids, now=0)
+        return super().purge(ids)
+
+    # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
+    NEXT_BATCH = Statement("""
+        SELECT finished_at, id FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
+           AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
+           AND (%(reason)s::text IS NULL OR dead_letter_reason = %(reason)s::text)
+           AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
+         ORDER BY finished_at, id
+         LIMIT %(limit)s
+    """)
+
+    # Served by mqlite_messages_died and mqlite_messages_dead.
+    COUNT_BY_ERROR = Statement(f"""
+        {COUNTS}
+          FROM ({CLASSES}
+                 WHERE state = 'dead_lettered'
+                 ORDER BY finished_at DESC, id DESC
+                 LIMIT %(newest)s) AS newest
+         GROUP BY 1, 2
+         ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
+         LIMIT %(limit)s
+    """)
+
+    COUNT_BY_ERROR_IN_QUEUE = Statement(f"""
+        {COUNTS}
+          FROM ({CLASSES}
+                 WHERE queue = %(queue)s AND state = 'dead_lettered'
+                 ORDER BY finished_at DESC, id DESC
+                 LIMIT %(newest)s) AS newest
+         GROUP BY 1, 2
+         ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
+         LIMIT %(limit)s
+    """)
+
+
+def _arrays(redeliveries: Sequence[Redelivery]) -> dict[str, list[int]]:
+    return {
+        "ids": [redelivery.id for redelivery in redeliveries],
+        "delays": [redelivery.delay_ms for redelivery in redeliveries],
+    }

@@ -1,42 +1,62 @@
-"""Read the facts that explain why a message has not run: its status, its line, its neighbours.
-
-Each statement finds its rows by id or through one index, so its cost does not grow with the queue.
-"""
+"""Read the facts that explain why a message has not run: its status, its line, its neighbours."""
 
 import json
 
+from ..common import explain as common
 from ..rows import MessageStatus
-from ..rules import COUNT_AHEAD_TO
-from ..sqlite.explain import LAST_SETTLEMENT, NEIGHBOURS, last_settlement, neighbours
-from ..statement import Connection, Statement
-
-__all__ = ["LAST_SETTLEMENT", "NEIGHBOURS", "last_settlement", "neighbours"]
-
-# The message of the error is selected as JSON, because PostgreSQL has no text for U+0000.
-MESSAGE_STATUS = Statement(
-    """
-    SELECT m.id, m.queue, m.state, m.priority, m.line, m.blocked, m.group_id, m.visible_at,
-           m.enqueued_at, m.expires_at, m.locked_until, m.locked_by, m.delivery_count,
-           coalesce(nullif(m.max_delivery_count, 0), q.max_delivery_count),
-           m.finished_at, m.dead_letter_reason, m.dead_letter_description,
-           m.errors IS NOT NULL, m.error_class,
-           (CASE jsonb_typeof(m.errors) WHEN 'array' THEN m.errors -> -1 ELSE m.errors END
-                -> 'message')::text,
-           q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries
-      FROM mqlite_messages AS m
-      JOIN mqlite_queues AS q ON q.name = m.queue
-     WHERE m.id = %(id)s
-    """,
-)
+from ..statement import Statement
+from .base import PostgreSQL
 
 
-def message_status(connection: Connection, id: int) -> MessageStatus | None:
-    """Return the status of the message, or None if it does not exist."""
-    row = MESSAGE_STATUS.one(connection, id=id)
-    if row is None:
-        return None
-    status = MessageStatus._make(row)
-    return status._replace(error_message=_as_text(status.error_message))
+class Explain(PostgreSQL, common.Explain):
+    # The message of the error is selected as JSON, because PostgreSQL has no text for U+0000.
+    MESSAGE_STATUS = Statement("""
+        SELECT m.id, m.queue, m.state, m.priority, m.line, m.blocked, m.group_id, m.visible_at,
+               m.enqueued_at, m.expires_at, m.locked_until, m.locked_by, m.delivery_count,
+               coalesce(nullif(m.max_delivery_count, 0), q.max_delivery_count),
+               m.finished_at, m.dead_letter_reason, m.dead_letter_description,
+               m.errors IS NOT NULL, m.error_class,
+               (CASE jsonb_typeof(m.errors) WHEN 'array' THEN m.errors -> -1 ELSE m.errors END
+                    -> 'message')::text,
+               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries
+          FROM mqlite_messages AS m
+          JOIN mqlite_queues AS q ON q.name = m.queue
+         WHERE m.id = %(id)s
+    """)
+
+    def message_status(self, id: int) -> MessageStatus | None:
+        status = super().message_status(id)
+        return status and status._replace(error_message=_as_text(status.error_message))
+
+    # The message that the others of its line wait for. Served by mqlite_messages_head (queue,
+    # line), which has one entry per line.
+    HEAD_OF_LINE = Statement("""
+        SELECT id FROM mqlite_messages
+         WHERE queue = %(queue)s AND line = %(line)s AND NOT blocked
+           AND state IN ('active', 'locked', 'deferred', 'scheduled')
+    """)
+
+    # Served by mqlite_messages_active (queue, blocked, priority DESC, id): one bounded range for
+    # the higher priorities and one for the lower ids of the same priority.
+    AHEAD = Statement("""
+        SELECT (SELECT count(*)
+                  FROM (SELECT 1 FROM mqlite_messages
+                         WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
+                           AND priority > %(priority)s
+                         LIMIT %(limit)s) AS higher)
+             + (SELECT count(*)
+                  FROM (SELECT 1 FROM mqlite_messages
+                         WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
+                           AND priority = %(priority)s AND id < %(id)s
+                         LIMIT %(limit)s) AS earlier)
+    """)
+
+    IDS_HAVE_GAPS = True
+    """An id is taken when a message is stored, also by a transaction that is rolled back later."""
+
+    NEWEST_ID = Statement(
+        "SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM mqlite_messages_id_seq"
+    )
 
 
 def _as_text(document: str | None) -> str | None:
@@ -44,57 +64,3 @@ def _as_text(document: str | None) -> str | None:
     if document is None or document == "null":
         return None
     return str(json.loads(document)) if document.startswith('"') else document
-
-
-# The message that the others of its line wait for. Served by mqlite_messages_head (queue, line),
-# which has one entry per line.
-HEAD_OF_LINE = Statement(
-    """
-    SELECT id FROM mqlite_messages
-     WHERE queue = %(queue)s AND line = %(line)s AND NOT blocked
-       AND state IN ('active', 'locked', 'deferred', 'scheduled')
-    """,
-)
-
-# Served by mqlite_messages_active (queue, blocked, priority DESC, id): one bounded range for the
-# higher priorities and one for the lower ids of the same priority.
-AHEAD = Statement(
-    """
-    SELECT (SELECT count(*)
-              FROM (SELECT 1 FROM mqlite_messages
-                     WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
-                       AND priority > %(priority)s
-                     LIMIT %(limit)s) AS higher)
-         + (SELECT count(*)
-              FROM (SELECT 1 FROM mqlite_messages
-                     WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
-                       AND priority = %(priority)s AND id < %(id)s
-                     LIMIT %(limit)s) AS earlier)
-    """,
-)
-
-
-def count_ahead(connection: Connection, message: MessageStatus) -> int:
-    """Return the number of messages claimed before this one, at most COUNT_AHEAD_TO."""
-    row = AHEAD.one(
-        connection,
-        queue=message.queue,
-        priority=message.priority,
-        id=message.id,
-        limit=COUNT_AHEAD_TO,
-    )
-    return min(row[0], COUNT_AHEAD_TO) if row else 0
-
-
-IDS_HAVE_GAPS = True
-"""An id is taken when a message is stored, also by a transaction that is rolled back later."""
-
-NEWEST_ID = Statement(
-    "SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM mqlite_messages_id_seq",
-)
-
-
-def newest_id(connection: Connection) -> int:
-    """Return the id of the message that was stored last, even if it is deleted; 0 for none."""
-    id: int = NEWEST_ID.value(connection)
-    return id

@@ -6,9 +6,12 @@ definitions are not compared.
 
 import re
 from collections.abc import Iterator
-from typing import Any
+from types import ModuleType
 
+from ..common import schema as common
 from ..rows import Fact
+from ..statement import Connection
+from .base import PostgreSQL
 
 OBJECTS = r"""
     SELECT 'table ' || c.relname, 'exists'
@@ -50,24 +53,20 @@ LACKS_LOCKS = (
 )
 
 
-def lacks_locks(driver: Any) -> bool:
-    """Return whether the tables exist without the functions of migration 0003."""
-    return bool(driver.execute(LACKS_LOCKS).fetchall()[0][0])
+def lacks_locks(connection: Connection) -> bool:
+    """Return whether the tables exist without the functions of migration 0003.
 
-
-def shape_of(driver: Any) -> frozenset[Fact]:
-    """Return the facts of the queue's tables, indexes, triggers and functions.
-
-    `driver` is a connection of the driver.
-
-    Unexpected facts are additions; a missing fact was changed or lost.
+    This uses the open connection of the driver, because users count their queries.
     """
-    return frozenset(Fact._make(row) for row in driver.execute(OBJECTS).fetchall())
+    return bool(connection.connection.execute(LACKS_LOCKS).fetchall()[0][0])
 
 
-def expected_shape(database: Any, statements: tuple[str, ...]) -> frozenset[Fact]:
-    """Return the facts that these statements create. `database` is the module of the driver."""
-    return frozenset(fact for statement in statements for fact in _created(statement))
+class Schema(PostgreSQL, common.Schema):
+    def shape(self) -> frozenset[Fact]:
+        return frozenset(map(Fact._make, self.connection.connection.execute(OBJECTS).fetchall()))
+
+    def expected_shape(self, driver: ModuleType, statements: tuple[str, ...]) -> frozenset[Fact]:
+        return frozenset(fact for statement in statements for fact in _created(statement))
 
 
 def _created(statement: str) -> Iterator[Fact]:

@@ -1,7 +1,9 @@
 """Facts about the server and the space that the queue's tables use."""
 
+from ..common import storage as common
 from ..rows import ServerFacts
-from ..statement import Connection, Statement
+from ..statement import Statement
+from .base import PostgreSQL
 
 # A snapshot or a write of an older transaction keeps vacuum from removing the rows that have been
 # deleted since, in every table. A writer that is idle in READ COMMITTED has an id but no snapshot.
@@ -14,41 +16,40 @@ OLDEST_SECONDS = """(SELECT coalesce(max(extract(epoch FROM clock_timestamp() - 
                      UNION ALL
                     SELECT prepared FROM pg_prepared_xacts) AS transactions)"""
 
-SERVER_FACTS = Statement(
-    """
-    SELECT current_setting('server_version'), current_setting('server_version_num')::int,
-           current_database(), pg_database_size(current_database()),
-           (SELECT coalesce(sum(pg_total_relation_size(oid)), 0)::bigint FROM pg_class
-             WHERE relname LIKE 'mqlite\\_%%' AND relkind = 'r' AND pg_table_is_visible(oid)),
-           messages.live_rows, messages.dead_rows, messages.vacuumed_at,
-           current_setting('autovacuum')::bool,
-           """
-    + OLDEST_SECONDS
-    + """,
-           (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'),
-           current_setting('max_connections')::int,
-           current_setting('default_transaction_isolation'),
-           current_setting('fsync')::bool, current_setting('synchronous_commit')
-      FROM (SELECT coalesce(sum(n_live_tup), 0)::bigint AS live_rows,
-                   coalesce(sum(n_dead_tup), 0)::bigint AS dead_rows,
-                   (extract(epoch FROM max(greatest(last_vacuum, last_autovacuum))) * 1000)::bigint
-                       AS vacuumed_at
-              FROM pg_stat_user_tables
-             WHERE relid = to_regclass('mqlite_messages')) AS messages
-    """,
-)
 
+class Storage(PostgreSQL, common.Storage):
+    SERVER_FACTS = Statement(f"""
+        SELECT current_setting('server_version'), current_setting('server_version_num')::int,
+               current_database(), pg_database_size(current_database()),
+               (SELECT coalesce(sum(pg_total_relation_size(oid)), 0)::bigint FROM pg_class
+                 WHERE relname LIKE 'mqlite\\_%%' AND relkind = 'r' AND pg_table_is_visible(oid)),
+               messages.live_rows, messages.dead_rows, messages.vacuumed_at,
+               current_setting('autovacuum')::bool,
+               {OLDEST_SECONDS},
+               (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'),
+               current_setting('max_connections')::int,
+               current_setting('default_transaction_isolation'),
+               current_setting('fsync')::bool, current_setting('synchronous_commit')
+          FROM (SELECT coalesce(sum(n_live_tup), 0)::bigint AS live_rows,
+                       coalesce(sum(n_dead_tup), 0)::bigint AS dead_rows,
+                       (extract(epoch FROM max(greatest(last_vacuum, last_autovacuum)))
+                        * 1000)::bigint
+                           AS vacuumed_at
+                  FROM pg_stat_user_tables
+                 WHERE relid = to_regclass('mqlite_messages')) AS messages
+    """)
 
-def facts(connection: Connection) -> ServerFacts:
-    """Return the current facts about the server and the queue's tables."""
-    (row,) = SERVER_FACTS.all(connection)
-    return ServerFacts._make(row)
+    def facts(self) -> ServerFacts:
+        (row,) = self.SERVER_FACTS.all(self.connection)
+        return ServerFacts._make(row)
 
+    OLDEST_TRANSACTION = Statement(f"SELECT {OLDEST_SECONDS}")
 
-OLDEST_TRANSACTION = Statement("SELECT " + OLDEST_SECONDS)
+    def oldest_transaction(self) -> int:
+        return int(self.OLDEST_TRANSACTION.value(self.connection))
 
-
-def oldest_transaction(connection: Connection) -> int | None:
-    """Return the age in seconds of the oldest transaction that vacuum waits for, 0 without one."""
-    age: int = OLDEST_TRANSACTION.value(connection)
-    return age
+    def data_version(self) -> int:
+        """Return a hash of the snapshot, which also changes when another connection writes."""
+        snapshot = "SELECT hashtextextended(pg_current_snapshot()::text, 0)"
+        ((version,),) = self.connection.connection.execute(snapshot).fetchall()
+        return int(version)

@@ -1,42 +1,17 @@
-"""Topics and their subscriptions: most statements are SQLite's."""
+"""Topics and their subscriptions. A topic is the set of its subscriptions and stores nothing."""
 
-from ..sqlite.topics import (
-    ADD_MATCH_COUNTS,
-    MATCH_COUNTS,
-    MATCH_COUNTS_TO_MERGE,
-    NAME_OWNER,
-    ROUTES,
-    SUBSCRIBE,
-    SUBSCRIPTION_TOPIC,
-    TOPIC_NAMES,
-    UNSUBSCRIBE,
-    routes,
-    topic_names,
-)
+from ..common import topics as common
 from ..statement import Statement
+from .base import PostgreSQL
 
-__all__ = [
-    "ADD_MATCH_COUNTS",
-    "MATCH_COUNTS",
-    "MATCH_COUNTS_TO_MERGE",
-    "NAME_OWNER",
-    "ROUTES",
-    "SUBSCRIBE",
-    "SUBSCRIPTION_TOPIC",
-    "TOPIC_NAMES",
-    "UNSUBSCRIBE",
-    "routes",
-    "topic_names",
-]
 
-# Skips the rows that another reaper is merging.
-TAKE_MATCH_COUNTS = Statement(
-    """
-    DELETE FROM mqlite_meta
-     WHERE key = ANY(ARRAY(SELECT key FROM mqlite_meta
-                            WHERE key > 'matches:' AND key < 'matches;'
-                            ORDER BY key LIMIT %(limit)s
-                              FOR UPDATE SKIP LOCKED))
-    RETURNING value, 1
-    """,
-)
+class Topics(PostgreSQL, common.Topics):
+    # Skips the rows that another reaper is merging.
+    TAKE_MATCH_COUNTS = Statement("""
+        DELETE FROM mqlite_meta
+         WHERE key = ANY(ARRAY(SELECT key FROM mqlite_meta
+                                WHERE key > 'matches:' AND key < 'matches;'
+                                ORDER BY key LIMIT %(limit)s
+                                  FOR UPDATE SKIP LOCKED))
+        RETURNING value, 1
+    """)

@@ -1,58 +1,64 @@
-"""The queue's SQL and invariants on SQLite, one module per subject.
+"""The store on SQLite, which has one writer at a time.
 
-Every function takes a connection (any object with Django's `cursor()`) and the time, and performs
-one complete operation. The verbs choose the connection, the time and the transaction.
 No statement may scan mqlite_messages; tests/plans checks each plan under misleading statistics.
+Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated statistics, the
+planner would otherwise walk a partial index for each id.
 """
 
-from . import (
-    base,
-    claim,
-    database_file,
-    dead_letters,
-    deletion,
-    duplicates,
-    enqueue,
-    explain,
-    find,
-    keys,
-    leases,
-    limits,
-    operations,
-    queues,
-    references,
-    retention,
-    schedules,
-    schema,
-    settle,
-    storage,
-    sweeps,
-    topics,
-    workers,
-)
+from ..common import Store, keys
+from ..statement import Connection
+from .activate import Activate
+from .base import SQLite
+from .claim import Claim
+from .dead_letters import DeadLetters
+from .deletion import Deletion
+from .discard import Discard
+from .duplicates import Duplicates
+from .enqueue import Enqueue
+from .explain import Explain
+from .find import Find
+from .leases import Leases
+from .limits import Limits
+from .lines import Lines
+from .queues import Queues
+from .references import References
+from .retention import Retention
+from .schedules import Schedules
+from .schema import Schema
+from .settle import Settle
+from .storage import Storage
+from .sweeps import Sweeps
+from .topics import Topics
+from .workers import Workers
 
-__all__ = [
-    "base",
-    "claim",
-    "database_file",
-    "dead_letters",
-    "deletion",
-    "duplicates",
-    "enqueue",
-    "explain",
-    "find",
-    "keys",
-    "leases",
-    "limits",
-    "operations",
-    "queues",
-    "references",
-    "retention",
-    "schedules",
-    "schema",
-    "settle",
-    "storage",
-    "sweeps",
-    "topics",
-    "workers",
-]
+
+class Keys(SQLite, keys.Keys):
+    """The access keys, whose statements are the same on both databases."""
+
+
+class SQLiteStore(Store):
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.activate = Activate(self)
+        self.claim = Claim(self)
+        self.dead_letters = DeadLetters(self)
+        self.deletion = Deletion(self)
+        self.discard = Discard(self)
+        self.duplicates = Duplicates(self)
+        self.enqueue = Enqueue(self)
+        self.explain = Explain(self)
+        self.find = Find(self)
+        self.keys = Keys(self)
+        self.leases = Leases(self)
+        self.limits = Limits(self)
+        self.lines = Lines(self)
+        self.queues = Queues(self)
+        self.references = References(self)
+        self.retention = Retention(self)
+        self.schedules = Schedules(self)
+        self.schema = Schema(self)
+        self.settle = Settle(self)
+        self.storage = Storage(self)
+        self.sweeps = Sweeps(self)
+        self.topics = Topics(self)
+        self.workers = Workers(self)

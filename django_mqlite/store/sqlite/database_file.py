@@ -7,16 +7,14 @@ from typing import Any
 from ..statement import Connection, Statement
 
 # Reads every page.
-INTEGRITY = Statement(
-    """
+INTEGRITY = Statement("""
     SELECT integrity_check FROM pragma_integrity_check() WHERE integrity_check <> 'ok'
      UNION ALL
     SELECT 'a row of ' || "table" || ' refers to a missing row of ' || parent
       FROM pragma_foreign_key_check()
      WHERE "table" LIKE 'mqlite_%%'
      LIMIT 100
-    """,
-)
+""")
 
 
 def find_damage(connection: Connection) -> list[str]:

@@ -1,128 +1,24 @@
-"""Find duplicates by deduplication key, and unfinished messages by unique key.
+"""Find duplicates by deduplication key, and unfinished messages by unique key."""
 
-A duplicate never causes a database error, which would spoil the caller's transaction. The window
-outlives its message, because a repeated request often arrives after the first has been handled.
-"""
-
-import json
-from collections.abc import Sequence
-from hashlib import sha256
-from typing import Any
-
-from ...exceptions import DuplicateConflict
-from ...message import TASK
 from ...types import NewMessage
-from ..rows import MessageRow
+from ..common import duplicates as common
+from ..common.duplicates import checked_original, possible_keys
 from ..rules import UNFINISHED
-from ..statement import Connection, Statement
-from .base import M_COLUMNS
-
-# Expired keys are ignored; the reaper deletes them later. So are keys of a window that was removed.
-KNOWN_KEY = Statement(
-    """
-    SELECT message, data_sha256 FROM mqlite_dedup
-     WHERE queue = %(queue)s AND key IN (%(key)s, %(format_1_key)s) AND expires_at > %(now)s
-       AND EXISTS (SELECT 1 FROM mqlite_queues WHERE name = %(queue)s AND dedup_window_ms > 0)
-    """,
-)
+from ..statement import Statement
+from .base import M_COLUMNS, SQLite
 
 
-def original_of(connection: Connection, message: NewMessage, *, now: int) -> int | None:
-    """Return the id of the message that this one repeats, or None if it is new.
+class Duplicates(SQLite, common.Duplicates):
+    def original_of(self, message: NewMessage, *, now: int) -> int | None:
+        row = self.KNOWN_KEY.one(
+            self.connection, queue=message.queue, now=now, **possible_keys(message)
+        )
+        return checked_original(message, row)
 
-    The original may have been deleted, because the window outlives the message. Raises
-    DuplicateConflict if the key was used with different data.
-    """
-    row = KNOWN_KEY.one(connection, queue=message.queue, now=now, **possible_keys(message))
-    return checked_original(message, row)
-
-
-def checked_original(message: NewMessage, row: tuple[Any, ...] | None) -> int | None:
-    """Return the id in the row of KNOWN_KEY; raise DuplicateConflict if its data is different."""
-    if row is None:
-        return None
-    original, sha256_of_original = row
-    if sha256_of_original != data_sha256(message) and sha256_of_original != _format_1_hash(message):
-        raise DuplicateConflict(message.queue, message.message_id, original)
-    return int(original)
-
-
-REMEMBER_KEY = Statement(
-    """
-    INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-    SELECT name, %(key)s, %(data_sha256)s, %(id)s, %(now)s + dedup_window_ms
-      FROM mqlite_queues
-     WHERE name = %(queue)s AND dedup_window_ms > 0
-    ON CONFLICT (queue, key) DO UPDATE
-       SET data_sha256 = excluded.data_sha256, message = excluded.message,
-           expires_at = excluded.expires_at
-    """,
-)
-
-
-def remember_key(connection: Connection, message: NewMessage, id: int, *, now: int) -> None:
-    """Start the deduplication window, if the queue has one, of a message stored as `id`."""
-    REMEMBER_KEY.run(
-        connection,
-        queue=message.queue,
-        key=deduplication_key(message),
-        data_sha256=data_sha256(message),
-        id=id,
-        now=now,
-    )
-
-
-def deduplication_key(message: NewMessage) -> str:
-    """Return the deduplication key. The prefix distinguishes a message id from a hash."""
-    return f"id:{message.message_id}" if message.message_id else f"data:{data_sha256(message)}"
-
-
-def possible_keys(message: NewMessage) -> dict[str, str]:
-    """Return the deduplication key, and the one that format 1 stored for the same message."""
-    key = deduplication_key(message)
-    return {"key": key, "format_1_key": key if message.message_id else _format_1_hash(message)}
-
-
-def _format_1_hash(message: NewMessage) -> str:
-    """Return the hash of the body alone, which an upgraded key has until its window ends."""
-    return f"body:{sha256(message.body).hexdigest()}"
-
-
-def data_sha256(message: NewMessage) -> str:
-    """Return the hash of the body and the content type, because 1 and "1" have the same bytes.
-
-    For a task, the subject is included: it is the path of the function.
-    """
-    function = message.subject if message.content_type == TASK else None
-    head = f"{message.content_type or ''}\0{function or ''}\0"
-    return sha256(head.encode() + message.body).hexdigest()
-
-
-# Served by mqlite_dedup_expiry (expires_at).
-PRUNE_KEYS = Statement(
-    """
-    DELETE FROM mqlite_dedup
-     WHERE (queue, key) IN (SELECT queue, key FROM mqlite_dedup
-                             WHERE expires_at <= %(now)s
-                             LIMIT %(limit)s)
-    """,
-)
-
-
-# Served by the unique index mqlite_messages_unique_key (queue, unique_key).
-HOLDERS = Statement(
-    """
-    SELECT """
-    + M_COLUMNS
-    + """
-      FROM json_each(%(keys)s) AS requested
-     CROSS JOIN mqlite_messages AS m ON m.queue = %(queue)s AND m.unique_key = requested.value
-     WHERE """
-    + UNFINISHED,
-)
-
-
-def holders(connection: Connection, queue: str, keys: Sequence[str]) -> list[MessageRow]:
-    """Return the unfinished messages of the queue that have these unique keys."""
-    rows = HOLDERS.all(connection, queue=queue, keys=json.dumps(list(keys)))
-    return list(map(MessageRow._make, rows))
+    # Served by the unique index mqlite_messages_unique_key (queue, unique_key).
+    HOLDERS = Statement(f"""
+        SELECT {M_COLUMNS}
+          FROM json_each(%(keys)s) AS requested
+         CROSS JOIN mqlite_messages AS m ON m.queue = %(queue)s AND m.unique_key = requested.value
+         WHERE {UNFINISHED}
+    """)

@@ -4,9 +4,12 @@ import re
 from collections.abc import Iterator
 from contextlib import closing
 from functools import cache
+from types import ModuleType
 from typing import Any
 
+from ..common import schema as common
 from ..rows import Fact
+from .base import SQLite
 
 OBJECTS = """
     SELECT type, name, tbl_name, sql FROM sqlite_master
@@ -29,30 +32,28 @@ TOKEN = re.compile(
 )
 
 
-def shape_of(driver: Any) -> frozenset[Fact]:
-    """Return the facts of the queue's tables, indexes and triggers.
+class Schema(SQLite, common.Schema):
+    def shape(self) -> frozenset[Fact]:
+        return _shape_of(self.connection.connection)
 
-    `driver` is a connection of the driver.
+    def expected_shape(self, driver: ModuleType, statements: tuple[str, ...]) -> frozenset[Fact]:
+        return _shape_in_memory(driver, statements)
 
-    Unexpected facts are additions; a missing fact was changed or lost.
-    """
+
+@cache
+def _shape_in_memory(module: ModuleType, statements: tuple[str, ...]) -> frozenset[Fact]:
+    with closing(module.connect(":memory:")) as driver:
+        for statement in statements:
+            driver.execute(statement)
+        return _shape_of(driver)
+
+
+def _shape_of(driver: Any) -> frozenset[Fact]:
     return frozenset(
         fact
         for kind, name, _table, sql in driver.execute(OBJECTS).fetchall()
         for fact in _facts(driver, kind, name, sql)
     )
-
-
-@cache
-def expected_shape(database: Any, statements: tuple[str, ...]) -> frozenset[Fact]:
-    """Return the facts that these statements create, found by running them in memory.
-
-    `database` is the module of the driver.
-    """
-    with closing(database.connect(":memory:")) as driver:
-        for statement in statements:
-            driver.execute(statement)
-        return shape_of(driver)
 
 
 def _facts(driver: Any, kind: str, name: str, sql: str) -> Iterator[Fact]:

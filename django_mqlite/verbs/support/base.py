@@ -3,22 +3,26 @@
 import json
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from django.apps import apps
 from django.db import connections, models, router
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.base import ModelState
 from django.db.models.signals import post_init, pre_init
 
 from ...exceptions import QueueNotFound
 from ...message import decode_own_json
 from ...schema import check_schema
-from ...store import for_connection
+from ...store import Store, for_connection
 from ...store.rows import MessageRow, Stored
 from ...timing import Duration, milliseconds, moment
 from ...types import NewMessage
 from ...utils.foreign_code import call_guarded
 from .orm_guards import GuardedQuerySet
+
+if TYPE_CHECKING:
+    from ...models import Message
 
 
 def get_model(name: str) -> Any:
@@ -27,6 +31,7 @@ def get_model(name: str) -> Any:
 
 
 M = TypeVar("M", bound=models.Model)
+MessageT = TypeVar("MessageT", bound="Message")
 
 
 def from_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]:
@@ -109,7 +114,9 @@ def _overrides_loading(model: type[models.Model]) -> bool:
     )
 
 
-def from_claimed_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]:
+def from_claimed_rows(
+    model: type[MessageT], using: str, rows: Iterable[MessageRow]
+) -> list[MessageT]:
     """Return claimed rows as instances that hold their leases.
 
     An instance never reads its lease from the row again: refreshing an instance whose lease was
@@ -117,11 +124,13 @@ def from_claimed_rows(model: type[M], using: str, rows: Iterable[MessageRow]) ->
     """
     messages = from_rows(model, using, rows)
     for message in messages:
-        message.claimed_token = message.lock_token  # type: ignore[attr-defined]
+        message.claimed_token = message.lock_token
     return messages
 
 
-def from_worker_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]:
+def from_worker_rows(
+    model: type[MessageT], using: str, rows: Iterable[MessageRow]
+) -> list[MessageT]:
     """Return claimed rows as instances. If foreign code raises, the instance has a `read_error`.
 
     The worker already has the lease, so the delivery fails with that error.
@@ -137,14 +146,16 @@ def from_worker_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> 
     ]
 
 
-def _with_read_error(model: type[M], using: str, row: MessageRow, error: BaseException) -> M:
+def _with_read_error(
+    model: type[MessageT], using: str, row: MessageRow, error: BaseException
+) -> MessageT:
     (message,) = _plain_instances(model, using, _python_values([row]))
-    message.claimed_token = row.lock_token  # type: ignore[attr-defined]
-    message.read_error = error  # type: ignore[attr-defined]
+    message.claimed_token = row.lock_token
+    message.read_error = error
     return message
 
 
-def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored) -> M:
+def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stored) -> MessageT:
     """Return the instance of a message that was just stored, without reading its row."""
     values = _EMPTY_VALUES.copy()  # assignments are faster than a second dict
     del values["blocked"]  # a trigger sets it after the row is returned, so it is read when used
@@ -167,16 +178,12 @@ def from_stored(model: type[M], using: str, new: NewMessage, stored: Stored) -> 
     return _instances(model, using, [values])[0]
 
 
-def duplicate_of(model: type[M], using: str, original: int, new: NewMessage) -> M:
+def duplicate_of(model: type[MessageT], using: str, original: int, new: NewMessage) -> MessageT:
     """Return the message that `new` repeats. Its other fields are read when they are used."""
     known = {"id": original, "queue": new.queue, "message_id": new.message_id, "body": new.body}
     message = model.from_db(using, tuple(known), list(known.values()))
-    message.duplicate = True  # type: ignore[attr-defined]
+    message.duplicate = True
     return message
-
-
-BATCH = 1_000
-"""Maximum rows that a redrive or a purge changes in one transaction."""
 
 
 class Verbs(models.Manager[M]):
@@ -197,18 +204,22 @@ class Verbs(models.Manager[M]):
         return self._db or router.db_for_write(self.model)
 
     @property
-    def connection(self) -> Any:
+    def connection(self) -> BaseDatabaseWrapper:
         """The caller's connection to that database, after checking its schema."""
         connection = connections[self.database]
         check_schema(connection)
         return connection
 
+    @property
+    def _store(self) -> Store:
+        return for_connection(self.connection)
 
-def require_queue(connection: Any, queue: str) -> None:
+
+def require_queue(connection: BaseDatabaseWrapper, queue: str) -> None:
     """Raise QueueNotFound if there is no such queue."""
     store = for_connection(connection)
-    if not store.claim.queue_exists(connection, queue):
-        raise QueueNotFound(queue, store.queues.queue_names(connection))
+    if not store.queues.queue_exists(queue):
+        raise QueueNotFound(queue, store.queues.queue_names())
 
 
 def lock_ms(lock_duration: Duration | None) -> int | None:

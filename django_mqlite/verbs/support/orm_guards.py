@@ -1,14 +1,14 @@
 """Guards for the parts of the ORM that would bypass the verbs. Each error names the verb to use."""
 
 from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 from dataclasses import fields
-from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from django.db import DEFAULT_DB_ALIAS, models
+from django.db import DEFAULT_DB_ALIAS, connections, models
 
+from ...store.statement import TolerantText
 from ...types import QueueConfig
-from .any_text import read_any_text
 
 M = TypeVar("M", bound=models.Model)
 
@@ -85,7 +85,9 @@ class GuardedQuerySet(models.QuerySet[M]):
     """A query set that raises TypeError on creating rows or updating columns with a verb."""
 
     def _fetch_all(self) -> None:
-        read_any_text(self.db, super()._fetch_all)
+        is_query = self._result_cache is None and not self.query.is_empty()
+        with TolerantText(connections[self.db]) if is_query else nullcontext():
+            super()._fetch_all()
 
     def create(self, **values: Any) -> NoReturn:
         _refuse_create(self.model, "objects.create()")
@@ -125,8 +127,8 @@ class GuardedModel(models.Model):
     ) -> None:
         """Reload the row, by default from the instance's database rather than a replica."""
         using = using or self._state.db
-        reread = partial(super().refresh_from_db, using, fields, from_queryset)
-        read_any_text(using or DEFAULT_DB_ALIAS, reread)
+        with TolerantText(connections[using or DEFAULT_DB_ALIAS]):
+            super().refresh_from_db(using, fields, from_queryset)
 
 
 def _refuse_create(model: type[models.Model], how: str) -> NoReturn:

@@ -1,20 +1,14 @@
 """Messages that a foreign key of another table refers to, which therefore cannot be deleted."""
 
-from collections.abc import Callable, Collection, Sequence
-from functools import wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from collections.abc import Collection, Sequence
 
-from django.db import IntegrityError
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import MessageReferenced
 from ...store import for_connection
 
-P = ParamSpec("P")
-S = TypeVar("S")
-R = TypeVar("R")
 
-
-def referenced(connection: Any, ids: Collection[int]) -> set[int]:
+def referenced(connection: BaseDatabaseWrapper, ids: Collection[int]) -> set[int]:
     """Return the ids of the messages that a row of another table refers to.
 
     Check this before deleting. Django's foreign keys are deferred, so the database would only
@@ -23,42 +17,21 @@ def referenced(connection: Any, ids: Collection[int]) -> set[int]:
     store = for_connection(connection)
     quote = connection.ops.quote_name
     referenced_ids: set[int] = set()
-    for table, column in store.references.referring_columns(connection):
-        referenced_ids |= store.references.referenced_by(
-            connection, quote(table), quote(column), ids
-        )
+    for table, column in store.references.referring_columns():
+        referenced_ids |= store.references.referenced_by(quote(table), quote(column), ids)
     return referenced_ids
 
 
-def require_unreferenced(connection: Any, id: int, verb: str) -> None:
+def require_unreferenced(connection: BaseDatabaseWrapper, id: int, verb: str) -> None:
     """Raise MessageReferenced if a row of another table refers to the message."""
     if referenced(connection, [id]):
-        raise MessageReferenced(verb, _referring_tables(connection))
+        raise MessageReferenced(verb, referring_tables(connection))
 
 
-def _referring_tables(connection: Any) -> list[str]:
-    columns = for_connection(connection).references.referring_columns(connection)
+def referring_tables(connection: BaseDatabaseWrapper) -> list[str]:
+    """Return the tables that have a foreign key to the messages."""
+    columns = for_connection(connection).references.referring_columns()
     return sorted({table for table, _ in columns})
-
-
-def naming_references(verb: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
-    """Raise MessageReferenced if a foreign key prevented the deletions of the verb.
-
-    In the caller's transaction, a deferred foreign key makes the caller's commit fail instead, with
-    Django's IntegrityError.
-    """
-
-    @wraps(verb)
-    def run(manager: S, /, *args: P.args, **options: P.kwargs) -> R:
-        try:
-            return verb(manager, *args, **options)
-        except IntegrityError as error:
-            if "foreign key" not in str(error).lower():
-                raise
-            connection: Any = manager.connection  # type: ignore[attr-defined]
-            raise MessageReferenced(verb.__name__, _referring_tables(connection)) from error
-
-    return run
 
 
 SHOWN_IDS = 20

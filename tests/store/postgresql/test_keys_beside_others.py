@@ -6,8 +6,7 @@ from django.db import connection
 from django_mqlite import enqueue
 from django_mqlite.message import new_message
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.postgresql import claim, duplicates, limits, settle
-from django_mqlite.store.postgresql import enqueue as storing
+from django_mqlite.store import for_connection
 from tests.support.engines import Running, execute
 from tests.support.waiting import wait_until
 
@@ -21,17 +20,17 @@ def now_ms() -> int:
 def store(other, queue="jobs", **options):
     """Store a message in the transaction of another connection."""
     message = new_message(queue, None, max_body_bytes=100, encoder=None, **options)
-    return storing.enqueue(other, message, now=now_ms(), deduplicated=True)
+    return for_connection(other).enqueue.enqueue(message, now=now_ms(), deduplicated=True)
 
 
 def store_unless_duplicate(other, data, message_id):
     """Store a message, or return the id of the one that has the same deduplication key."""
     message = new_message("jobs", data, max_body_bytes=100, encoder=None, message_id=message_id)
-    original = duplicates.original_of(other, message, now=now_ms())
+    original = for_connection(other).duplicates.original_of(message, now=now_ms())
     if original is not None:
         return original
-    stored = storing.enqueue(other, message, now=now_ms(), deduplicated=True)
-    duplicates.remember_key(other, message, stored.id, now=now_ms())
+    stored = for_connection(other).enqueue.enqueue(message, now=now_ms(), deduplicated=True)
+    for_connection(other).duplicates.remember_key(message, stored.id, now=now_ms())
     return stored.id
 
 
@@ -39,7 +38,10 @@ def take(other, limit=2, **options):
     """Claim messages in the transaction of another connection; return their ids."""
     defaults = {"within_limits": False, "worker": None, "lock_duration": None}
     options = defaults | {"secret": "s"} | options
-    return [row.id for row in claim.claim(other, "jobs", now=now_ms(), limit=limit, **options)]
+    return [
+        row.id
+        for row in for_connection(other).claim.claim("jobs", now=now_ms(), limit=limit, **options)
+    ]
 
 
 def line_of(**criteria):
@@ -58,7 +60,7 @@ def test_batches_of_the_same_lines_wait_and_keep_their_order(jobs, first, second
             new_message("jobs", None, max_body_bytes=100, encoder=None, group_id=group)
             for group in groups
         ]
-        return storing.enqueue_many(other, messages, now=now_ms())
+        return for_connection(other).enqueue.enqueue_many(messages, now=now_ms())
 
     first.begin()
     heads = store_both(first.connection, ["a", "b"])
@@ -89,7 +91,7 @@ def deduplicated(transactional_db):
 
 def test_reserved_key_without_a_message_is_free_again(deduplicated, first, second):
     message = new_message("jobs", 1, max_body_bytes=100, encoder=None, message_id="key")
-    assert duplicates.original_of(first.connection, message, now=now_ms()) is None
+    assert for_connection(first.connection).duplicates.original_of(message, now=now_ms()) is None
 
     assert store_unless_duplicate(second.connection, 1, "key") == Message.objects.get().pk
 
@@ -103,7 +105,7 @@ def test_second_sender_of_a_unique_key_waits_and_stores_nothing(jobs, first, sec
     first.commit()
 
     assert second.end() is None
-    (row,) = duplicates.holders(connection, "jobs", ["k"])
+    (row,) = for_connection(connection).duplicates.holders("jobs", ["k"])
     assert row.id == holder.id
 
 
@@ -129,8 +131,8 @@ def test_claim_and_delete_passes_over_a_line_that_is_in_use(jobs, first, second)
     first.begin()
     store(first.connection, group_id="g")
 
-    rows = claim.claim_and_delete(
-        second.connection, "jobs", now=now_ms(), limit=5, within_limits=False
+    rows = for_connection(second.connection).claim.claim_and_delete(
+        "jobs", now=now_ms(), limit=5, within_limits=False
     )
 
     assert [row.id for row in rows] == [other.pk]
@@ -142,7 +144,7 @@ def test_claims_of_a_limited_queue_count_each_other(transactional_db, first, sec
         enqueue("jobs", None)
 
     def take_within_limits(other):
-        room = limits.limits_for_claim(other, "jobs", now=now_ms()).room
+        room = for_connection(other).limits.limits_for_claim("jobs", now=now_ms()).room
         return take(other, limit=room, within_limits=True) if room else []
 
     first.begin()
@@ -164,12 +166,12 @@ def test_lease_that_is_being_renewed_counts_towards_the_limit(transactional_db, 
         enqueue("jobs", None)
     (held,) = Message.objects.claim("jobs", lock_duration=60)
     first.begin()
-    settle.renew(first.connection, [held.lease], now=now_ms(), lock_duration=120_000)
+    for_connection(first.connection).leases.renew([held.lease], now=now_ms(), lock_duration=120_000)
     after_expiry = now_ms() + 61_000
 
-    beside = limits.limits_for_claim(connection, "jobs", now=after_expiry)
+    beside = for_connection(connection).limits.limits_for_claim("jobs", now=after_expiry)
     first.rollback()
-    afterwards = limits.limits_for_claim(connection, "jobs", now=after_expiry)
+    afterwards = for_connection(connection).limits.limits_for_claim("jobs", now=after_expiry)
 
     assert (beside.room, afterwards.room) == (0, 1)
 
@@ -182,7 +184,8 @@ def test_renewal_that_commits_during_a_claim_counts_towards_the_limit(
     enqueue("jobs", None)
     (held,) = Message.objects.claim("jobs", lock_duration=60)
     first.begin()
-    settle.renew(first.connection, [held.lease], now=now_ms(), lock_duration=600_000)
+    for_connection(first.connection).leases.renew([held.lease], now=now_ms(), lock_duration=600_000)
+    limits = for_connection(connection).limits
     limits_of = limits.limits_of
 
     def read_and_commit(*args, **kwargs):
@@ -192,7 +195,7 @@ def test_renewal_that_commits_during_a_claim_counts_towards_the_limit(
 
     monkeypatch.setattr(limits, "limits_of", read_and_commit)
 
-    assert limits.limits_for_claim(connection, "jobs", now=now_ms() + 61_000).room == 0
+    assert limits.limits_for_claim("jobs", now=now_ms() + 61_000).room == 0
 
 
 def test_lease_begins_when_the_message_is_taken(jobs):
@@ -200,8 +203,7 @@ def test_lease_begins_when_the_message_is_taken(jobs):
     enqueue("jobs", None)
     before = now_ms()
 
-    (row,) = claim.claim(
-        connection,
+    (row,) = for_connection(connection).claim.claim(
         "jobs",
         now=before - 60_000,
         limit=1,

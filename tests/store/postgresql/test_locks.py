@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from django_mqlite.models import SettlementReceipt
-from django_mqlite.store.postgresql.base import LINES, lock_names
+from django_mqlite.store.postgresql.locks import LINES, lock_names
 from django_mqlite.verbs.sweeps import prune_records
 from tests.support.engines import execute
 

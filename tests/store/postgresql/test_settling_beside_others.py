@@ -12,17 +12,9 @@ from django.db import OperationalError, connection
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.postgresql import (
-    dead_letters,
-    deletion,
-    leases,
-    operations,
-    retention,
-    settle,
-    sweeps,
-)
-from django_mqlite.store.postgresql.base import UNIQUE_KEYS, lock_names
-from django_mqlite.store.rows import Death, LinePosition, Redelivery, SettleResult
+from django_mqlite.store import for_connection
+from django_mqlite.store.postgresql.locks import UNIQUE_KEYS, lock_names
+from django_mqlite.store.rows import Finish, LinePosition, Redelivery, SettleResult
 from django_mqlite.types import Completion, Lease
 from django_mqlite.verbs.sweeps import repair_lines
 from django_mqlite.worker.reaper import IN_USE_PAUSE, Reaper
@@ -64,25 +56,34 @@ GUARD_IN_SUBSELECT = """
 """
 
 FENCED = {
-    "complete": lambda c, lease: settle.complete(c, {lease: Completion()}, now=now_ms()) or None,
+    "complete": lambda c, lease: (
+        for_connection(c).settle.complete({lease: Completion()}, now=now_ms()) or None
+    ),
     "retain": lambda c, lease: (
-        settle.complete(c, {lease: Completion(retain_ms=HOUR)}, now=now_ms()) or None
+        for_connection(c).settle.complete({lease: Completion(retain_ms=HOUR)}, now=now_ms()) or None
     ),
-    "abandon": lambda c, lease: settle.abandon(
-        c, lease, now=now_ms(), delay=0, chance=0, error=ERROR
+    "abandon": lambda c, lease: for_connection(c).settle.abandon(
+        lease, now=now_ms(), delay=0, chance=0, error=ERROR
     ),
-    "retry_uncounted": lambda c, lease: settle.retry_uncounted(
-        c, lease, now=now_ms(), delay=5, error=None
+    "retry_uncounted": lambda c, lease: for_connection(c).settle.retry_uncounted(
+        lease, now=now_ms(), delay=5, error=None
     ),
-    "reject": lambda c, lease: settle.reject(
-        c, lease, now=now_ms(), reason="R", description="", error=ERROR
+    "reject": lambda c, lease: for_connection(c).settle.reject(
+        lease, now=now_ms(), reason="R", description="", error=ERROR
     ),
-    "defer": lambda c, lease: settle.defer(c, lease, now=now_ms()),
-    "renew": lambda c, lease: settle.renew(c, [lease], now=now_ms(), lock_duration=HOUR) or None,
-    "set_progress": lambda c, lease: settle.set_progress(c, lease, "{}", now=now_ms()) or None,
-    "interrupt": lambda c, lease: leases.interrupt(c, [lease], reason="", now=now_ms()) or None,
+    "defer": lambda c, lease: for_connection(c).settle.defer(lease, now=now_ms()),
+    "renew": lambda c, lease: (
+        for_connection(c).leases.renew([lease], now=now_ms(), lock_duration=HOUR) or None
+    ),
+    "set_progress": lambda c, lease: (
+        for_connection(c).leases.set_progress(lease, "{}", now=now_ms()) or None
+    ),
+    "interrupt": lambda c, lease: (
+        for_connection(c).leases.interrupt([lease], reason="", now=now_ms()) or None
+    ),
     "release_lease": lambda c, lease: (
-        leases.release_lease(c, lease.id, lease.lock_token, reason="", now=now_ms()) or None
+        for_connection(c).leases.release_lease(lease.id, lease.lock_token, reason="", now=now_ms())
+        or None
     ),
 }
 
@@ -198,11 +199,12 @@ def test_open_transaction_that_refers_to_the_message_delays_no_release(held, fir
 
 def look_for_the_receipt_first(c, lease):
     """Return whether the lease was held or settled by the same request."""
-    if settle.replayed(c, [lease], "complete", "", now=now_ms()):
+    if for_connection(c).settle.replayed([lease], "complete", "", now=now_ms()):
         return True
-    settle.lock_messages(c, [lease.id], now=0)
+    settle = for_connection(c).settle
+    settle.lock_messages([lease.id])
     parameters = {
-        **settle.lease_arrays([lease]),
+        **settle.lease_values([lease]),
         "retains": [0],
         "results": [None],
         "expires_at": 0,
@@ -211,7 +213,7 @@ def look_for_the_receipt_first(c, lease):
 
 
 def complete(c, lease):
-    return settle.complete(c, {lease: Completion()}, now=now_ms())
+    return for_connection(c).settle.complete({lease: Completion()}, now=now_ms())
 
 
 def test_receipt_that_is_looked_for_first_reports_a_completed_lease_as_lost(held, first, second):
@@ -319,11 +321,17 @@ ENDS = {
     "abandon at the limit": End(claimed, FENCED["abandon"]),
     "reject": End(claimed, FENCED["reject"]),
     "release at the limit": End(claimed, FENCED["release_lease"]),
-    "cancel": End(scheduled, lambda c, m: operations.cancel(c, m.id, queue=None)),
-    "discard": End(active, lambda c, m: operations.discard(c, [m.id], ["active"], now=now_ms())),
-    "delete": End(active, lambda c, m: deletion.delete_waiting(c, [m.id])),
-    "expire": End(expired, lambda c, m: sweeps.dead_letter_ttl_expired(c, [m.id], now=now_ms())),
-    "delete expired": End(expired, lambda c, m: sweeps.delete_ttl_expired(c, [m.id], now=now_ms())),
+    "cancel": End(scheduled, lambda c, m: for_connection(c).discard.cancel(m.id, queue=None)),
+    "discard": End(
+        active, lambda c, m: for_connection(c).discard.discard([m.id], ["active"], now=now_ms())
+    ),
+    "delete": End(active, lambda c, m: for_connection(c).deletion.delete_waiting([m.id])),
+    "expire": End(
+        expired, lambda c, m: for_connection(c).sweeps.dead_letter_ttl_expired([m.id], now=now_ms())
+    ),
+    "delete expired": End(
+        expired, lambda c, m: for_connection(c).sweeps.delete_ttl_expired([m.id], now=now_ms())
+    ),
 }
 
 
@@ -420,7 +428,10 @@ SELECT_FOR_UPDATE = "SELECT 1 FROM mqlite_messages WHERE id = %(id)s FOR UPDATE"
 
 
 def release_expired(c):
-    return [released.id for released in leases.release_expired_leases(c, now=now_ms(), limit=10)]
+    return [
+        released.id
+        for released in for_connection(c).leases.release_expired_leases(now=now_ms(), limit=10)
+    ]
 
 
 def test_sweep_leaves_out_what_another_transaction_uses(two_expired, first, second):
@@ -458,13 +469,13 @@ def test_message_in_use_is_not_a_leftover_of_a_sweep(first, due):
     first.begin()
     first.sql(SELECT_FOR_UPDATE, id=message.pk)
 
-    assert not sweeps.has_leftovers(connection, due_at=now_ms())
+    assert not for_connection(connection).sweeps.has_leftovers(due_at=now_ms())
     first.rollback()
 
 
 def test_two_reapers_share_the_expired_leases(two_expired, first, second):
     first.begin()
-    taken = leases.release_expired_leases(first.connection, now=now_ms(), limit=1)
+    taken = for_connection(first.connection).leases.release_expired_leases(now=now_ms(), limit=1)
 
     rest = release_expired(second.connection)
     first.commit()
@@ -493,7 +504,7 @@ def test_due_message_that_another_transaction_uses_is_activated_later(first, sec
     first.begin()
     first.sql(SELECT_FOR_UPDATE, id=busy.pk)
 
-    assert sweeps.ACTIVATE_DUE.run(second.connection, now=now_ms(), limit=10) == 1
+    assert for_connection(second.connection).sweeps.activate_due(now=now_ms(), limit=10) == 1
     assert state_of(free) == "active"
 
 
@@ -506,9 +517,15 @@ def test_ttl_sweep_finds_only_what_no_other_transaction_uses(groups, first, seco
     else:
         first.sql(SELECT_FOR_UPDATE, id=busy.pk)
 
-    assert sweeps.find_ttl_expired(second.connection, now=now_ms(), limit=10) == ([], [])
+    assert for_connection(second.connection).sweeps.find_ttl_expired(now=now_ms(), limit=10) == (
+        [],
+        [],
+    )
     first.rollback()
-    assert sweeps.find_ttl_expired(second.connection, now=now_ms(), limit=10) == ([busy.pk], [])
+    assert for_connection(second.connection).sweeps.find_ttl_expired(now=now_ms(), limit=10) == (
+        [busy.pk],
+        [],
+    )
 
 
 def test_retention_finds_only_what_no_other_transaction_uses(first, second):
@@ -520,8 +537,14 @@ def test_retention_finds_only_what_no_other_transaction_uses(first, second):
 
     def found():
         return (
-            retention.completed_to_prune(second.connection, now=now_ms(), limit=10),
-            list(dict(retention.dead_letters_until(second.connection, "jobs", Death(), limit=10))),
+            for_connection(second.connection).retention.completed_to_prune(now=now_ms(), limit=10),
+            list(
+                dict(
+                    for_connection(second.connection).retention.dead_letters_until(
+                        "jobs", Finish(), limit=10
+                    )
+                )
+            ),
         )
 
     first.begin()
@@ -548,26 +571,30 @@ UNSORTED_BATCH = """
 """
 
 BATCHES = {
-    "complete": lambda c, batch: settle.complete(
-        c, {m.lease: Completion() for m in batch}, now=now_ms()
+    "complete": lambda c, batch: for_connection(c).settle.complete(
+        {m.lease: Completion() for m in batch}, now=now_ms()
     ),
-    "renew": lambda c, batch: settle.renew(
-        c, [m.lease for m in batch], now=now_ms(), lock_duration=HOUR
+    "renew": lambda c, batch: for_connection(c).leases.renew(
+        [m.lease for m in batch], now=now_ms(), lock_duration=HOUR
     ),
-    "interrupt": lambda c, batch: leases.interrupt(
-        c, [m.lease for m in batch], reason="", now=now_ms()
+    "interrupt": lambda c, batch: for_connection(c).leases.interrupt(
+        [m.lease for m in batch], reason="", now=now_ms()
     ),
-    "discard": lambda c, batch: operations.discard(
-        c, [m.pk for m in batch], ["locked"], now=now_ms()
+    "discard": lambda c, batch: for_connection(c).discard.discard(
+        [m.pk for m in batch], ["locked"], now=now_ms()
     ),
-    "purge": lambda c, batch: dead_letters.purge(c, [m.pk for m in batch]),
-    "redrive": lambda c, batch: dead_letters.redrive(
-        c, [Redelivery(m.pk, 0) for m in batch], now=now_ms()
+    "purge": lambda c, batch: for_connection(c).dead_letters.purge([m.pk for m in batch]),
+    "redrive": lambda c, batch: for_connection(c).dead_letters.redrive(
+        [Redelivery(m.pk, 0) for m in batch], now=now_ms()
     ),
-    "prune": lambda c, batch: retention.prune_completed(c, [m.pk for m in batch]),
-    "delete": lambda c, batch: deletion.delete_waiting(c, [m.pk for m in batch]),
-    "activate": lambda c, batch: operations.activate(c, [m.pk for m in batch], now=now_ms()),
-    "expire": lambda c, batch: sweeps.delete_ttl_expired(c, [m.pk for m in batch], now=now_ms()),
+    "prune": lambda c, batch: for_connection(c).retention.prune_completed([m.pk for m in batch]),
+    "delete": lambda c, batch: for_connection(c).deletion.delete_waiting([m.pk for m in batch]),
+    "activate": lambda c, batch: for_connection(c).activate.activate(
+        [m.pk for m in batch], now=now_ms()
+    ),
+    "expire": lambda c, batch: for_connection(c).sweeps.delete_ttl_expired(
+        [m.pk for m in batch], now=now_ms()
+    ),
 }
 
 
@@ -636,7 +663,9 @@ def test_dead_letter_is_not_redriven_while_a_message_with_its_key_is_stored(firs
     lock_names(first.connection, UNIQUE_KEYS, [("jobs", "k")])
     first.sql(STORE_KEY)
 
-    second.start(dead_letters.redrive, [Redelivery(dead.pk, 0)], now=now_ms())
+    second.start(
+        lambda c: for_connection(c).dead_letters.redrive([Redelivery(dead.pk, 0)], now=now_ms())
+    )
     second.wait_for_lock()
     first.commit()
 
@@ -650,9 +679,14 @@ def test_dead_letter_is_moved_once_by_two_operators(groups, first, second, into)
     dead = dead_letter("jobs", group_id="a")
     first.begin()
     redelivery = [Redelivery(dead.pk, 0)]
-    assert dead_letters.redrive_into(first.connection, redelivery, into, now=now_ms()) == 1
+    assert (
+        for_connection(first.connection).dead_letters.redrive_into(redelivery, into, now=now_ms())
+        == 1
+    )
 
-    second.start(dead_letters.redrive_into, redelivery, into, now=now_ms())
+    second.start(
+        lambda c: for_connection(c).dead_letters.redrive_into(redelivery, into, now=now_ms())
+    )
     second.wait_for_lock()
     first.commit()
 
@@ -664,10 +698,12 @@ def test_edited_copy_is_stored_once_by_two_operators(first, second):
     Queue.objects.create_queue("jobs")
     dead = dead_letter("jobs")
     first.begin()
-    dead_letters.copy_edited(first.connection, dead.pk, b"1", None, now=now_ms())
-    dead_letters.purge(first.connection, [dead.pk])
+    for_connection(first.connection).dead_letters.copy_edited(dead.pk, b"1", None, now=now_ms())
+    for_connection(first.connection).dead_letters.purge([dead.pk])
 
-    second.start(dead_letters.copy_edited, dead.pk, b"2", None, now=now_ms())
+    second.start(
+        lambda c: for_connection(c).dead_letters.copy_edited(dead.pk, b"2", None, now=now_ms())
+    )
     second.wait_for_lock()
     first.commit()
 

@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ..types import State
-from ..utils.validation import MAX_INTEGER
-from .rows import Criteria, Position
-from .statement import Connection, Statement
+from ...types import State
+from ...utils.validation import MAX_INTEGER
+from ..rows import Criteria, Position
+from ..statement import Connection, Statement
 
 
 class Section(NamedTuple):

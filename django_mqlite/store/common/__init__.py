@@ -1,0 +1,64 @@
+"""The operations of a store, by subject, with the Python and the SQL that both databases share.
+
+A subject declares the statements and the methods that each database supplies. It is a protocol, so
+mypy refuses a store that lacks one of them or gives it another signature.
+
+A method performs one complete operation. The verbs choose the transaction and the time.
+"""
+
+from typing import Protocol
+
+from ..statement import Connection
+from .activate import Activate
+from .claim import Claim
+from .dead_letters import DeadLetters
+from .deletion import Deletion
+from .discard import Discard
+from .duplicates import Duplicates
+from .enqueue import Enqueue
+from .explain import Explain
+from .find import Find
+from .keys import Keys
+from .leases import Leases
+from .limits import Limits
+from .lines import Lines
+from .queues import Queues
+from .references import References
+from .retention import Retention
+from .schedules import Schedules
+from .schema import Schema
+from .settle import Settle
+from .storage import Storage
+from .sweeps import Sweeps
+from .topics import Topics
+from .workers import Workers
+
+
+class Store(Protocol):
+    """The queue's tables, on one connection."""
+
+    connection: Connection
+
+    activate: Activate
+    claim: Claim
+    dead_letters: DeadLetters
+    deletion: Deletion
+    discard: Discard
+    duplicates: Duplicates
+    enqueue: Enqueue
+    explain: Explain
+    find: Find
+    keys: Keys
+    leases: Leases
+    limits: Limits
+    lines: Lines
+    queues: Queues
+    references: References
+    retention: Retention
+    schedules: Schedules
+    schema: Schema
+    settle: Settle
+    storage: Storage
+    sweeps: Sweeps
+    topics: Topics
+    workers: Workers

@@ -1,0 +1,28 @@
+"""Make messages claimable ahead of their time: scheduled ones, and deferred ones."""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from ..statement import Statement
+from .subject import Subject
+
+
+class Activate(Subject, Protocol):
+    ACTIVATE: Statement
+
+    RUN_NOW: Statement = Statement("""
+        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s
+         WHERE id = %(id)s AND state = 'scheduled'
+    """)
+
+    def run_now(self, id: int, *, now: int) -> bool:
+        """Make a scheduled message due; return False if the message is not scheduled."""
+        return self.RUN_NOW.run(self.connection, id=id, now=now) > 0
+
+    def activate(self, ids: Sequence[int], *, now: int, queue: str | None = None) -> int:
+        """Make those of the messages active that are deferred; return their number.
+
+        `queue` restricts them to those of this queue.
+        """
+        now = self.lock_messages(ids, now=now)
+        return self.ACTIVATE.run(self.connection, ids=self.array(ids), now=now, queue=queue)

@@ -1,0 +1,158 @@
+"""Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
+
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from ...limits import UNLIMITED, QueueLimits
+from ..rows import MessageRow, in_claim_order
+from ..rules import ATTEMPT_LIFE_MS
+from ..statement import Statement
+from .subject import Subject
+
+
+class Claim(Subject, Protocol):
+    CLAIM: Statement
+    CLAIM_DEFERRED: Statement
+    CLAIM_AND_DELETE: Statement
+    HAS_LINES: Statement
+    CLAIMABLE: Statement
+    REPLAY_ATTEMPT: Statement
+
+    def claim(  # noqa: PLR0913 - the parameters of the statement
+        self,
+        queue: str,
+        *,
+        now: int,
+        limit: int,
+        within_limits: bool,
+        secret: str,
+        worker: str | None,
+        lock_duration: int | None,
+        at_least: int = 0,
+    ) -> list[MessageRow]:
+        """Lock at most `limit` messages and count a delivery of each.
+
+        Returns none from a queue with max_in_flight or a rate, unless `within_limits` confirms that
+        it has room for `limit` messages. `lock_duration` and `at_least`, its minimum, are in
+        milliseconds; None means the queue's.
+        """
+        rows = self.CLAIM.all(
+            self.connection,
+            queue=queue,
+            now=now,
+            limit=limit,
+            within_limits=within_limits,
+            secret=secret,
+            worker=worker,
+            lock_duration=lock_duration,
+            at_least=at_least,
+        )
+        return in_claim_order(rows)
+
+    def claim_deferred(  # noqa: PLR0913 - the parameters of the statement
+        self,
+        queue: str,
+        ids: Sequence[int],
+        *,
+        now: int,
+        limit: int,
+        within_limits: bool,
+        secret: str,
+        worker: str | None,
+        lock_duration: int | None,
+    ) -> list[MessageRow]:
+        """Lock the first `limit` of `ids` that are deferred in the queue, and count a delivery.
+
+        `within_limits` as in claim().
+        """
+        rows = self.CLAIM_DEFERRED.all(
+            self.connection,
+            queue=queue,
+            ids=self.array(ids),
+            now=now,
+            limit=limit,
+            within_limits=within_limits,
+            secret=secret,
+            worker=worker,
+            lock_duration=lock_duration,
+            at_least=0,
+        )
+        return in_claim_order(rows)
+
+    def claim_and_delete(
+        self, queue: str, *, now: int, limit: int, within_limits: bool
+    ) -> list[MessageRow]:
+        """Delete at most `limit` messages and return them: no lease and no second delivery.
+
+        `within_limits` as in claim().
+        """
+        rows = self.CLAIM_AND_DELETE.all(
+            self.connection, queue=queue, now=now, limit=limit, within_limits=within_limits
+        )
+        return in_claim_order(rows)
+
+    def claimable_queues(self, *, now: int) -> dict[str, QueueLimits]:
+        """Return the queues with claimable messages, and their limits, which may forbid a claim.
+
+        Queues without limits cost nothing more.
+        """
+        rows = self.CLAIMABLE.all(self.connection, now=now)
+        limited = [name for name, is_limited in rows if is_limited]
+        limits = self.store.limits.limits_of(limited, now=now) if limited else {}
+        return {name: limits.get(name, UNLIMITED) for name, _ in rows}
+
+    KNOWN_ATTEMPT: Statement = Statement("""
+        SELECT deleted FROM mqlite_receive_attempts
+         WHERE queue = %(queue)s AND attempt_id = %(attempt_id)s AND expires_at > %(now)s
+    """)
+
+    def replay_attempt(self, queue: str, attempt_id: str, *, now: int) -> list[MessageRow] | None:
+        """Return the messages that the attempt still holds, or None if there was no such attempt.
+
+        An attempt that deleted its messages still holds all of them.
+        """
+        known = self.KNOWN_ATTEMPT.one(self.connection, queue=queue, attempt_id=attempt_id, now=now)
+        if known is None:
+            return None
+        (deleted,) = known
+        if deleted is not None:
+            return [_decoded(row) for row in json.loads(deleted)]
+        rows = self.REPLAY_ATTEMPT.all(self.connection, queue=queue, attempt_id=attempt_id, now=now)
+        return in_claim_order(rows)
+
+    REMEMBER_ATTEMPT: Statement = Statement("""
+        INSERT INTO mqlite_receive_attempts (queue, attempt_id, leases, deleted, expires_at)
+        VALUES (%(queue)s, %(attempt_id)s, %(leases)s, %(deleted)s, %(expires_at)s)
+        ON CONFLICT (queue, attempt_id) DO UPDATE
+           SET leases = excluded.leases, deleted = excluded.deleted,
+               expires_at = excluded.expires_at
+    """)
+
+    def remember_attempt(
+        self, queue: str, attempt_id: str, rows: Sequence[MessageRow], *, now: int
+    ) -> None:
+        """Record the leases of the attempt, or the messages themselves if it deleted them."""
+        has_deleted = rows[0].lock_token is None
+        self.REMEMBER_ATTEMPT.run(
+            self.connection,
+            queue=queue,
+            attempt_id=attempt_id,
+            leases=json.dumps([] if has_deleted else [(row.id, row.lock_token) for row in rows]),
+            deleted=json.dumps([_encoded(row) for row in rows]) if has_deleted else None,
+            expires_at=now + ATTEMPT_LIFE_MS,
+        )
+
+    def has_lines(self, queue: str) -> bool:
+        """Return whether an unfinished message of the queue is in a line."""
+        return bool(self.HAS_LINES.value(self.connection, queue=queue))
+
+
+def _encoded(row: MessageRow) -> MessageRow:
+    return row._replace(body=b64encode(row.body).decode())  # type: ignore[arg-type]
+
+
+def _decoded(row: Sequence[Any]) -> MessageRow:
+    message = MessageRow._make(row)
+    return message._replace(body=b64decode(message.body))

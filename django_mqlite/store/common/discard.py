@@ -1,0 +1,68 @@
+"""End unfinished messages without running them: cancel and discard."""
+
+from collections.abc import Collection, Sequence
+from typing import Protocol
+
+from ..rows import Released
+from ..statement import Statement
+from .subject import Subject
+
+
+class Discard(Subject, Protocol):
+    CANCEL: Statement
+    DISCARD: Statement
+    UNFINISHED_IDS: Statement
+    UNFINISHED_IDS_OF_CLASS: Statement
+
+    def cancel(self, id: int, *, queue: str | None) -> bool:
+        """Delete a scheduled message that was never delivered; return False for any other.
+
+        `queue` restricts it to a message of this queue.
+        """
+        self.lock_messages([id], to_delete=True)
+        return self.CANCEL.run(self.connection, id=id, queue=queue) > 0
+
+    def discard(
+        self,
+        ids: Sequence[int],
+        states: Collection[str],
+        *,
+        now: int,
+        last_error: str | None = None,
+        queue: str | None = None,
+    ) -> list[tuple[Released, str]]:
+        """Dead-letter those of the messages that are unfinished and in one of `states`.
+
+        `last_error` restricts them to those whose last error is of this class, and `queue` to those
+        of this queue. Returns each with its description.
+        """
+        rows = self.DISCARD.all(
+            self.connection,
+            ids=self.array(ids),
+            states=self.array(states),
+            queue=queue,
+            last_error=last_error,
+            error_class="django_mqlite.exceptions.Discarded",
+            reason="the message was discarded",
+            now=self.lock_messages(ids, now=now),
+        )
+        return [(Released._make(columns), description) for *columns, description in rows]
+
+    def unfinished_ids(
+        self, queue: str, state: str | None, *, newest: int, limit: int
+    ) -> list[int]:
+        """Return at most `limit` ids, up to `newest`, of the queue's unfinished messages.
+
+        `state` None means any unfinished state.
+        """
+        rows = self.UNFINISHED_IDS.all(
+            self.connection, queue=queue, state=state, newest=newest, limit=limit
+        )
+        return [id for (id,) in rows]
+
+    def unfinished_ids_of_class(self, queue: str, state: str | None, error_class: str) -> list[int]:
+        """Return the ids of the queue's unfinished messages whose last error is of this class."""
+        rows = self.UNFINISHED_IDS_OF_CLASS.all(
+            self.connection, queue=queue, state=state, error_class=error_class
+        )
+        return [id for (id,) in rows]

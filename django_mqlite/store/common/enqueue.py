@@ -1,0 +1,61 @@
+"""Store messages under the rules of their queue."""
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Protocol
+
+from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
+from ...types import NewMessage
+from ..rows import Stored
+from ..statement import Statement
+from .subject import Subject
+
+INSERT_MESSAGES = """
+    INSERT INTO mqlite_messages (
+        queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
+        max_delivery_count, message_id, correlation_id, reply_to, group_id, subject,
+        content_type, properties, unique_key, body)"""
+
+
+class Enqueue(Subject, Protocol):
+    ENQUEUE: Statement
+    QUEUE_RULES: Statement
+
+    @abstractmethod
+    def enqueue_many(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
+        """Store messages of one queue; ids follow the given order.
+
+        Call check_rules() first, and do not pass messages whose unique key is in use.
+        """
+
+    def enqueue(
+        self, message: NewMessage, *, now: int, deduplicated: bool = False
+    ) -> Stored | None:
+        """Store the message, or return None if it is rejected (see check_rules()) or a duplicate.
+
+        `deduplicated` is True if the deduplication window has been checked.
+        """
+        row = self.ENQUEUE.one(
+            self.connection,
+            now=now,
+            deduplicated=deduplicated,
+            visible_from=message.visible_from(now),
+            **message._asdict(),
+        )
+        return Stored._make(row) if row else None
+
+    def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> bool:
+        """Return whether the queue has a deduplication window, which must be checked first.
+
+        The rules cannot change before the commit. Raises QueueNotFound, GroupRequired or
+        PriorityRefused if they reject a message.
+        """
+        row = self.QUEUE_RULES.one(self.connection, queue=queue)
+        if row is None:
+            raise QueueNotFound(queue, self.store.queues.queue_names())
+        ordering_mode, dedup_window_ms = row
+        if ordering_mode == "group_fifo" and any(m.group_id is None for m in messages):
+            raise GroupRequired(queue)
+        if ordering_mode == "strict_fifo" and any(m.priority for m in messages):
+            raise PriorityRefused(queue)
+        return bool(dedup_window_ms)

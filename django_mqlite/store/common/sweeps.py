@@ -1,0 +1,49 @@
+"""Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Protocol
+
+from ..rows import Released
+from ..statement import Statement
+from .leases import released_rows
+from .subject import Subject
+
+
+class Sweeps(Subject, Protocol):
+    ACTIVATE_DUE: Statement
+    TTL_EXPIRED: Statement
+    DEAD_LETTER_TTL_EXPIRED: Statement
+    DELETE_TTL_EXPIRED: Statement
+    NEXT_EVENT: Statement
+
+    def find_ttl_expired(self, *, now: int, limit: int) -> tuple[list[int], list[int]]:
+        """Return the messages whose TTL has expired: the ids to dead-letter, and to delete."""
+        rows = self.TTL_EXPIRED.all(self.connection, now=now, limit=limit)
+        dead_letters = [id for id, dead_letter_on_expire in rows if dead_letter_on_expire]
+        deletions = [id for id, dead_letter_on_expire in rows if not dead_letter_on_expire]
+        return dead_letters, deletions
+
+    def dead_letter_ttl_expired(self, ids: Sequence[int], *, now: int) -> list[Released]:
+        """Dead-letter the messages, except those that were changed since they were selected."""
+        now = self.lock_messages(ids, now=now)
+        rows = self.DEAD_LETTER_TTL_EXPIRED.all(self.connection, ids=self.array(ids), now=now)
+        return released_rows(rows)
+
+    def delete_ttl_expired(self, ids: Sequence[int], *, now: int) -> int:
+        """Delete the messages, except those that were changed since they were selected."""
+        now = self.lock_messages(ids, now=now, to_delete=True)
+        return self.DELETE_TTL_EXPIRED.run(self.connection, ids=self.array(ids), now=now)
+
+    @abstractmethod
+    def has_leftovers(self, *, due_at: int) -> bool:
+        """Return whether a size-limited sweep has work left that was due at `due_at`."""
+
+    def activate_due(self, *, now: int, limit: int) -> int:
+        """Make at most `limit` due scheduled messages active; return their number."""
+        return self.ACTIVATE_DUE.run(self.connection, now=now, limit=limit)
+
+    def next_event(self) -> int | None:
+        """Return the next time at which a sweep has work, or None if nothing is scheduled."""
+        at: int | None = self.NEXT_EVENT.value(self.connection)
+        return at

@@ -1,0 +1,51 @@
+"""The settings of a transaction, the time of the server, and the notification of a commit."""
+
+from ..statement import Connection, Statement
+
+READ_COMMITTED = Statement("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+
+
+def read_committed(connection: Connection) -> None:
+    """Set the isolation level of the transaction that has just begun."""
+    READ_COMMITTED.run(connection)
+
+
+# The settings end with the transaction, so they pass through a pooler. The second one releases the
+# locks of a machine that has vanished in the middle of a transaction.
+LIMIT_WAITS = Statement("""
+    SELECT mqlite_now(), set_config('lock_timeout', %(lock)s, true),
+           set_config('idle_in_transaction_session_timeout', %(idle)s, true)
+""")
+
+
+def limit_waits(connection: Connection, *, lock: float, idle: float) -> int:
+    """Set the seconds that this transaction may wait for a lock and be idle; return the time."""
+    return int(LIMIT_WAITS.value(connection, lock=f"{lock}s", idle=f"{idle}s"))
+
+
+SAMPLE_TIME = Statement("SELECT mqlite_now()")
+
+
+def sample_time(connection: Connection) -> int:
+    """Return the time of the server in epoch milliseconds."""
+    return int(SAMPLE_TIME.value(connection))
+
+
+# Undone by the end of the transaction.
+SET_TIME = Statement("SELECT set_config('mqlite.now', %(now)s, true), mqlite_now()")
+
+
+def set_time(connection: Connection, now: int | None) -> int:
+    """Set the time of mqlite_now() in this transaction, None for the server's, and return it."""
+    ((_, time),) = SET_TIME.all(connection, now="" if now is None else str(now))
+    return int(time)
+
+
+CHANNEL = "mqlite"
+
+NOTIFY = Statement(f"NOTIFY {CHANNEL}")
+
+
+def notify(connection: Connection) -> None:
+    """Wake the connections that listen on CHANNEL."""
+    NOTIFY.run(connection)

@@ -1,0 +1,10 @@
+"""Begin a transaction that holds the write lock."""
+
+from ..statement import Connection, Statement
+
+BEGIN = Statement("BEGIN IMMEDIATE")
+
+
+def begin(connection: Connection) -> None:
+    """Wait for the write lock and begin a transaction, without Django's atomic()."""
+    BEGIN.run(connection)

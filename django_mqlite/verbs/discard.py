@@ -1,0 +1,164 @@
+"""End unfinished messages without running them: cancel and discard."""
+
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+from typing import Any
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..doorbell import ring_after_commit
+from ..signals import send_dead_letter_after_commit
+from ..store import for_connection
+from ..transactions import write_transaction
+from ..types import UNFINISHED, State
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import (
+    checked_error_class,
+    checked_id,
+    checked_ids,
+    checked_text,
+    optional_text,
+)
+from .support.base import M, Verbs, require_queue
+from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step
+from .support.decorator import async_twin, verb
+
+
+class DiscardVerbs(Verbs[M]):
+    """Cancel and discard messages."""
+
+    @verb(retries=True, deletes=True)
+    def cancel(self, id: int, *, queue: str | None = None) -> bool:
+        """Delete a scheduled message that was never delivered; return False for any other.
+
+        With `queue`, messages of other queues are not deleted either.
+        """
+        id, queue = checked_id(id), optional_text(queue, "queue")
+        with write_transaction(self.database):
+            return self._store.discard.cancel(id, queue=queue)
+
+    acancel = async_twin(cancel)
+
+    @verb
+    def discard(self, id: int, *, queue: str | None = None) -> bool:
+        """Dead-letter an unfinished message and end any lease; return False if it has ended.
+
+        With `queue`, a message of another queue is not discarded either.
+
+        The message becomes a dead letter with the reason "Discarded", so it can be redriven. If it
+        is locked, its lease ends at once: the holder gets LockLost when it settles the message. Its
+        worker notices within 0.1 s: it cancels a coroutine, and sets `message.lease.lost` for a
+        handler in a thread.
+        """
+        id, queue = checked_id(id), optional_text(queue, "queue")
+        return self._discard([id], UNFINISHED, queue=queue) > 0
+
+    adiscard = async_twin(discard)
+
+    @verb
+    def discard_many(self, ids: Iterable[int]) -> int:
+        """Discard the unfinished messages with these ids; return their number.
+
+        Each batch of 1,000 is one transaction. Repeating the call discards nothing twice.
+        """
+        discard = partial(self._discard, states=UNFINISHED)
+        return int(change_ids(self.database, checked_ids(ids), discard))
+
+    adiscard_many = async_twin(discard_many)
+
+    @verb
+    def discard_queue(
+        self,
+        queue: str,
+        *,
+        state: str | None = None,
+        error_class: str | None = None,
+        limit: int | None = None,
+        progress: Progress | None = None,
+    ) -> int:
+        """Discard the unfinished messages of `queue`; return their number.
+
+        `state` selects those in this state, and `error_class` those whose last error was of this
+        class, without its module, such as "ConnectionRefusedError": messages that are retried.
+        `limit` is the maximum number to discard. Messages that are enqueued during the call are not
+        discarded. `progress` is called after each batch with the number so far. Raises
+        QueueNotFound, and ValueError for a state of finished messages.
+        """
+        states = (_unfinished_state(state),) if state is not None else UNFINISHED
+        discard = partial(self._discard, states=states, last_error=error_class)
+        if error_class is None:
+            return change_unfinished(
+                self.connection, queue, state, discard, limit=limit, progress=progress
+            )
+        ids = self.unfinished_ids_of_class(queue, error_class, state=state)
+        ids = ids[: optional_limit(limit)]
+        return int(change_ids(self.database, ids, discard, progress=progress))
+
+    adiscard_queue = async_twin(discard_queue)
+
+    def unfinished_ids_of_class(
+        self, queue: str, error_class: str, *, state: str | None = None
+    ) -> list[int]:
+        """Return the ids of the messages that discard_queue() with these arguments discards."""
+        queue = checked_text(queue, "queue")
+        error_class = checked_error_class(error_class)
+        if state is not None:
+            state = _unfinished_state(state)
+        connection = self.connection
+        require_queue(connection, queue)
+        return self._store.discard.unfinished_ids_of_class(queue, state, error_class)
+
+    @verb(retries=True)
+    def _discard(
+        self,
+        ids: Sequence[int],
+        states: Collection[str],
+        last_error: str | None = None,
+        queue: str | None = None,
+    ) -> int:
+        using = self.database
+        with write_transaction(using) as (connection, now):
+            store = for_connection(connection)
+            discarded = store.discard.discard(
+                ids, states, now=now, last_error=last_error, queue=queue
+            )
+            for message, description in discarded:
+                send_dead_letter_after_commit(
+                    using, message, self.model, reason="Discarded", description=description
+                )
+            if discarded:
+                ring_after_commit(connection)
+        return len(discarded)
+
+
+def change_unfinished(
+    connection: BaseDatabaseWrapper,
+    queue: str,
+    state: str | None,
+    change: Change,
+    *,
+    limit: int | None,
+    progress: Progress | None,
+) -> int:
+    """Change the queue's unfinished messages in `state`, or in any, up to the newest one now."""
+    queue, limit = checked_text(queue, "queue"), optional_limit(limit)
+    using = connection.alias
+    require_queue(connection, queue)
+    store = for_connection(connection)
+    newest = store.explain.newest_id()
+
+    def step(size: int, done: int) -> tuple[int, int]:
+        with write_transaction(using):
+            ids = store.discard.unfinished_ids(queue, state, newest=newest, limit=size)
+            return len(ids), change(ids)
+
+    return int(repeat_step(using, step, limit=limit, progress=progress))
+
+
+def _unfinished_state(state: Any) -> State:
+    if not (isinstance(state, str) and state in UNFINISHED):
+        raise ValueError(
+            f"state must be one of {', '.join(UNFINISHED)}, not {safe_repr(state)}: other "
+            "messages have ended"
+        )
+    return State(state)

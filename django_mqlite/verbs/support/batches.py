@@ -1,0 +1,63 @@
+"""The two loops that change many messages, and give other writers a turn between batches."""
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+
+from ...transactions import yield_to_other_writers
+from ...types import BulkCount
+from ...utils.validation import checked_integer
+
+BATCH = 1_000
+"""Maximum messages that are changed in one transaction."""
+
+Progress = Callable[[int], object]
+"""A function that is called after each batch with the number of messages so far."""
+
+Change = Callable[[Sequence[int]], int]
+"""A function that changes a batch of messages in one transaction, and returns their number."""
+
+Step = Callable[[int, BulkCount], tuple[int, int]]
+"""A function that selects and changes a batch, given its maximum size and the result so far.
+
+It returns how many messages it has selected, and how many of them it has changed.
+"""
+
+
+def change_ids(
+    using: str,
+    ids: Iterable[int],
+    change: Change,
+    *,
+    limit: int | None = None,
+    progress: Progress | None = None,
+) -> BulkCount:
+    """Change the messages with these ids, until `limit` of them are changed."""
+    remaining = iter(ids)
+
+    def step(size: int, done: BulkCount) -> tuple[int, int]:
+        batch = list(islice(remaining, size))
+        return len(batch), change(batch) if batch else 0
+
+    return repeat_step(using, step, limit=limit, progress=progress)
+
+
+def repeat_step(
+    using: str, step: Step, *, limit: int | None = None, progress: Progress | None = None
+) -> BulkCount:
+    """Call `step` until it selects fewer messages than it may, or `limit` of them are changed."""
+    done = BulkCount()
+    while limit is None or done < limit:
+        size = BATCH if limit is None else min(BATCH, limit - done)
+        with yield_to_other_writers(using):
+            selected, changed = step(size, done)
+        done = done.plus(changed if isinstance(changed, BulkCount) else BulkCount(changed))
+        if selected and progress is not None:
+            progress(done)
+        if selected < size:
+            break
+    return done
+
+
+def optional_limit(limit: int | None) -> int | None:
+    """Return None or a valid `limit`; raise TypeError or ValueError for anything else."""
+    return None if limit is None else checked_integer(limit, "limit")

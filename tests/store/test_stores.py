@@ -1,0 +1,24 @@
+"""The store of a connection. mypy holds the stores of both databases to the same operations."""
+
+from types import SimpleNamespace
+
+import pytest
+from django.db import connections
+
+from django_mqlite.exceptions import UnsupportedDatabase
+from django_mqlite.store import VENDORS, for_connection
+
+
+def test_each_connection_keeps_a_store_of_its_own():
+    first, second = connections["default"], connections.create_connection("default")
+
+    assert for_connection(first) is for_connection(first)
+    assert for_connection(first).claim.connection is first
+    assert for_connection(second).claim.connection is second
+
+
+def test_other_databases_are_refused():
+    with pytest.raises(UnsupportedDatabase, match="SQLite or PostgreSQL, not in mysql"):
+        for_connection(SimpleNamespace(vendor="mysql"))
+
+    assert list(VENDORS) == ["sqlite", "postgresql"]
