@@ -23,7 +23,7 @@ from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
 from ..verbs.keys import checked_patterns
 from .formatting import LazyText
-from .model_admin import BaseAdmin, log, nothing_changed
+from .model_admin import BaseAdmin, log, nothing_changed, validated
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
 MAX_DAYS = 36_500
@@ -38,10 +38,7 @@ class PatternsField(forms.CharField):
 
     def clean(self, value: Any) -> list[str]:
         patterns = [pattern for pattern in re.split(r"[\s,]+", super().clean(value)) if pattern]
-        try:
-            return checked_patterns(patterns, self.right)
-        except ValueError as error:
-            raise ValidationError(str(error)) from error
+        return validated(checked_patterns, patterns, self.right)
 
 
 class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
@@ -82,10 +79,7 @@ class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
         widgets = {"name": forms.TextInput}
 
     def clean_name(self) -> str:
-        try:
-            return checked_name(self.cleaned_data["name"], "access key")
-        except ValueError as error:
-            raise ValidationError(str(error)) from error
+        return validated(checked_name, self.cleaned_data["name"], "access key")
 
     def clean(self) -> dict[str, Any]:
         values: dict[str, Any] = super().clean() or self.cleaned_data

@@ -1,7 +1,7 @@
 """Base of the admin pages: paged lists without counts, errors of forms, and the admin log."""
 
-from collections.abc import Sequence
-from typing import Any, cast
+from collections.abc import Callable, Sequence
+from typing import Any, ParamSpec, TypeVar, cast
 
 import django
 from django.contrib import admin
@@ -20,6 +20,9 @@ from django.utils.translation import gettext
 from ..types import Page
 from ..utils.validation import clamped
 from .permissions import RestrictedAdmin
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
@@ -190,6 +193,14 @@ class BaseAdmin(RestrictedAdmin):
             {**defaults, **context},
             status=status,
         )
+
+
+def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
+    """Return the result of a check for a form; raise its ValueError as a ValidationError."""
+    try:
+        return check(*args, **options)
+    except ValueError as error:
+        raise ValidationError(str(error)) from error
 
 
 def nothing_changed(error: Exception) -> str:

@@ -10,6 +10,7 @@ from django.utils.translation import gettext_lazy as _
 from ..limits import read_rate
 from ..timing import milliseconds
 from ..utils.validation import MAX_INTEGER
+from .model_admin import validated
 
 
 class LimitField(forms.IntegerField):
@@ -56,10 +57,7 @@ class AgeLimitField(LimitField):
         return value / 1000 if value % 1000 else value // 1000
 
     def checked(self, number: Any) -> int:
-        try:
-            return milliseconds(number, str(self.label), minimum=1)
-        except ValueError as error:
-            raise ValidationError(str(error)) from error
+        return validated(milliseconds, number, str(self.label), minimum=1)
 
 
 class RateField(forms.CharField):
@@ -67,10 +65,7 @@ class RateField(forms.CharField):
 
     def clean(self, value: Any) -> Any:
         text = super().clean(value)
-        try:
-            return read_rate(text, "rate") if text else None
-        except ValueError as error:
-            raise ValidationError(str(error)) from error
+        return validated(read_rate, text, "rate") if text else None
 
 
 class QueueForm(forms.ModelForm):  # type: ignore[type-arg]

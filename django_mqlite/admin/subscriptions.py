@@ -24,7 +24,7 @@ from ..verbs.topic_filters import check_filter, evaluate, filter_variables
 from .charts import grouped
 from .formatting import shortened
 from .message_forms import PropertiesField
-from .model_admin import BaseAdmin
+from .model_admin import BaseAdmin, validated
 
 TRY_BUTTON = "_try"
 """The name of the button that tries the filter without saving."""
@@ -65,10 +65,10 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
         return super().is_valid() and TRY_BUTTON not in self.data
 
     def clean_topic(self) -> str:
-        return _valid_name(self.cleaned_data["topic"])
+        return validated(checked_name, self.cleaned_data["topic"])
 
     def clean_subscription(self) -> str:
-        return _valid_name(self.cleaned_data["subscription"])
+        return validated(checked_name, self.cleaned_data["subscription"])
 
     def clean_filter(self) -> str:
         expression: str = self.cleaned_data["filter"].strip()
@@ -111,13 +111,6 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
                 if self.matches_sample
                 else gettext("The filter does not match this sample.")
             )
-
-
-def _valid_name(value: str) -> str:
-    try:
-        return checked_name(value)
-    except ValueError as error:
-        raise ValidationError(str(error)) from error
 
 
 def _with_match_counts(subscriptions: list[Any]) -> list[Any]:
