@@ -146,7 +146,7 @@ class FindVerbs(Verbs[M]):
         """
         return explain(self.connection, id, quote_errors=quote_errors)
 
-    aexplain = async_twin(explain)  # type: ignore[assignment]
+    aexplain = async_twin(explain)  # type: ignore[arg-type]
 
     @verb
     def find(  # noqa: PLR0913 - criteria, and a page
