@@ -63,6 +63,13 @@ class LostLease(Lease):
     __slots__ = ()
 
 
+TEXT_OPTIONS = ("message_id", "unique_key", "correlation_id", "reply_to", "group_id", "subject")
+"""The options that are stored as given, each in the text column of its name.
+
+The statements that store, copy and import messages take these columns from this list.
+"""
+
+
 class NewMessage(NamedTuple):
     """A validated message that is not stored yet. Times and durations are in milliseconds.
 

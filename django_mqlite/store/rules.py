@@ -1,10 +1,17 @@
-"""The numbers and conditions that every store uses."""
+"""The numbers, conditions and column lists that every store uses."""
+
+from ..types import TEXT_OPTIONS
 
 SCHEMA = "1"
 """Incremented by changes to the tables that older code cannot work with, not by additions."""
 
 UNFINISHED = "state IN ('active', 'locked', 'deferred', 'scheduled')"
 """The condition of the partial indexes on unfinished messages, which a statement must repeat."""
+
+TEXTS = ", ".join(TEXT_OPTIONS)
+M_TEXTS = ", ".join(f"m.{name}" for name in TEXT_OPTIONS)
+TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)
+"""The text options of a message: as columns, as columns of the table `m`, and as parameters."""
 
 ATTEMPT_LIFE_MS = 30 * 60_000
 """The time during which a repeated attempt gets the same messages."""

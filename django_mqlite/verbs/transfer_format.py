@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..message import decode, encode, encode_json, is_json, is_text
 from ..timing import EPOCH, LAST, epoch_ms
+from ..types import TEXT_OPTIONS
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import is_deeper_than, path_text, walk
 from ..utils.validation import MAX_INTEGER, checked_integer, checked_text, suggestion
@@ -17,9 +18,7 @@ if TYPE_CHECKING:
 
 TIMES = ("enqueued_at", "visible_at", "expires_at", "finished_at")
 COUNTS = ("delivery_count", "max_delivery_count", "interruptions", "uncounted_retries")
-NAMES = (
-    "message_id", "unique_key", "correlation_id", "reply_to", "group_id", "subject", "content_type",
-)  # fmt: skip
+NAMES = (*TEXT_OPTIONS, "content_type")
 TEXTS = ("dead_letter_reason", "dead_letter_description")
 DOCUMENTS = ("properties", "progress", "errors")
 COLUMNS = ("id", "queue", "priority", *TIMES, *COUNTS, *NAMES, *TEXTS, "error_class", *DOCUMENTS)

@@ -6,6 +6,7 @@ from typing import Protocol
 
 from ...types import ErrorCount
 from ..rows import Finish, Redelivery
+from ..rules import TEXT_VALUES, TEXTS
 from ..statement import Statement
 from .subject import Subject
 
@@ -60,20 +61,19 @@ class DeadLetters(Subject, Protocol):
 
     # Stores an exported dead letter under a new id. It gets a line, which only matters after a
     # redrive, so it needs no lock of a line or of a unique key.
-    IMPORT: Statement = Statement("""
+    IMPORT: Statement = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, visible_at, enqueued_at, expires_at, finished_at,
-            delivery_count, max_delivery_count, interruptions, uncounted_retries, message_id,
-            unique_key, correlation_id, reply_to, group_id, subject, content_type, properties, body,
-            errors, progress, dead_letter_reason, dead_letter_description)
+            delivery_count, max_delivery_count, interruptions, uncounted_retries, {TEXTS},
+            content_type, properties, body, errors, progress, dead_letter_reason,
+            dead_letter_description)
         VALUES (
             %(queue)s, 'dead_lettered', %(priority)s,
             (SELECT CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END
                FROM mqlite_queues WHERE name = %(queue)s),
             %(visible_at)s, %(enqueued_at)s, %(expires_at)s, %(finished_at)s,
             %(delivery_count)s, %(max_delivery_count)s, %(interruptions)s, %(uncounted_retries)s,
-            %(message_id)s, %(unique_key)s, %(correlation_id)s, %(reply_to)s, %(group_id)s,
-            %(subject)s, %(content_type)s, %(properties)s, %(body)s, %(errors)s, %(progress)s,
+            {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s, %(errors)s, %(progress)s,
             %(dead_letter_reason)s, %(dead_letter_description)s)
     """)
 

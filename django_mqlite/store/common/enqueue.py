@@ -7,14 +7,13 @@ from typing import Protocol
 from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
 from ...types import NewMessage
 from ..rows import Stored
+from ..rules import TEXTS
 from ..statement import Statement
 from .subject import Subject
 
-INSERT_MESSAGES = """
-    INSERT INTO mqlite_messages (
+INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
         queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
-        max_delivery_count, message_id, correlation_id, reply_to, group_id, subject,
-        content_type, properties, unique_key, body)"""
+        max_delivery_count, {TEXTS}, content_type, properties, body)"""
 
 
 class Enqueue(Subject, Protocol):

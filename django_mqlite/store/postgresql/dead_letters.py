@@ -6,20 +6,20 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import UNFINISHED
+from ..rules import M_TEXTS, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, PostgreSQL
 from .locks import LINES, UNIQUE_KEYS, lock_rows
 
-COPIED_COLUMNS = """
+COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-        message_id, correlation_id, reply_to, group_id, subject, content_type, properties, body,
-        unique_key, errors"""
+        {TEXTS}, content_type, properties, body, errors"""
 
 NEXT_ID = "nextval(pg_get_serial_sequence('mqlite_messages', 'id'))"
 
-UNLESS_DUPLICATE = f"""
-        ON CONFLICT (queue, unique_key) WHERE unique_key IS NOT NULL AND {UNFINISHED} DO NOTHING"""
+UNLESS_DUPLICATE = (
+    f"ON CONFLICT (queue, unique_key) WHERE unique_key IS NOT NULL AND {UNFINISHED} DO NOTHING"
+)
 
 COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
            count(*)"""
@@ -133,13 +133,12 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                    CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                    q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
                    %(now)s + copies.delay, %(now)s, m.max_delivery_count,
-                   m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject,
-                   m.content_type,
-                   m.properties, m.body, m.unique_key, {ERRORS}
+                   {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}
               FROM copies
               JOIN mqlite_messages AS m ON m.id = copies.id
               JOIN mqlite_queues AS q ON q.name = %(queue)s
-             ORDER BY copies.new_id{UNLESS_DUPLICATE}
+             ORDER BY copies.new_id
+            {UNLESS_DUPLICATE}
             RETURNING id)
         DELETE FROM mqlite_messages AS m
          USING copies, stored
@@ -159,12 +158,11 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
                %(now)s, %(now)s, m.max_delivery_count,
-               m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject,
-               %(content_type)s::text,
-               %(properties)s::json, %(body)s::bytea, m.unique_key, {ERRORS}
+               {M_TEXTS}, %(content_type)s::text, %(properties)s::json, %(body)s::bytea, {ERRORS}
           FROM mqlite_messages AS m
           JOIN mqlite_queues AS q ON q.name = m.queue
-         WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'{UNLESS_DUPLICATE}
+         WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'
+        {UNLESS_DUPLICATE}
         RETURNING id
     """)
 

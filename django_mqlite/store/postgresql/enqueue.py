@@ -2,19 +2,25 @@
 
 from collections.abc import Sequence
 
-from ...types import NewMessage
+from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import UNFINISHED
+from ..rules import TEXT_VALUES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import PostgreSQL
 from .locks import GATE, LINES, UNIQUE_KEYS, lock_names
 
 DRAFT_COLUMNS = (
-    *("priority", "max_delivery_count", "message_id", "correlation_id", "reply_to", "group_id"),
-    *("subject", "content_type", "properties", "unique_key", "body"),
+    "priority",
+    "max_delivery_count",
+    *TEXT_OPTIONS,
+    "content_type",
+    "properties",
+    "body",
 )
+
+TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
 
 
 class Enqueue(PostgreSQL, common.Enqueue):
@@ -47,7 +53,8 @@ class Enqueue(PostgreSQL, common.Enqueue):
                                 WHERE queue = %(queue)s AND unique_key = %(unique_key)s
                                   AND {UNFINISHED}))
                        FOR KEY SHARE) AS allowed
-        ){INSERT_MESSAGES}
+        )
+        {INSERT_MESSAGES}
         SELECT name,
                CASE WHEN due > now THEN 'scheduled' ELSE 'active' END,
                %(priority)s, line, line IS NOT NULL,
@@ -56,9 +63,8 @@ class Enqueue(PostgreSQL, common.Enqueue):
                     WHEN %(ttl_ms)s = 0 THEN due + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN due + %(ttl_ms)s
                     ELSE due + least(%(ttl_ms)s, default_ttl_ms) END,
-               %(max_delivery_count)s, %(message_id)s, %(correlation_id)s, %(reply_to)s,
-               %(group_id)s,
-               %(subject)s, %(content_type)s, %(properties)s::json, %(unique_key)s, %(body)s
+               %(max_delivery_count)s, {TEXT_VALUES}, %(content_type)s, %(properties)s::json,
+               %(body)s
           FROM target
         RETURNING id, state, line, enqueued_at, expires_at
     """)
@@ -78,20 +84,15 @@ class Enqueue(PostgreSQL, common.Enqueue):
     # lines are taken before the first row is read.
     ENQUEUE_MANY = Statement(f"""
         WITH new AS MATERIALIZED (
-            SELECT visible_at, ttl, priority, d.max_delivery_count, message_id, correlation_id,
-                   reply_to, group_id, subject, content_type, properties, unique_key, body,
-                   place, name,
-                   default_ttl_ms,
+            SELECT visible_at, ttl, priority, d.max_delivery_count, {TEXTS}, content_type,
+                   properties, body, place, name, default_ttl_ms,
                    CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE group_id END AS line
               FROM unnest(%(visible_at)s::bigint[], %(ttl)s::bigint[], %(priority)s::bigint[],
-                          %(max_delivery_count)s::bigint[], %(message_id)s::text[],
-                          %(correlation_id)s::text[], %(reply_to)s::text[], %(group_id)s::text[],
-                          %(subject)s::text[], %(content_type)s::text[], %(properties)s::text[],
-                          %(unique_key)s::text[], %(body)s::bytea[])
+                          %(max_delivery_count)s::bigint[], {TEXT_ARRAYS},
+                          %(content_type)s::text[], %(properties)s::text[], %(body)s::bytea[])
                    WITH ORDINALITY
-                   AS d (visible_at, ttl, priority, max_delivery_count, message_id, correlation_id,
-                         reply_to, group_id, subject, content_type, properties, unique_key, body,
-                         place)
+                   AS d (visible_at, ttl, priority, max_delivery_count, {TEXTS}, content_type,
+                         properties, body, place)
              CROSS JOIN mqlite_queues AS q
              WHERE name = %(queue)s
                AND dedup_window_ms = 0
@@ -100,7 +101,8 @@ class Enqueue(PostgreSQL, common.Enqueue):
         ), locked AS MATERIALIZED (
             SELECT mqlite_lock_all({LINES}, array_agg(name), array_agg(line))
               FROM new WHERE line IS NOT NULL
-        ){INSERT_MESSAGES}
+        )
+        {INSERT_MESSAGES}
         SELECT name,
                CASE WHEN visible_at > %(now)s THEN 'scheduled' ELSE 'active' END,
                priority, line, line IS NOT NULL, visible_at, %(now)s,
@@ -108,8 +110,7 @@ class Enqueue(PostgreSQL, common.Enqueue):
                     WHEN ttl = 0 THEN visible_at + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN visible_at + ttl
                     ELSE visible_at + least(ttl, default_ttl_ms) END,
-               max_delivery_count, message_id, correlation_id, reply_to, group_id, subject,
-               content_type, properties::json, unique_key, body
+               max_delivery_count, {TEXTS}, content_type, properties::json, body
           FROM new
          WHERE (SELECT count(*) FROM locked) >= 0
          ORDER BY place

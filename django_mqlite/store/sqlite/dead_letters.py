@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import UNFINISHED
+from ..rules import M_TEXTS, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, SQLite
 
@@ -76,8 +76,7 @@ class DeadLetters(SQLite, common.DeadLetters):
     COPY_DEAD_LETTERS = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-            message_id, correlation_id, reply_to, group_id, subject, content_type, properties, body,
-            unique_key, errors)
+            {TEXTS}, content_type, properties, body, errors)
         SELECT q.name,
                CASE WHEN json_extract(requested.value, '$[1]') > 0 THEN 'scheduled'
                     ELSE 'active' END,
@@ -85,10 +84,9 @@ class DeadLetters(SQLite, common.DeadLetters):
                CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
                %(now)s + json_extract(requested.value, '$[1]'), %(now)s,
-               max(m.max_delivery_count, 0),
-               m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject, m.content_type,
+               max(m.max_delivery_count, 0), {M_TEXTS}, m.content_type,
                CASE WHEN m.properties IS NULL OR json_valid(m.properties) THEN m.properties
-                    ELSE json_quote(m.properties) END, m.body, m.unique_key, {ERRORS}
+                    ELSE json_quote(m.properties) END, m.body, {ERRORS}
           FROM json_each(%(redeliveries)s) AS requested
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = json_extract(requested.value, '$[0]')
           JOIN mqlite_queues AS q ON q.name = %(queue)s
@@ -101,18 +99,16 @@ class DeadLetters(SQLite, common.DeadLetters):
     COPY_EDITED = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-            message_id, correlation_id, reply_to, group_id, subject, content_type, properties, body,
-            unique_key, errors)
+            {TEXTS}, content_type, properties, body, errors)
         SELECT q.name, 'active',
                CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
                CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
-               %(now)s, %(now)s, max(m.max_delivery_count, 0),
-               m.message_id, m.correlation_id, m.reply_to, m.group_id, m.subject, %(content_type)s,
+               %(now)s, %(now)s, max(m.max_delivery_count, 0), {M_TEXTS}, %(content_type)s,
                CASE WHEN json_valid(m.properties) AND json_type(m.properties) = 'object'
                     THEN json_set(m.properties, '$.redriven_from', CAST(m.id AS TEXT))
                     ELSE json_object('redriven_from', CAST(m.id AS TEXT)) END,
-               %(body)s, m.unique_key, {ERRORS}
+               %(body)s, {ERRORS}
           FROM mqlite_messages AS m NOT INDEXED
          CROSS JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s AND m.state = 'dead_lettered'

@@ -2,14 +2,22 @@
 
 import json
 from collections.abc import Sequence
+from operator import attrgetter
 
-from ...types import NewMessage
+from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import UNFINISHED
+from ..rules import TEXT_VALUES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import SQLite
+
+TEXTS_OF_DRAFT = ", ".join(
+    f"json_extract(value, '$[{index}]') AS {name}" for index, name in enumerate(TEXT_OPTIONS, 8)
+)
+"""The text options at the end of an array that _encoded() has made."""
+
+_texts_of = attrgetter(*TEXT_OPTIONS)
 
 
 class Enqueue(SQLite, common.Enqueue):
@@ -30,9 +38,7 @@ class Enqueue(SQLite, common.Enqueue):
                     WHEN %(ttl_ms)s = 0 THEN %(visible_from)s + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN %(visible_from)s + %(ttl_ms)s
                     ELSE %(visible_from)s + min(%(ttl_ms)s, default_ttl_ms) END,
-               %(max_delivery_count)s, %(message_id)s, %(correlation_id)s, %(reply_to)s,
-               %(group_id)s,
-               %(subject)s, %(content_type)s, %(properties)s, %(unique_key)s, %(body)s
+               %(max_delivery_count)s, {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s
           FROM mqlite_queues
          WHERE name = %(queue)s
            AND (dedup_window_ms = 0 OR %(deduplicated)s)
@@ -60,24 +66,18 @@ class Enqueue(SQLite, common.Enqueue):
                     WHEN ttl = 0 THEN visible_at + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN visible_at + ttl
                     ELSE visible_at + min(ttl, default_ttl_ms) END,
-               message_max_delivery_count, message_id, correlation_id, reply_to, group_id, subject,
-               content_type, properties, unique_key,
+               message_max_delivery_count, {TEXTS}, content_type, properties,
                coalesce(substr(%(bodies)s, body_start, body_length), x'')
           FROM (SELECT key AS place,
                        json_extract(value, '$[0]') AS visible_at,
                        json_extract(value, '$[1]') AS ttl,
                        json_extract(value, '$[2]') AS priority,
                        json_extract(value, '$[3]') AS message_max_delivery_count,
-                       json_extract(value, '$[4]') AS message_id,
-                       json_extract(value, '$[5]') AS correlation_id,
-                       json_extract(value, '$[6]') AS reply_to,
-                       json_extract(value, '$[7]') AS group_id,
-                       json_extract(value, '$[8]') AS subject,
-                       json_extract(value, '$[9]') AS content_type,
-                       json_extract(value, '$[10]') AS properties,
-                       json_extract(value, '$[11]') AS unique_key,
-                       json_extract(value, '$[12]') AS body_start,
-                       json_extract(value, '$[13]') AS body_length
+                       json_extract(value, '$[4]') AS content_type,
+                       json_extract(value, '$[5]') AS properties,
+                       json_extract(value, '$[6]') AS body_start,
+                       json_extract(value, '$[7]') AS body_length,
+                       {TEXTS_OF_DRAFT}
                   FROM json_each(%(drafts)s))
          CROSS JOIN mqlite_queues
          WHERE name = %(queue)s
@@ -113,14 +113,9 @@ def _encoded(message: NewMessage, start: int, now: int) -> tuple[object, ...]:
         message.ttl_ms,
         message.priority,
         message.max_delivery_count,
-        message.message_id,
-        message.correlation_id,
-        message.reply_to,
-        message.group_id,
-        message.subject,
         message.content_type,
         message.properties,
-        message.unique_key,
         start,
         len(message.body),
+        *_texts_of(message),
     )

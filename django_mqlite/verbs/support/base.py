@@ -17,7 +17,7 @@ from ...schema import check_schema
 from ...store import Store, for_connection
 from ...store.rows import MessageRow, Stored
 from ...timing import Duration, milliseconds, moment
-from ...types import NewMessage
+from ...types import TEXT_OPTIONS, NewMessage
 from ...utils.foreign_code import call_guarded
 from .orm_guards import GuardedQuerySet
 
@@ -166,12 +166,8 @@ def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stor
     values["queue"] = new.queue
     values["priority"] = new.priority
     values["max_delivery_count"] = new.max_delivery_count
-    values["message_id"] = new.message_id
-    values["unique_key"] = new.unique_key
-    values["correlation_id"] = new.correlation_id
-    values["reply_to"] = new.reply_to
-    values["group_id"] = new.group_id
-    values["subject"] = new.subject
+    for name in TEXT_OPTIONS:
+        values[name] = getattr(new, name)
     values["content_type"] = new.content_type
     values["properties"] = new.properties and decode_own_json(new.properties)
     values["body"] = new.body
