@@ -32,7 +32,15 @@ ENGINE_TESTS = [
     *("tests/model", "tests/concurrency", "tests/crash", "tests/integration/tasks"),
     *(
         f"tests/integration/test_{name}.py"
-        for name in ("consumer", "database_errors", "executor", "leases", "reaper", "supervisor")
+        for name in (
+            "consumer",
+            "database_errors",
+            "delivery_context",
+            "executor",
+            "leases",
+            "reaper",
+            "supervisor",
+        )
     ),
     *(f"tests/integration/test_worker_{name}.py" for name in ("process", "signals", "startup")),
 ]

@@ -20,7 +20,7 @@ from ..message import new_message
 from ..models import Subscription
 from ..utils.validation import checked_name
 from ..verbs.match_counts import match_counts
-from ..verbs.topic_filters import check_filter, evaluate, filter_variables
+from ..verbs.topic_filters import FilterVariables, check_filter, evaluate
 from .charts import grouped
 from .formatting import shortened
 from .message_forms import PropertiesField
@@ -99,7 +99,7 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
             return
         try:
             self.matches_sample = evaluate(
-                values["filter"], filter_variables(sample, now=timing.now_ms())
+                values["filter"], FilterVariables(sample, timing.now_ms())
             )
         except Exception as error:  # noqa: BLE001 - every error of a filter is shown
             self.matches_sample = False

@@ -24,7 +24,7 @@ from ..verbs.health import (
     wal_problems,
 )
 from ..verbs.storage import DatabaseFile, DatabaseServer, storage
-from .settings import checking
+from . import checking
 
 FREE_PAGES_RATIO = 0.25
 LARGE_FILE = 64 * 1024 * 1024

@@ -20,7 +20,6 @@ from ..schedules.cron import Cron
 from ..schedules.cron_spellings import surprises
 from ..store import VENDORS
 from . import checked_connection, settings_are_valid
-from . import checking as checking  # noqa: PLC0414 - the commands import it from here
 
 
 @register("mqlite")

@@ -7,14 +7,15 @@ module makes sure that the lock is held before the time is read.
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from django.db import transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..store import for_connection
 from ..store.sqlite.transactions import begin
+from .django_internals import DirectAtomic
 
 if TYPE_CHECKING:
     from django.db.backends.sqlite3.base import DatabaseWrapper
@@ -27,63 +28,15 @@ if TYPE_CHECKING:
 
 def write_transaction(
     connection: "Connection",
-) -> AbstractContextManager[tuple["Connection", int]]:
+) -> AbstractContextManager[tuple[BaseDatabaseWrapper, int]]:
     """Hold the write lock from the first line of the block, under which the time is read."""
     if getattr(connection, "can_begin_directly", False):
-        return _DirectAtomic(connection)
+        return DirectAtomic(connection)
     return _atomic(connection)
 
 
-class _DirectAtomic(transaction.Atomic):
-    """A faster outermost atomic block for an unobserved connection of the package's engine.
-
-    It begins and commits on the driver, and leaves the connection in the same states as Django's
-    block. Anything but a successful commit is left to Django.
-    """
-
-    def __init__(self, connection: "Connection") -> None:
-        super().__init__(connection.alias, savepoint=True, durable=False)
-        self._connection = connection
-
-    def __enter__(self) -> Any:
-        connection = self._connection
-        try:
-            connection.connection.begin()
-            now = timing.now_ms()
-        except BaseException:
-            with connection.wrap_database_errors:
-                connection.connection.rollback()
-                raise
-        connection.autocommit = False
-        connection.in_atomic_block = connection.commit_on_exit = True
-        connection.atomic_blocks += [self]  # append() would let a signal handler interrupt here
-        return connection, now
-
-    def __exit__(
-        self,
-        error_class: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        connection = self._connection
-        if error_class or connection.needs_rollback or connection.savepoint_ids:
-            super().__exit__(error_class, error, traceback)
-            return
-        try:
-            with connection.wrap_database_errors:
-                connection.connection.commit()
-        except BaseException as failure:
-            super().__exit__(type(failure), failure, failure.__traceback__)
-            raise
-        connection.in_atomic_block = connection.errors_occurred = False
-        connection.autocommit = True
-        connection.atomic_blocks.pop()
-        if connection.run_on_commit:
-            connection.run_and_clear_commit_hooks()
-
-
 @contextmanager
-def _atomic(connection: "Connection") -> Iterator[tuple["Connection", int]]:
+def _atomic(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
     is_outermost = connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
     if is_outermost:
@@ -99,7 +52,7 @@ def _atomic(connection: "Connection") -> Iterator[tuple["Connection", int]]:
 
 def write_lock(
     connection: "Connection",
-) -> AbstractContextManager[tuple["Connection", int]]:
+) -> AbstractContextManager[tuple[BaseDatabaseWrapper, int]]:
     """Hold the write lock for one statement, without Django's atomic()."""
     if getattr(connection, "can_begin_directly", False):
         return _DirectTransaction(connection)
@@ -118,7 +71,7 @@ class _DirectTransaction:
     def __init__(self, connection: "Connection") -> None:
         self._connection = connection
 
-    def __enter__(self) -> tuple["Connection", int]:
+    def __enter__(self) -> tuple[BaseDatabaseWrapper, int]:
         try:
             self._connection.connection.begin()
             return self._connection, timing.now_ms()
@@ -141,7 +94,7 @@ class _DirectTransaction:
 
 
 @contextmanager
-def _write_lock(connection: "Connection") -> Iterator[tuple["Connection", int]]:
+def _write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
     if not connection.get_autocommit():
         if not _holds_write_lock(connection):
             for_connection(connection).storage.acquire_write_lock()

@@ -178,11 +178,6 @@ class FilterVariables(dict[str, Any]):
         return value
 
 
-def filter_variables(message: NewMessage, *, now: int) -> FilterVariables:
-    """Return the variables of a filter for this message. Missing texts are ''."""
-    return FilterVariables(message, now)
-
-
 def search_once(text: str, pattern: str) -> bool:
     """Return whether the pattern occurs in the text, without keeping it compiled."""
     return bool(_search_program().execute({"text": text, "pattern": pattern}))

@@ -11,7 +11,7 @@ from ..utils.foreign_code import get_logger
 from .database_errors import DatabaseErrors
 from .delivery_result import DeliveryResult
 from .isolation import Isolation, give_back
-from .leases import LeaseRenewer
+from .lease_renewal import LeaseRenewer
 from .options import WorkerOptions
 from .pending_settles import PendingSettles
 from .pool import Pool

@@ -20,10 +20,10 @@ from .delivery_context import DeliveryContexts
 from .dispatcher import Dispatcher
 from .event_loop import EventLoop
 from .executor import Executor
-from .leases import CANCEL_GRACE_MS, LeaseRenewer
+from .lease_renewal import CANCEL_GRACE_MS, LeaseRenewer
 from .options import WorkerOptions
 from .pool import Pool
-from .progress import progress_bar
+from .progress_bar import progress_bar
 from .reaper import Reaper
 from .registry import WorkerEntry
 from .shutdown import Shutdown

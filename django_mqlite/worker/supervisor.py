@@ -26,7 +26,7 @@ from ..verbs.workers import registered_workers, unregister
 from .child_process import work
 from .database_errors import DatabaseErrors, advice
 from .executor import Executor
-from .leases import SupervisedLeases
+from .lease_renewal import SupervisedLeases
 from .options import WorkerOptions, unique_part, worker_name
 from .registry import release_all
 from .shutdown import Shutdown

@@ -17,9 +17,6 @@ from ..sqlite3.paths import absolute_name
 from ..store import for_connection
 from ..utils.foreign_code import get_logger
 from .shutdown import Shutdown
-from .startup import NotReady as NotReady  # noqa: PLC0414
-from .startup import check_writable as check_writable  # noqa: PLC0414
-from .startup import served_queues as served_queues  # noqa: PLC0414
 
 logger = get_logger("django_mqlite.worker")
 

@@ -19,7 +19,7 @@ from django_mqlite.worker import pending_settles, queue_choice, sweep_timer
 from django_mqlite.worker.consumer import Consumer
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.delivery_result import DeliveryResult
-from django_mqlite.worker.leases import LeaseRenewer
+from django_mqlite.worker.lease_renewal import LeaseRenewer
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.registry import release_all

@@ -16,7 +16,7 @@ from django.db import OperationalError, connection
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.worker import database_errors
-from django_mqlite.worker.leases import LeaseRenewer
+from django_mqlite.worker.lease_renewal import LeaseRenewer
 from django_mqlite.worker.process import ProcessResult
 from django_mqlite.worker.watchdogs import CHECK_INTERVAL, DatabaseFiles
 from tests.support import engines

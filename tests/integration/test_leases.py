@@ -15,9 +15,9 @@ from django_mqlite.exceptions import Discarded, LockLost
 from django_mqlite.handlers import Handler
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
-from django_mqlite.worker import leases
+from django_mqlite.worker import lease_renewal
 from django_mqlite.worker.delivery_result import DeliveryResult
-from django_mqlite.worker.leases import (
+from django_mqlite.worker.lease_renewal import (
     MAX_CHECK_INTERVAL,
     MIN_CHECK_INTERVAL,
     LeaseRenewer,
@@ -78,7 +78,7 @@ def count_renewals(renewer) -> int:
 
 
 def test_started_message_wakes_an_idle_renewer(message, monkeypatch):
-    monkeypatch.setattr(leases, "IDLE_CHECK_INTERVAL", 3600)
+    monkeypatch.setattr(lease_renewal, "IDLE_CHECK_INTERVAL", 3600)
     polled = Event()
     pool = Pool(
         lambda message: DeliveryResult(message=message, error=None),
@@ -100,7 +100,7 @@ def test_started_message_wakes_an_idle_renewer(message, monkeypatch):
 
 
 def test_idle_renewer_ends_at_once(monkeypatch):
-    monkeypatch.setattr(leases, "IDLE_CHECK_INTERVAL", 3600)
+    monkeypatch.setattr(lease_renewal, "IDLE_CHECK_INTERVAL", 3600)
     renewer = LeaseRenewer("default", Pool(print, threads=0, on_finished=lambda: None))
     renewer.start()
 
@@ -309,7 +309,7 @@ def test_handler_of_a_discarded_message_is_reported_once_after_its_grace(
     renewer = LeaseRenewer("default", pool, on_discarded=reported.append)
     Message.objects.discard(held.pk)
     renewer.poll()
-    seconds.at += leases.CANCEL_GRACE_MS / 1_000 - 0.1
+    seconds.at += lease_renewal.CANCEL_GRACE_MS / 1_000 - 0.1
     renewer.poll()
     assert reported == []
     seconds.at += 0.1
@@ -327,7 +327,7 @@ def test_handler_of_a_discarded_message_is_reported_once_after_its_grace(
 def seconds(monkeypatch):
     """The monotonic clock of the renewer, which the test moves."""
     now = SimpleNamespace(at=100.0)
-    monkeypatch.setattr(leases, "time", SimpleNamespace(monotonic=lambda: now.at))
+    monkeypatch.setattr(lease_renewal, "time", SimpleNamespace(monotonic=lambda: now.at))
     return now
 
 
@@ -376,7 +376,7 @@ def test_coroutine_that_ignores_its_cancellation_is_stuck(running, message, cloc
     timeouts = Timeouts(
         pool,
         {"jobs": 1_000},
-        grace_ms=leases.CANCEL_GRACE_MS,
+        grace_ms=lease_renewal.CANCEL_GRACE_MS,
         on_timeout=lambda message: None,
         on_stuck=stuck.append,
     )
@@ -384,7 +384,7 @@ def test_coroutine_that_ignores_its_cancellation_is_stuck(running, message, cloc
     timeouts.poll()
     assert (stuck, message.lease.lost) == ([], False)
 
-    clock.advance(leases.CANCEL_GRACE_MS / 1_000)
+    clock.advance(lease_renewal.CANCEL_GRACE_MS / 1_000)
     timeouts.poll()
     timeouts.poll()
 
@@ -422,7 +422,7 @@ def test_supervisor_kills_after_a_grace_period_beyond_the_timeout(make_queue, cl
     assert supervised.renew(["child"]) == set()
     assert supervised.within_timeout("child") == []
 
-    clock.advance(leases.CANCEL_GRACE_MS / 1_000)
+    clock.advance(lease_renewal.CANCEL_GRACE_MS / 1_000)
     assert supervised.renew(["child"]) == {"child"}
     assert row_of(message) == before
 
@@ -458,7 +458,7 @@ def test_supervisor_knows_the_timeout_of_a_task(make_queue, clock, queues):
     clock.advance(1.1)
     assert supervised.within_timeout("child") == []
 
-    clock.advance(leases.CANCEL_GRACE_MS / 1_000)
+    clock.advance(lease_renewal.CANCEL_GRACE_MS / 1_000)
 
     assert supervised.renew(["child"]) == {"child"}
 

@@ -7,7 +7,7 @@ from ...conf import get_settings
 from ...exceptions import MessageTooLarge
 from ...message import new_message
 from ...types import patterns_of
-from ...verbs.topic_filters import FilterVariables, check_filter, evaluate, filter_variables
+from ...verbs.topic_filters import FilterVariables, check_filter, evaluate
 from .. import wire
 from ..errors import Refusal
 from ..expr.parser import translate
@@ -138,6 +138,6 @@ def _sample_variables(message: wire.Message) -> FilterVariables:
     enqueued_at = message.enqueued_at_ms or timing.now_ms()
     largest = get_settings().max_body_bytes
     new = new_message("sample", message.body, max_body_bytes=largest, **message_texts(message))
-    variables = filter_variables(new, now=enqueued_at)
+    variables = FilterVariables(new, enqueued_at)
     variables["visible_at"] = timing.moment(message.visible_at_ms or enqueued_at)
     return variables

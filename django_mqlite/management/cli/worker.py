@@ -10,16 +10,16 @@ from functools import partial
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 
+from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import checking_threads
-from django_mqlite.checks.settings import checking
 from django_mqlite.handlers import get_handlers
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.routers import queue_alias
 from django_mqlite.worker.options import MAX_PROCESSES, MAX_THREADS, WorkerOptions
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
+from django_mqlite.worker.startup import check_writable, served_queues
 from django_mqlite.worker.subprocesses import fork_below_init
-from django_mqlite.worker.watchdogs import check_writable, served_queues
 
 from .arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
 from .metrics import add_metrics, serve_metrics

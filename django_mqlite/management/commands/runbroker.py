@@ -14,7 +14,7 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import Error, connections
 
-from django_mqlite.checks.settings import checking
+from django_mqlite.checks import checking
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.management.cli.arguments import add_database, add_skip_checks, count, seconds
 from django_mqlite.management.cli.output import as_command_error
@@ -24,7 +24,8 @@ from django_mqlite.utils.foreign_code import get_logger
 from django_mqlite.worker.dispatcher import Dispatcher
 from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
-from django_mqlite.worker.watchdogs import check_writable, watched
+from django_mqlite.worker.startup import check_writable
+from django_mqlite.worker.watchdogs import watched
 
 logger = get_logger("django_mqlite.http")
 

@@ -3,7 +3,7 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django_mqlite.checks.settings import checking
+from django_mqlite.checks import checking
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.management.cli.arguments import add_database, add_skip_checks
 from django_mqlite.management.cli.metrics import add_metrics, serve_metrics
@@ -13,7 +13,7 @@ from django_mqlite.routers import queue_alias
 from django_mqlite.worker.dispatcher import Dispatcher
 from django_mqlite.worker.reaper import Reaper, run_all
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
-from django_mqlite.worker.watchdogs import check_writable
+from django_mqlite.worker.startup import check_writable
 
 
 class Command(ShellCommand):

@@ -1,0 +1,103 @@
+"""The undocumented parts of Django, asyncio and psycopg that transactions and models use.
+
+tests/engine/test_direct_statements.py compares DirectAtomic with atomic(), attribute by attribute.
+"""
+
+import asyncio
+import inspect
+
+import pytest
+from django.db import connection, connections, models, transaction
+from django.db.backends.sqlite3 import base, creation
+from django.db.migrations import RunSQL
+
+from django_mqlite import enqueue
+from django_mqlite.models import Message
+from django_mqlite.transactions.django_internals import is_only_in_test_case, newest_commit_hooks
+from django_mqlite.verbs.support.orm_guards import GuardedQuerySet
+
+
+def test_from_testcase_marks_only_the_atomic_blocks_of_a_test_case(db):
+    assert connection.atomic_blocks
+    assert is_only_in_test_case(connection)
+    with transaction.atomic():
+        assert not is_only_in_test_case(connection)
+
+
+def test_run_on_commit_has_the_pending_hooks_in_their_order(db):
+    transaction.on_commit(list)
+    transaction.on_commit(dict)
+    with transaction.atomic():
+        transaction.on_commit(set)
+        transaction.set_rollback(True)
+
+    assert newest_commit_hooks(connection, 2) == [list, dict]
+
+
+def test_query_set_reads_its_rows_in_fetch_all_into_result_cache(queue):
+    message = enqueue("jobs", None)
+    messages = Message.objects.all()
+    assert messages._result_cache is None
+
+    models.QuerySet._fetch_all(messages)
+
+    assert messages._result_cache == [message]
+    assert (messages.query.is_empty(), messages.none().query.is_empty()) == (False, True)
+
+
+def test_queryset_class_of_a_manager_is_the_class_of_its_query_sets():
+    assert type(Message.objects.all()) is GuardedQuerySet
+
+
+def test_model_state_of_a_built_instance_is_that_of_a_loaded_one(queue):
+    built = enqueue("jobs", None)
+
+    assert vars(built._state) == vars(Message.objects.get()._state)
+
+
+@pytest.mark.parametrize(
+    ("method", "parameters"),
+    [
+        (base.DatabaseWrapper._start_transaction_under_autocommit, ["self"]),
+        (base.DatabaseWrapper._set_autocommit, ["self", "autocommit"]),
+        (base.SQLiteCursorWrapper.convert_query, ["self", "query", "param_names"]),
+        (creation.DatabaseCreation._clone_test_db, ["self", "suffix", "verbosity", "keepdb"]),
+        (creation.DatabaseCreation._destroy_test_db, ["self", "test_database_name", "verbosity"]),
+        (RunSQL._run_sql, ["self", "schema_editor", "sqls"]),
+    ],
+    ids=lambda value: getattr(value, "__name__", ""),
+)
+def test_overridden_method_exists_with_its_parameters(method, parameters):
+    assert list(inspect.signature(method).parameters) == parameters
+
+
+def test_get_running_loop_with_an_underscore_returns_none_instead_of_raising():
+    async def has_its_loop():
+        return asyncio._get_running_loop() is asyncio.get_running_loop()
+
+    assert asyncio._get_running_loop() is None
+    assert asyncio.run(has_its_loop())
+
+
+@pytest.mark.postgresql_only("the timeout of a worker's connection is built on psycopg's wait()")
+def test_psycopg_wait_resumes_an_exchange_while_the_server_is_silent(db, monkeypatch):
+    connection.ensure_connection()
+    driver, events = connections["default"].connection, []
+
+    def recorded(exchange):
+        ready = None
+        while True:
+            try:
+                ready = yield exchange.send(ready)
+            except StopIteration as end:
+                return end.value
+            events.append(ready)
+
+    def wait(exchange, *args, **options):
+        return type(driver).wait(driver, recorded(exchange), *args, **options)
+
+    monkeypatch.setitem(vars(driver), "wait", wait)
+    driver.execute("SELECT pg_sleep(1)")
+
+    assert not events[0]
+    assert events[-1]
