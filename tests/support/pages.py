@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.support.source import ROOT
 
 FENCE = re.compile(r"^( *)(`{3,}|~{3,})(.*)$")
-ROOT_PAGES = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
+ROOT_PAGES = ("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 MARK = re.compile(r"^<!-- test: (.+) -->$")
 
 
