@@ -121,8 +121,9 @@ class BulkCount(int):
         """The ids of all messages that remain dead letters."""
         return self.referenced + self.duplicates
 
-    def plus(self, other: "BulkCount") -> "BulkCount":
+    def plus(self, other: int) -> "BulkCount":
         """Return the sum of the counts, with the ids of both."""
+        other = other if isinstance(other, BulkCount) else BulkCount(other)
         return BulkCount(
             self + other,
             self.referenced + other.referenced,

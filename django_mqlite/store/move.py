@@ -59,8 +59,7 @@ COLUMNS = Statement("""
 
 def unfinished_move(target: Connection) -> int | None:
     """Return the newest id of the source of an unfinished move, or None if there is none."""
-    newest: int | None = UNFINISHED_MOVE.value(target)
-    return newest
+    return UNFINISHED_MOVE.integer(target)
 
 
 def begin_move(target: Connection, *, newest: int) -> None:

@@ -14,8 +14,6 @@ class Connection(Protocol):
 
     def cursor(self) -> AbstractContextManager[Any]: ...
 
-    def ensure_connection(self) -> None: ...
-
 
 class NotUtf8(str):
     """Text from another program that is not UTF-8, decoded with replacement characters."""
@@ -38,23 +36,22 @@ def decode_text(raw: bytes) -> str:
 class TolerantText:
     """A block in which SQLite's driver uses decode_text(). PostgreSQL stores only valid text.
 
-    Outside the block, the project's own queries keep their speed and their errors.
+    The connection must be open. Outside the block, the project's own queries keep their speed and
+    their errors.
     """
 
     def __init__(self, connection: Connection) -> None:
-        self._connection = connection
+        self._driver = connection.connection
 
     def __enter__(self) -> None:
-        self._driver = None
-        if self._connection.vendor == "sqlite":
-            if self._connection.connection is None:
-                self._connection.ensure_connection()
-            self._driver = driver = self._connection.connection
-            self._factory, driver.text_factory = driver.text_factory, decode_text
+        driver = self._driver
+        self._is_active = getattr(driver, "text_factory", None) is str  # not a project's own
+        if self._is_active:
+            driver.text_factory = decode_text
 
     def __exit__(self, *_: object) -> None:
-        if self._driver is not None:
-            self._driver.text_factory = self._factory
+        if self._is_active:
+            self._driver.text_factory = str
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +78,16 @@ class Statement:
         """Execute the statement and return the first column of its first row, or None."""
         rows = self._rows(connection, params)
         return rows[0][0] if rows else None
+
+    def text(self, connection: Connection, **params: object) -> str | None:
+        """Return value() of a statement whose first column is text."""
+        text: str | None = self.value(connection, **params)
+        return text
+
+    def integer(self, connection: Connection, **params: object) -> int | None:
+        """Return value() of a statement whose first column is an integer."""
+        number: int | None = self.value(connection, **params)
+        return number
 
     def run(self, connection: Connection, **params: object) -> int:
         """Execute the statement and return the number of rows it changed."""

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from ..doorbell import ring_after_commit
+from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import State
 from ..utils.validation import (
@@ -26,8 +27,8 @@ class ActivateVerbs(Verbs[M]):
         This includes messages that wait for a retry. The message keeps its place in its group and
         its expiry time.
         """
-        with write_transaction(self.database) as (_, now):
-            activated = self._store.activate.run_now(checked_id(id), now=now)
+        with write_transaction(self.database) as (connection, now):
+            activated = for_connection(connection).activate.run_now(checked_id(id), now=now)
             if activated:
                 ring_after_commit(self.connection)
         return activated
@@ -73,8 +74,8 @@ class ActivateVerbs(Verbs[M]):
 
     @verb(retries=True)
     def _activate(self, ids: Sequence[int], queue: str | None = None) -> int:
-        with write_transaction(self.database) as (_, now):
-            count = self._store.activate.activate(ids, now=now, queue=queue)
+        with write_transaction(self.database) as (connection, now):
+            count = for_connection(connection).activate.activate(ids, now=now, queue=queue)
             if count:
                 ring_after_commit(self.connection)
         return count

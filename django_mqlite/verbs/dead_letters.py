@@ -163,7 +163,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
     aredrive_queue = async_twin(redrive_queue)
 
     @verb
-    def redrive_with(self, id: int, data: Any) -> Any:
+    def redrive_with(self, id: int, data: Any) -> "Message | None":
         """Redrive a dead letter with `data` as its body; return the new message.
 
         Returns None if there is no dead letter `id`, so repeating the call stores nothing twice.
@@ -186,20 +186,21 @@ class DeadLetterVerbs(Verbs[MessageT]):
     aredrive_with = async_twin(redrive_with)
 
     @verb(retries=True)
-    def _redrive_with(self, id: int, body: bytes, content_type: str | None) -> Any:
+    def _redrive_with(self, id: int, body: bytes, content_type: str | None) -> "Message | None":
         """Store the encoded body: a retry must not encode an iterator that is used up."""
         letters = self.using(self.database)
         with write_transaction(self.database) as (connection, now):
+            store = for_connection(connection)
             letter = letters.only("queue", "unique_key").filter(pk=id).first()
             if letter is None:
                 return None
             require_unreferenced(connection, id, "redrive_with")
-            new_id = self._store.dead_letters.copy_edited(id, body, content_type, now=now)
+            new_id = store.dead_letters.copy_edited(id, body, content_type, now=now)
             if new_id is None:
                 if not letters.filter(pk=id).exists():
                     return None
                 raise _key_taken(connection, letter)
-            self._store.dead_letters.purge([id])
+            store.dead_letters.purge([id])
             send_count_after_commit(
                 self.database, signals.messages_redriven, self.model, BulkCount(1)
             )
@@ -353,7 +354,9 @@ class DeadLetterVerbs(Verbs[MessageT]):
     def _purge_batch(self, ids: Sequence[int]) -> BulkCount:
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
-            purged = self._store.dead_letters.purge([id for id in ids if id not in kept])
+            purged = for_connection(connection).dead_letters.purge(
+                [id for id in ids if id not in kept]
+            )
             send_count_after_commit(self.database, signals.messages_purged, self.model, purged)
         return BulkCount(purged, kept)
 

@@ -1,19 +1,21 @@
 """Delete messages that an operator no longer wants: empty a queue, prune completed messages."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals, timing
 from ..doorbell import ring_after_commit
 from ..signals import send_count_after_commit
+from ..store import for_connection
 from ..store.rows import Finish
 from ..timing import Duration, milliseconds
-from ..transactions import write_transaction
+from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount
 from ..utils.validation import checked_ids, checked_text, optional_text
 from .support.base import M, Verbs, require_queue
-from .support.batches import BATCH, Progress, change_ids, optional_limit, repeat_step
+from .support.batches import BATCH, Progress, optional_limit, repeat_step
 from .support.decorator import async_twin, verb
 from .support.references import referenced
 
@@ -70,7 +72,8 @@ class DeletionVerbs(Verbs[M]):
 
         All are deleted in one transaction, so pass at most a few thousand.
         """
-        return self._prune_batch(checked_ids(ids))
+        with yield_to_other_writers(self.database):
+            return self._prune_batch(checked_ids(ids))
 
     aprune = async_twin(prune)
 
@@ -117,7 +120,13 @@ class DeletionVerbs(Verbs[M]):
         queues = self._store.queues.queue_names() if queue is None else [queue]
         ids = self._completed(queues, finished_before=timing.now_ms() - age_ms)
         prune = self._count_prunable if dry_run else self._prune_batch
-        return change_ids(self.database, ids, prune, limit=limit, progress=progress)
+
+        def step(size: int, done: BulkCount) -> tuple[int, int]:
+            # A full batch whatever the limit, so that referenced messages are passed quickly.
+            batch = list(islice(ids, BATCH))
+            return len(batch), prune(batch, size) if batch else 0
+
+        return repeat_step(self.database, step, limit=limit, progress=progress)
 
     aprune_completed = async_twin(prune_completed)
 
@@ -131,14 +140,16 @@ class DeletionVerbs(Verbs[M]):
                 last = batch[-1]
                 yield from (message.id for message in batch)
 
-    def _count_prunable(self, ids: Sequence[int]) -> BulkCount:
+    def _count_prunable(self, ids: Sequence[int], limit: int) -> BulkCount:
         deletable, kept = _deletable(self.connection, ids)
-        return BulkCount(len(deletable), kept)
+        return BulkCount(len(deletable[:limit]), kept)
 
-    def _prune_batch(self, ids: Sequence[int]) -> BulkCount:
+    def _prune_batch(self, ids: Sequence[int], limit: int | None = None) -> BulkCount:
         with write_transaction(self.database) as (connection, _):
             deletable, kept = _deletable(connection, ids)
-            return BulkCount(self._store.retention.prune_completed(deletable), kept)
+            return BulkCount(
+                for_connection(connection).retention.prune_completed(deletable[:limit]), kept
+            )
 
 
 def _deletable(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> tuple[list[int], list[int]]:

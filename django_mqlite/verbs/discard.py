@@ -34,8 +34,8 @@ class DiscardVerbs(Verbs[M]):
         With `queue`, messages of other queues are not deleted either.
         """
         id, queue = checked_id(id), optional_text(queue, "queue")
-        with write_transaction(self.database):
-            return self._store.discard.cancel(id, queue=queue)
+        with write_transaction(self.database) as (connection, _):
+            return for_connection(connection).discard.cancel(id, queue=queue)
 
     acancel = async_twin(cancel)
 

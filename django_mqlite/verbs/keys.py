@@ -14,6 +14,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
+from ..store import for_connection
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
@@ -94,8 +95,8 @@ class KeyVerbs(Verbs[KeyT]):
             expires_in if expires_in is None else milliseconds(expires_in, "expires_in", minimum=1)
         )
         secret = f"mqk_{secrets.token_hex(32)}"
-        with write_transaction(self.database) as (_, now):
-            added = self._store.keys.add(
+        with write_transaction(self.database) as (connection, now):
+            added = for_connection(connection).keys.add(
                 name,
                 digest_of(secret),
                 rights=json.dumps({right: names for right, names in rights.items() if names}),
@@ -168,8 +169,10 @@ class KeyVerbs(Verbs[KeyT]):
         _recorded_at[self.database, key.digest] = now
         key.last_used_at = timing.moment(now)
         try:
-            with write_transaction(self.database) as (_, now):
-                self._store.keys.record_use(key.digest, interval=USE_INTERVAL_MS, now=now)
+            with write_transaction(self.database) as (connection, now):
+                for_connection(connection).keys.record_use(
+                    key.digest, interval=USE_INTERVAL_MS, now=now
+                )
         except DatabaseError as error:
             logger.warning("the use of access key %s was not recorded: %s", key.name, error)
 
@@ -182,10 +185,11 @@ class KeyVerbs(Verbs[KeyT]):
         It takes effect within 5 seconds, in every process. Raises AccessKeyNotFound.
         """
         name = checked_text(name, "name")
-        with write_transaction(self.database) as (_, now):
-            revoked = self._store.keys.revoke(name, now=now)
+        with write_transaction(self.database) as (connection, now):
+            store = for_connection(connection)
+            revoked = store.keys.revoke(name, now=now)
             if not revoked:
-                names = self._store.keys.names()
+                names = store.keys.names()
                 if name not in names:
                     raise AccessKeyNotFound(name, names)
         return revoked

@@ -59,10 +59,11 @@ class QueueVerbs(Verbs[M]):
         name = checked_text(name, "name")
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
-            self._store.queues.lock_configuration()
-            config = self._store.queues.queue_config(name)
+            store = for_connection(connection)
+            store.queues.lock_configuration()
+            config = store.queues.queue_config(name)
             if config is None:
-                raise QueueNotFound(name, self._store.queues.queue_names())
+                raise QueueNotFound(name, store.queues.queue_names())
             _declare(connection, name, replace(config, **columns), now=now)
         return self.get(name=name)
 
@@ -83,9 +84,10 @@ class QueueVerbs(Verbs[M]):
             raise ValueError(f"kind must be one of {', '.join(KINDS)}, not {safe_repr(kind)}")
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
-            self._store.queues.lock_configuration()
+            store = for_connection(connection)
+            store.queues.lock_configuration()
             _check_owner(connection, name, kind)
-            config = self._store.queues.queue_config(name) or QueueConfig(kind=kind)
+            config = store.queues.queue_config(name) or QueueConfig(kind=kind)
             _declare(connection, name, replace(config, **columns), now=now)
         return self.get(name=name)
 
@@ -107,9 +109,10 @@ class QueueVerbs(Verbs[M]):
         name = checked_text(name, "name")
         delete_messages(self.database, name, kind="queue", keep_work=not everything)
         with write_transaction(self.database) as (connection, _):
-            self._store.queues.lock_queue(name)
+            store = for_connection(connection)
+            store.queues.lock_queue(name)
             _check_without_work(connection, name, everything)
-            return self._store.queues.delete_queue(name, kind="queue")
+            return store.queues.delete_queue(name, kind="queue")
 
     adelete_queue = async_twin(delete_queue)
 
@@ -140,8 +143,8 @@ class QueueVerbs(Verbs[M]):
         Queues named in a tasks backend in TASKS are created with default options if they do not
         exist. Queues that are no longer declared are kept, with their messages.
         """
-        with write_transaction(self.database) as (_, now):
-            self._store.schema.write_schema_token(now=now)
+        with write_transaction(self.database) as (connection, now):
+            for_connection(connection).schema.write_schema_token(now=now)
         declared = get_settings().queues
         existing = self._store.queues.queue_names()
         missing = queues_of_kinds() - declared.keys() - set(existing)
@@ -154,9 +157,10 @@ class QueueVerbs(Verbs[M]):
         """Create the queue or change its row to `config`; return whether anything was written."""
         name = checked_name(name)
         with write_transaction(self.database) as (connection, now):
-            if self._store.queues.queue_config(name) == config:
+            store = for_connection(connection)
+            if store.queues.queue_config(name) == config:
                 return False  # without the lock, which waits for other changes
-            self._store.queues.lock_configuration()
+            store.queues.lock_configuration()
             _check_owner(connection, name, config.kind)
             return _declare(connection, name, config, now=now)
 
@@ -164,7 +168,7 @@ class QueueVerbs(Verbs[M]):
         """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
         name = checked_text(queue.pk, "name")
         with write_transaction(self.database) as (connection, now):
-            changed = self._store.queues.set_paused(name, paused=paused, now=now)
+            changed = for_connection(connection).queues.set_paused(name, paused=paused, now=now)
             if not changed:
                 require_queue(connection, name)
             ring_after_commit(self.connection)

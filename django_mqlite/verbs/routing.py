@@ -21,8 +21,7 @@ logger = logging.getLogger("django_mqlite")
 
 def routes_of(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
     """Return the subscriptions of the topic, sorted by name."""
-    routes: list[Route] = for_connection(connection).topics.routes(topic)
-    return routes
+    return for_connection(connection).topics.routes(topic)
 
 
 class Publication:

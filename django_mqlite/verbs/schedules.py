@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING
 from uuid import uuid4
 
 from django.db import InterfaceError, OperationalError, connections
@@ -36,6 +36,9 @@ from .schedule_records import (
 from .support.base import M, Verbs, get_model
 from .support.decorator import async_twin, verb
 from .workers import registered_workers
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 logger = get_logger("django_mqlite")
 
@@ -118,7 +121,7 @@ def _enqueue_tick(
     return replace(record, last_id=message.pk, last_tick=tick, last_at=now)
 
 
-def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> Any:
+def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> "Message":
     properties = properties_of(schedule.name, tick)
     if schedule.task is not None:
         return prepare_task(schedule)(using, properties)
@@ -129,15 +132,14 @@ def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") 
         "message_id": f"{schedule.name}@{properties['scheduled_for']}{id_suffix}",
     }
     messages = get_model("Message").objects.db_manager(using)
-    return messages.enqueue(schedule.queue, schedule.data, **options)
+    return messages.enqueue(schedule.target, schedule.data, **options)
 
 
 def _unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) -> str | None:
     """Return the state of the previous message if it is unfinished."""
     if not record.last_id:
         return None
-    state: str | None = for_connection(connection).schedules.unfinished_state(record.last_id)
-    return state
+    return for_connection(connection).schedules.unfinished_state(record.last_id)
 
 
 def _error_text(error: Exception) -> str:
@@ -211,7 +213,7 @@ class ScheduleVerbs(Verbs[M]):
         return True
 
     @verb
-    def run_now(self, name: str) -> Any:
+    def run_now(self, name: str) -> "Message | None":
         """Enqueue the schedule's message now, and return it; the next tick does not change.
 
         Returns None, and enqueues nothing, if the previous message is unfinished and the schedule

@@ -116,7 +116,8 @@ def settle(
             completions[lease] = settlement
         makes_room = makes_room or message.line is not None or message.in_flight_limited
     if len(settlements) > max(1, len(completions)):  # several statements follow
-        for_connection(connection).settle.lock_batch([s.message.id for s in settlements])
+        # In one order, so that two such batches cannot deadlock.
+        for_connection(connection).settle.lock_messages([s.message.id for s in settlements])
     completed = _complete(connection, completions, now=now) if completions else {}
     if len(completed) == len(settlements):
         held = [True] * len(settlements)

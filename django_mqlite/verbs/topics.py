@@ -77,13 +77,14 @@ class TopicVerbs(Verbs[M]):
         subscribes the queue meanwhile, it is kept with the rest of its messages.
         """
         subscription = checked_text(subscription, "subscription")
-        with write_transaction(self.database):
-            existed = self._store.topics.unsubscribe(subscription)
+        with write_transaction(self.database) as (connection, _):
+            existed = for_connection(connection).topics.unsubscribe(subscription)
         delete_messages(self.database, subscription, kind="subscription")
-        with write_transaction(self.database):
-            self._store.queues.lock_queue(subscription)
-            if self._store.topics.topic_of(subscription) is None:
-                existed |= self._store.queues.delete_queue(subscription, kind="subscription")
+        with write_transaction(self.database) as (connection, _):
+            store = for_connection(connection)
+            store.queues.lock_queue(subscription)
+            if store.topics.topic_of(subscription) is None:
+                existed |= store.queues.delete_queue(subscription, kind="subscription")
         return existed
 
     aunsubscribe = async_twin(unsubscribe)

@@ -182,6 +182,18 @@ def test_dry_run_counts_and_deletes_nothing(clock, queue, refer_to):
 
 
 @pytest.mark.rule("15.9")
+def test_prune_with_a_limit_passes_referenced_messages_in_one_batch(clock, queue, refer_to):
+    messages = [completed() for _ in range(5)]
+    for message in messages[:3]:
+        refer_to(message)
+    counts = []
+
+    pruned = Message.objects.prune_completed(limit=1, progress=counts.append)
+
+    assert (pruned, len(pruned.referenced), counts) == (1, 3, [1])
+
+
+@pytest.mark.rule("15.9")
 @TRANSACTIONAL
 def test_completed_messages_are_pruned_in_batches(clock, make_queue):
     make_queue("kept", retain_completed=60)

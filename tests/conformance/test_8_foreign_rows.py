@@ -286,3 +286,13 @@ def test_text_of_other_tables_is_read_strictly(queue):
     with connection.cursor() as cursor, pytest.raises(OperationalError, match="decode to UTF-8"):
         cursor.execute(f"SELECT {NOT_UTF_8}")
         cursor.fetchall()
+
+
+@any_text
+def test_text_factory_of_the_project_decodes_its_text(queue, monkeypatch):
+    insert_message(State.ACTIVE, 0, subject="CAST(x'e9' AS TEXT)")
+    monkeypatch.setattr(connection.connection, "text_factory", lambda raw: raw.decode("latin-1"))
+
+    (claimed,) = Message.objects.claim("jobs")
+
+    assert claimed.subject == "é"

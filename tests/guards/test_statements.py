@@ -33,33 +33,47 @@ def test_statements_were_found(store):
 def test_statement_is_used(store):
     def is_used(subject: str, name: str) -> bool:
         paths = [Path(*package.__path__, f"{subject}.py") for package in (common, store)]
+        paths.append(Path(*common.__path__, "meta.py"))
         return name in names_read(filter(Path.exists, paths))
 
     assert [name for name in statements(store) if not is_used(*name.split("."))] == []
 
 
-def test_function_of_the_store_is_used():
-    used = names_read(python_files(PACKAGE))
-    defined = {
-        node.name
-        for path in python_files(PACKAGE / "store")
+def chains_read(paths: Iterable[Path]) -> set[str]:
+    """Return the last two parts of each chain of attributes in these files: `claim.CLAIM`."""
+    return {
+        f"{getattr(node.value, 'attr', getattr(node.value, 'id', ''))}.{node.attr}"
+        for path in paths
         for node in ast.walk(tree_of(path))
-        if isinstance(node, ast.FunctionDef) and not node.name.startswith("__")
+        if isinstance(node, ast.Attribute)
     }
 
-    assert len(defined) > 150
-    assert defined - used == set()
+
+def test_operation_of_the_store_is_used():
+    used = chains_read(python_files(PACKAGE))
+    used_in_subject = {
+        f"{path.stem}.{chain.removeprefix('self.')}"
+        for path in python_files(PACKAGE / "store")
+        for chain in chains_read([path])
+    }
+    operations = {
+        f"{path.stem}.{node.name}"
+        for path in python_files(PACKAGE / "store" / "common")
+        if path.stem in common.Store.__annotations__
+        for subject in tree_of(path).body
+        if isinstance(subject, ast.ClassDef)
+        for node in subject.body
+        if isinstance(node, ast.FunctionDef)
+    }
+
+    assert len(operations) > 120
+    assert operations - used - used_in_subject == set()
 
 
 @each_store
 def test_no_statement_is_used_outside_the_store(store):
     outside = [path for path in python_files(PACKAGE) if PACKAGE / "store" not in path.parents]
-    attributes = {
-        f"{node.value.attr}.{node.attr}"
-        for path in outside
-        for node in ast.walk(tree_of(path))
-        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Attribute)
-    }
+    attributes = chains_read(outside)
 
     assert "claim.claim" in attributes
     assert attributes & statements(store).keys() == set()

@@ -34,15 +34,12 @@ def test_run_on_commit_has_the_pending_hooks_in_their_order(db):
     assert newest_commit_hooks(connection, 2) == [list, dict]
 
 
-def test_query_set_reads_its_rows_in_fetch_all_into_result_cache(queue):
-    message = enqueue("jobs", None)
-    messages = Message.objects.all()
-    assert messages._result_cache is None
+def test_query_set_reads_its_rows_in_fetch_all(queue, monkeypatch):
+    calls, fetch_all = [], models.QuerySet._fetch_all
+    monkeypatch.setattr(models.QuerySet, "_fetch_all", lambda self: calls.append(fetch_all(self)))
 
-    models.QuerySet._fetch_all(messages)
-
-    assert messages._result_cache == [message]
-    assert (messages.query.is_empty(), messages.none().query.is_empty()) == (False, True)
+    assert list(Message.objects.values_list("pk")) == []
+    assert calls
 
 
 def test_queryset_class_of_a_manager_is_the_class_of_its_query_sets():

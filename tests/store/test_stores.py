@@ -1,5 +1,6 @@
 """The store of a connection. mypy holds the stores of both databases to the same operations."""
 
+import copy
 from types import SimpleNamespace
 
 import pytest
@@ -22,3 +23,12 @@ def test_other_databases_are_refused():
         for_connection(SimpleNamespace(vendor="mysql"))
 
     assert list(VENDORS) == ["sqlite", "postgresql"]
+
+
+def test_copy_of_a_connection_does_not_use_the_store_of_the_original():
+    original = connections["default"]
+    for_connection(original)
+    duplicate = copy.copy(original)
+
+    assert for_connection(duplicate).enqueue.connection is duplicate
+    assert for_connection(original).enqueue.connection is original

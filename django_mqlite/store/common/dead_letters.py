@@ -46,10 +46,7 @@ class DeadLetters(Subject, Protocol):
 
     def ungrouped_dead_letter(self, ids: Sequence[int], queue: str) -> int | None:
         """Return a dead letter that has no group although `queue` requires one, or None."""
-        id: int | None = self.UNGROUPED_DEAD_LETTER.value(
-            self.connection, ids=self.array(ids), queue=queue
-        )
-        return id
+        return self.UNGROUPED_DEAD_LETTER.integer(self.connection, ids=self.array(ids), queue=queue)
 
     @abstractmethod
     def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:

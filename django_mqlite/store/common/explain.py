@@ -66,5 +66,4 @@ class Explain(Subject, Protocol):
 
     def head_of_line(self, queue: str, line: str) -> int | None:
         """Return the id of the line's head, or None if it has none."""
-        id: int | None = self.HEAD_OF_LINE.value(self.connection, queue=queue, line=line)
-        return id
+        return self.HEAD_OF_LINE.integer(self.connection, queue=queue, line=line)

@@ -30,8 +30,7 @@ class Find(Subject, Protocol):
 
     def first_id_since(self, at: int) -> int:
         """Return the lowest id of the messages that were enqueued at or after this time."""
-        id: int = self.FIRST_ID_SINCE.value(self.connection, at=at)
-        return id
+        return int(self.FIRST_ID_SINCE.value(self.connection, at=at))
 
     @abstractmethod
     def containing(self, ids: Sequence[int], text: str) -> set[int]:
@@ -39,8 +38,7 @@ class Find(Subject, Protocol):
 
     def total_bytes(self, ids: Sequence[int]) -> int:
         """Return the number of bytes of the bodies of these messages."""
-        total: int = self.TOTAL_BYTES.value(self.connection, ids=self.array(ids))
-        return total
+        return int(self.TOTAL_BYTES.value(self.connection, ids=self.array(ids)))
 
     def peek(self, queue: str, *, limit: int) -> list[MessageRow]:
         """Return the next messages in claim order, without a lease or a delivery."""

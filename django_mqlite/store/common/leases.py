@@ -95,8 +95,7 @@ class Leases(Subject, Protocol):
 
     def held_token(self, id: int) -> str | None:
         """Return the lock token of the message, or None if it is not locked."""
-        token: str | None = self.HELD_TOKEN.value(self.connection, id=id)
-        return token
+        return self.HELD_TOKEN.text(self.connection, id=id)
 
     def release_lease(self, id: int, lock_token: str, *, reason: str, now: int) -> list[Released]:
         """Return the message to its queue or the dead letters; [] if the lease has ended."""

@@ -15,11 +15,8 @@ from .limits import queue_limits
 from .subject import Subject
 
 COLUMNS = [field.name for field in fields(QueueConfig)]
-
 CONFIG_COLUMNS = ", ".join(COLUMNS)
-
 CONFIG_VALUES = ", ".join(f"%({column})s" for column in COLUMNS)
-
 EXCLUDED_COLUMNS = ", ".join(f"excluded.{column}" for column in COLUMNS)
 
 RECENT_MS = 3_600_000
@@ -44,10 +41,7 @@ class Queues(Subject, Protocol):
 
         `paused` is not configuration: a paused queue stays paused.
         """
-        return (
-            self.DECLARE_QUEUE.one(self.connection, name=name, now=now, **asdict(config))
-            is not None
-        )
+        return bool(self.DECLARE_QUEUE.all(self.connection, name=name, now=now, **asdict(config)))
 
     @abstractmethod
     def lock_configuration(self) -> None:
@@ -117,7 +111,7 @@ class Queues(Subject, Protocol):
         SELECT EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active')
             OR EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked')
             OR EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s
-                         AND state = 'scheduled')
+                                                       AND state = 'scheduled')
             OR EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred')
             OR EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s
                                                        AND state = 'dead_lettered')
@@ -145,8 +139,7 @@ class Queues(Subject, Protocol):
 
     def oldest_enqueued_at(self, queue: str) -> int | None:
         """Return the time at which the oldest active or locked message was enqueued, or None."""
-        at: int | None = self.OLDEST_ENQUEUED_AT.value(self.connection, queue=queue)
-        return at
+        return self.OLDEST_ENQUEUED_AT.integer(self.connection, queue=queue)
 
 
 def queue_stats_of_row(row: tuple[Any, ...], *, now: int) -> QueueStats:

@@ -43,9 +43,9 @@ class Retention(Subject, Protocol):
     # nothing to delete does not take the write lock. For EXISTS(), PostgreSQL might scan a table.
     RECORDS_TO_PRUNE: Statement = Statement("""
         SELECT (SELECT min(expires_at) FROM mqlite_settlement_receipts
-                WHERE expires_at <= %(now)s) >= 0
+                 WHERE expires_at <= %(now)s) >= 0
             OR (SELECT min(expires_at) FROM mqlite_receive_attempts
-                WHERE expires_at <= %(now)s) >= 0
+                 WHERE expires_at <= %(now)s) >= 0
             OR (SELECT min(expires_at) FROM mqlite_dedup WHERE expires_at <= %(now)s) >= 0
     """)
 

@@ -9,10 +9,10 @@ from abc import abstractmethod
 from typing import Protocol
 
 from ..statement import Statement
-from .subject import Subject
+from .meta import MetaRows
 
 
-class Schedules(Subject, Protocol):
+class Schedules(MetaRows, Protocol):
     UNFINISHED_STATE: Statement
 
     # ':' sorts directly before ';', so each range is a prefix.
@@ -30,14 +30,21 @@ class Schedules(Subject, Protocol):
         """Return all records and copies: 1 for a copy, the schedule's name, and the JSON text."""
         return self.SCHEDULE_ROWS.all(self.connection)
 
-    SCHEDULE_RECORD: Statement = Statement(
-        "SELECT value FROM mqlite_meta WHERE key = 'schedule:' || %(name)s"
-    )
-
     def record(self, name: str) -> str | None:
         """Return the record of the schedule as JSON text, or None if it has none."""
-        text: str | None = self.SCHEDULE_RECORD.value(self.connection, name=name)
-        return text
+        return self._read(f"schedule:{name}")
+
+    def delete_record(self, name: str) -> None:
+        """Delete the record of the schedule, but not its copy."""
+        self._take(f"schedule:{name}")
+
+    def copy(self, name: str) -> str | None:
+        """Return the copy of the schedule's record, or None if it has none."""
+        return self._read(f"schedule-copy:{name}")
+
+    def delete_copy(self, name: str) -> None:
+        """Delete the copy of the schedule's record."""
+        self._take(f"schedule-copy:{name}")
 
     ADD_SCHEDULE: Statement = Statement("""
         INSERT INTO mqlite_meta (key, value, updated_at)
@@ -53,37 +60,6 @@ class Schedules(Subject, Protocol):
          WHERE key = 'schedule:' || %(name)s AND value = %(before)s
     """)
 
-    DELETE_SCHEDULE: Statement = Statement(
-        "DELETE FROM mqlite_meta WHERE key = 'schedule:' || %(name)s"
-    )
-
-    def delete_record(self, name: str) -> None:
-        """Delete the record of the schedule, but not its copy."""
-        self.DELETE_SCHEDULE.run(self.connection, name=name)
-
-    SCHEDULE_COPY: Statement = Statement(
-        "SELECT value FROM mqlite_meta WHERE key = 'schedule-copy:' || %(name)s"
-    )
-
-    def copy(self, name: str) -> str | None:
-        """Return the copy of the schedule's record, or None if it has none."""
-        text: str | None = self.SCHEDULE_COPY.value(self.connection, name=name)
-        return text
-
-    WRITE_COPY: Statement = Statement("""
-        INSERT INTO mqlite_meta (key, value, updated_at)
-        VALUES ('schedule-copy:' || %(name)s, %(record)s, %(now)s)
-        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
-    """)
-
-    DELETE_COPY: Statement = Statement(
-        "DELETE FROM mqlite_meta WHERE key = 'schedule-copy:' || %(name)s"
-    )
-
-    def delete_copy(self, name: str) -> None:
-        """Delete the copy of the schedule's record."""
-        self.DELETE_COPY.run(self.connection, name=name)
-
     def replace_record(self, name: str, *, before: str | None, record: str, now: int) -> bool:
         """Store the record and its copy if the stored one is still `before`, None for no record."""
         if before is None:
@@ -93,7 +69,7 @@ class Schedules(Subject, Protocol):
                 self.connection, name=name, record=record, before=before, now=now
             )
         if changed:
-            self.WRITE_COPY.run(self.connection, name=name, record=record, now=now)
+            self._write(f"schedule-copy:{name}", record, now=now)
         return changed > 0
 
     @abstractmethod
@@ -102,5 +78,4 @@ class Schedules(Subject, Protocol):
 
     def unfinished_state(self, id: int | None) -> str | None:
         """Return the state of the message, or None if it has finished or does not exist."""
-        state: str | None = self.UNFINISHED_STATE.value(self.connection, id=id)
-        return state
+        return self.UNFINISHED_STATE.text(self.connection, id=id)

@@ -29,10 +29,6 @@ class Settle(Subject, Protocol):
         )
         return frozenset(Lease(queue=queue, id=id, lock_token=token) for queue, id, token in rows)
 
-    def lock_batch(self, ids: Sequence[int]) -> None:
-        """Lock messages that are settled one by one, so that two such batches cannot deadlock."""
-        self.lock_messages(ids)
-
     @abstractmethod
     def complete(
         self, completions: Mapping[Lease, Completion], *, now: int

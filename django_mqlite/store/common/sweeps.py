@@ -45,5 +45,4 @@ class Sweeps(Subject, Protocol):
 
     def next_event(self) -> int | None:
         """Return the next time at which a sweep has work, or None if nothing is scheduled."""
-        at: int | None = self.NEXT_EVENT.value(self.connection)
-        return at
+        return self.NEXT_EVENT.integer(self.connection)

@@ -40,8 +40,7 @@ class Topics(Subject, Protocol):
 
     def name_owner(self, name: str) -> str | None:
         """Return "a queue", "a subscription" or "a topic", or None if the name is free."""
-        owner: str | None = self.NAME_OWNER.value(self.connection, name=name)
-        return owner
+        return self.NAME_OWNER.text(self.connection, name=name)
 
     SUBSCRIPTION_TOPIC: Statement = Statement(
         "SELECT topic FROM mqlite_subscriptions WHERE subscription = %(subscription)s"
@@ -49,10 +48,7 @@ class Topics(Subject, Protocol):
 
     def topic_of(self, subscription: str) -> str | None:
         """Return the topic of the subscription, or None if there is no such subscription."""
-        topic: str | None = self.SUBSCRIPTION_TOPIC.value(
-            self.connection, subscription=subscription
-        )
-        return topic
+        return self.SUBSCRIPTION_TOPIC.text(self.connection, subscription=subscription)
 
     # Subscribing again replaces the filter and nothing else; NULL keeps it. `expression` is the
     # filter in the language in which a client of the HTTP broker wrote it.

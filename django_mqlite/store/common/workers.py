@@ -10,10 +10,10 @@ from typing import Protocol
 
 from ...message import TASK
 from ..statement import Statement
-from .subject import Subject
+from .meta import MetaRows
 
 
-class Workers(Subject, Protocol):
+class Workers(MetaRows, Protocol):
     HELD_LEASES: Statement
     BUSY_SLOTS: Statement
 
@@ -29,42 +29,22 @@ class Workers(Subject, Protocol):
         """Return the name, the JSON record and the time of the last update of each worker."""
         return self.WORKER_RECORDS.all(self.connection)
 
-    RECORD_WORKER: Statement = Statement("""
-        INSERT INTO mqlite_meta (key, value, updated_at)
-        VALUES ('worker:' || %(worker)s, %(record)s, %(now)s)
-        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
-    """)
-
     def write_record(self, worker: str, record: str, *, now: int) -> None:
         """Register the worker, or replace its record."""
-        self.RECORD_WORKER.run(self.connection, worker=worker, record=record, now=now)
-
-    DELETE_WORKER: Statement = Statement(
-        "DELETE FROM mqlite_meta WHERE key = 'worker:' || %(worker)s RETURNING value, updated_at"
-    )
+        self._write(f"worker:{worker}", record, now=now)
 
     def take_record(self, worker: str) -> tuple[str, int] | None:
         """Delete the worker's record; return it with its time, or None if there was none."""
-        return self.DELETE_WORKER.one(self.connection, worker=worker)
-
-    # The last records of the workers that have died most recently, as JSON.
-    DEATHS: Statement = Statement("SELECT value FROM mqlite_meta WHERE key = 'deaths'")
+        return self._take(f"worker:{worker}")
 
     def deaths(self) -> str | None:
-        """Return the records of workers that have died, as JSON."""
-        deaths: str | None = self.DEATHS.value(self.connection)
-        return deaths
-
-    RECORD_DEATHS: Statement = Statement("""
-        INSERT INTO mqlite_meta (key, value, updated_at) VALUES ('deaths', %(deaths)s, %(now)s)
-        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
-    """)
+        """Return the last records of the workers that have died most recently, as JSON."""
+        return self._read("deaths")
 
     def write_deaths(self, deaths: str, *, now: int) -> None:
         """Replace the records of workers that have died; read them after lock_totals()."""
-        self.RECORD_DEATHS.run(self.connection, deaths=deaths, now=now)
+        self._write("deaths", deaths, now=now)
 
-    # The delivery counts of each worker, and of those that have unregistered, as JSON.
     DELIVERIES: Statement = Statement("""
         SELECT value FROM mqlite_meta
          WHERE key = 'settled' OR (key > 'deliveries:' AND key < 'deliveries;')
@@ -74,43 +54,22 @@ class Workers(Subject, Protocol):
         """Return the delivery counts of each worker and of the unregistered ones, as JSON."""
         return [tallies for (tallies,) in self.DELIVERIES.all(self.connection)]
 
-    RECORD_DELIVERIES: Statement = Statement("""
-        INSERT INTO mqlite_meta (key, value, updated_at)
-        VALUES ('deliveries:' || %(worker)s, %(tallies)s, %(now)s)
-        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
-    """)
-
     def write_tallies(self, worker: str, tallies: str, *, now: int) -> None:
         """Replace the delivery counts of the worker."""
-        self.RECORD_DELIVERIES.run(self.connection, worker=worker, tallies=tallies, now=now)
-
-    DELETE_DELIVERIES: Statement = Statement(
-        "DELETE FROM mqlite_meta WHERE key = 'deliveries:' || %(worker)s RETURNING value"
-    )
+        self._write(f"deliveries:{worker}", tallies, now=now)
 
     def take_tallies(self, worker: str) -> str | None:
         """Delete the delivery counts of the worker, and return them."""
-        tallies: str | None = self.DELETE_DELIVERIES.value(self.connection, worker=worker)
-        return tallies
-
-    # The delivery counts of workers that have unregistered, as JSON.
-    UNREGISTERED_TALLIES: Statement = Statement(
-        "SELECT value FROM mqlite_meta WHERE key = 'settled'"
-    )
+        row = self._take(f"deliveries:{worker}")
+        return row[0] if row else None
 
     def unregistered_tallies(self) -> str | None:
         """Return the delivery counts of unregistered workers, as JSON."""
-        tallies: str | None = self.UNREGISTERED_TALLIES.value(self.connection)
-        return tallies
-
-    RECORD_UNREGISTERED_TALLIES: Statement = Statement("""
-        INSERT INTO mqlite_meta (key, value, updated_at) VALUES ('settled', %(tallies)s, %(now)s)
-        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
-    """)
+        return self._read("settled")
 
     def write_unregistered_tallies(self, tallies: str, *, now: int) -> None:
         """Replace the counts of unregistered workers; read them after lock_totals()."""
-        self.RECORD_UNREGISTERED_TALLIES.run(self.connection, tallies=tallies, now=now)
+        self._write("settled", tallies, now=now)
 
     def held_leases(
         self, workers: Sequence[str], *, now: int

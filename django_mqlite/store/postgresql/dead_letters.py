@@ -173,7 +173,7 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
         properties = json.loads(self.PROPERTIES.value(self.connection, id=id) or "{}")
         if not isinstance(properties, dict):
             properties = {}
-        new_id: int | None = self.COPY_EDITED.value(
+        return self.COPY_EDITED.integer(
             self.connection,
             id=id,
             body=body,
@@ -181,7 +181,6 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
             properties=json.dumps(properties | {"redriven_from": str(id)}),
             now=now,
         )
-        return new_id
 
     # A group_fifo queue does not accept messages without a group.
     UNGROUPED_DEAD_LETTER = Statement("""

@@ -34,8 +34,7 @@ def unused_bytes(connection: Connection) -> int | None:
     """Return the unused bytes in the pages of the queue's tables; None if SQLite has no dbstat."""
     if HAS_DBSTAT.one(connection) is None:
         return None
-    unused: int | None = UNUSED_BYTES.value(connection)
-    return unused
+    return UNUSED_BYTES.integer(connection)
 
 
 def vacuum_batch(driver: Any) -> None:

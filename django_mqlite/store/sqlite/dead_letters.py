@@ -121,10 +121,9 @@ class DeadLetters(SQLite, common.DeadLetters):
     def copy_edited(
         self, id: int, body: bytes, content_type: str | None, *, now: int
     ) -> int | None:
-        new_id: int | None = self.COPY_EDITED.value(
+        return self.COPY_EDITED.integer(
             self.connection, id=id, body=body, content_type=content_type, now=now
         )
-        return new_id
 
     # A group_fifo queue does not accept messages without a group.
     UNGROUPED_DEAD_LETTER = Statement("""

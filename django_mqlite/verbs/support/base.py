@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from django.apps import apps
 from django.db import connections, models, router
@@ -22,10 +22,18 @@ from ...utils.foreign_code import call_guarded
 from .orm_guards import GuardedQuerySet
 
 if TYPE_CHECKING:
-    from ...models import Message
+    from ...models import DeadLetter, Message, Queue, Subscription
 
 
-def get_model(name: str) -> Any:
+@overload
+def get_model(name: Literal["Message"]) -> type["Message"]: ...
+@overload
+def get_model(name: Literal["DeadLetter"]) -> type["DeadLetter"]: ...
+@overload
+def get_model(name: Literal["Queue"]) -> type["Queue"]: ...
+@overload
+def get_model(name: Literal["Subscription"]) -> type["Subscription"]: ...
+def get_model(name: str) -> type[models.Model]:
     """Return one of the app's models. Models import the verbs, so the verbs look them up."""
     return apps.get_model("django_mqlite", name)
 

@@ -1,7 +1,6 @@
 """The two loops that change many messages, and give other writers a turn between batches."""
 
-from collections.abc import Callable, Iterable, Sequence
-from itertools import islice
+from collections.abc import Callable, Sequence
 
 from ...transactions import yield_to_other_writers
 from ...types import BulkCount
@@ -24,21 +23,16 @@ It returns how many messages it has selected, and how many of them it has change
 
 
 def change_ids(
-    using: str,
-    ids: Iterable[int],
-    change: Change,
-    *,
-    limit: int | None = None,
-    progress: Progress | None = None,
+    using: str, ids: Sequence[int], change: Change, *, progress: Progress | None = None
 ) -> BulkCount:
-    """Change the messages with these ids, until `limit` of them are changed."""
-    remaining = iter(ids)
-
-    def step(size: int, done: BulkCount) -> tuple[int, int]:
-        batch = list(islice(remaining, size))
-        return len(batch), change(batch) if batch else 0
-
-    return repeat_step(using, step, limit=limit, progress=progress)
+    """Change the messages with these ids."""
+    done = BulkCount()
+    for start in range(0, len(ids), BATCH):
+        with yield_to_other_writers(using):
+            done = done.plus(change(ids[start : start + BATCH]))
+        if progress is not None:
+            progress(done)
+    return done
 
 
 def repeat_step(
@@ -50,7 +44,7 @@ def repeat_step(
         size = BATCH if limit is None else min(BATCH, limit - done)
         with yield_to_other_writers(using):
             selected, changed = step(size, done)
-        done = done.plus(changed if isinstance(changed, BulkCount) else BulkCount(changed))
+        done = done.plus(changed)
         if selected and progress is not None:
             progress(done)
         if selected < size:

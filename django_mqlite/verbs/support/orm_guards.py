@@ -1,11 +1,11 @@
 """Guards for the parts of the ORM that would bypass the verbs. Each error names the verb to use."""
 
-from collections.abc import Iterable, Mapping
-from contextlib import nullcontext
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields
+from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from django.db import DEFAULT_DB_ALIAS, connections, models
+from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, models
 
 from ...store.statement import TolerantText
 from ...types import QueueConfig
@@ -85,9 +85,7 @@ class GuardedQuerySet(models.QuerySet[M]):
     """A query set that raises TypeError on creating rows or updating columns with a verb."""
 
     def _fetch_all(self) -> None:
-        is_query = self._result_cache is None and not self.query.is_empty()
-        with TolerantText(connections[self.db]) if is_query else nullcontext():
-            super()._fetch_all()
+        _read_any_text(self.db, super()._fetch_all)
 
     def create(self, **values: Any) -> NoReturn:
         _refuse_create(self.model, "objects.create()")
@@ -127,8 +125,19 @@ class GuardedModel(models.Model):
     ) -> None:
         """Reload the row, by default from the instance's database rather than a replica."""
         using = using or self._state.db
-        with TolerantText(connections[using or DEFAULT_DB_ALIAS]):
-            super().refresh_from_db(using, fields, from_queryset)
+        reread = partial(super().refresh_from_db, using, fields, from_queryset)
+        _read_any_text(using or DEFAULT_DB_ALIAS, reread)
+
+
+def _read_any_text(using: str, read: Callable[[], None]) -> None:
+    """Read again if a text is not UTF-8: decoding in Python would slow large query sets down."""
+    try:
+        return read()
+    except OperationalError as error:
+        if not str(error).startswith("Could not decode to UTF-8"):
+            raise
+    with TolerantText(connections[using]):
+        return read()
 
 
 def _refuse_create(model: type[models.Model], how: str) -> NoReturn:
