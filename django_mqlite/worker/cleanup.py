@@ -1,7 +1,7 @@
 """Clean up after a delivery, so that nothing carries over to the next one.
 
-Open transactions are rolled back, and SQLite's cursors are closed. If the handler's own settle was
-rolled back, the way the handler ended decides.
+Open transactions are rolled back, and SQLite's half-read cursors are closed. If the handler's own
+settle was rolled back, the way the handler ended decides.
 """
 
 import gc
@@ -20,7 +20,7 @@ from ..transactions import is_in_transaction, leave_standby
 from ..types import State
 from ..utils.foreign_code import get_logger
 from .delivery_result import DeliveryResult, failed
-from .sqlite_cursors import close_cursors
+from .sqlite_cursors import close_unread_cursors
 
 logger = get_logger("django_mqlite.worker")
 
@@ -83,7 +83,7 @@ def sync_state_from_database(message: Message) -> None:
     if message.state == State.LOCKED:
         return
     messages = Message.objects.using(message._state.db)
-    with suppress(Error):  # if the state is unknown, the lease decides
+    with suppress(Exception):  # if the state is unknown, the lease decides
         if messages.filter(pk=message.pk, lock_token=message.claimed_token).exists():
             message.state = State.LOCKED
 
@@ -130,7 +130,7 @@ def _clean_up(connection: BaseDatabaseWrapper) -> None:
     elif connection.errors_occurred or _left_open(connection):
         _close(connection)
     else:
-        close_cursors(connection)
+        close_unread_cursors(connection)
 
 
 def _left_open(connection: BaseDatabaseWrapper) -> bool:
@@ -147,5 +147,5 @@ def _left_open(connection: BaseDatabaseWrapper) -> bool:
 def _close(connection: BaseDatabaseWrapper) -> None:
     if connection.vendor == "sqlite" and connection.connection is not None:
         connection.connection.rollback()
-        close_cursors(connection)  # otherwise SQLite keeps the closed connection open
+        close_unread_cursors(connection)  # otherwise SQLite keeps the closed connection open
     connection.close()

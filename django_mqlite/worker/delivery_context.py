@@ -121,6 +121,7 @@ class SyncThread:
 
     def __init__(self, on_died: Callable[[BaseException], None]) -> None:
         self._on_died = on_died
+        self._is_closed = False
         self._inbox: SimpleQueue[_Call | None] = SimpleQueue()
         self._thread = Thread(target=self._work, name="mqlite-sync", daemon=True)
         self._thread.start()
@@ -133,6 +134,7 @@ class SyncThread:
 
     def close(self) -> None:
         """Close the connections and end the thread."""
+        self._is_closed = True
         self.submit(connections.close_all)
         self._inbox.put(None)
         self._thread.join(timeout=5)
@@ -143,7 +145,8 @@ class SyncThread:
                 _make(call)
                 del call
         except BaseException as error:  # raised from outside, at any moment
-            self._on_died(error)
+            if not self._is_closed:
+                self._on_died(error)
             raise
 
 
