@@ -1,7 +1,7 @@
 """The models of the eight tables. Rows change through verbs, not save()."""
 
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from fnmatch import fnmatchcase
 from typing import Any, ClassVar, Literal
 
@@ -226,6 +226,8 @@ class Message(GuardedModel):
     claimed_token: str | None = None
     """The lock token that this instance was claimed with; None if it was only read."""
 
+    _claimed_at: datetime | None = None
+
     _progress_at = 0
     """The time of the last write by set_progress(), in epoch milliseconds."""
 
@@ -255,6 +257,19 @@ class Message(GuardedModel):
 
     It was found in the deduplication window, or it is unfinished and has the same unique key.
     """
+
+    @property
+    def claimed_at(self) -> datetime:
+        """The `locked_at` of this instance's claim, even if a refresh has replaced that since."""
+        return self._claimed_at or self.locked_at
+
+    def refresh_from_db(
+        self, using: str | None = None, fields: Any = None, from_queryset: Any = None
+    ) -> None:
+        """Reload the row, by default from the instance's database rather than a replica."""
+        if self.claimed_token is not None:
+            self._claimed_at = self._claimed_at or vars(self).get("locked_at")
+        super().refresh_from_db(using, fields, from_queryset)
 
     @property
     def idempotency_key(self) -> str:

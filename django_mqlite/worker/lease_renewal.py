@@ -275,7 +275,7 @@ class LeaseRenewer:
 
     def _renew_in(self, message: Message) -> float:
         """Return the seconds until a third of the lease has passed."""
-        since = self._renewed.get(message.claimed_token, message.locked_at)
+        since = self._renewed.get(message.claimed_token, message.claimed_at)
         third: timedelta = (message.locked_until - since) / 3
         remaining: timedelta = since + third - _now()
         return remaining.total_seconds()

@@ -44,7 +44,7 @@ class WorkerEntry:
     def count(self, message: Message) -> None:
         """Count a finished delivery by the state of its message, and the times that it took."""
         self._ended.append(
-            (message.queue, message.state, message.visible_at, message.locked_at, timing.now_ms())
+            (message.queue, message.state, message.visible_at, message.claimed_at, timing.now_ms())
         )
         if len(self._ended) >= TALLY_BATCH:
             self._add_ended()

@@ -32,7 +32,7 @@ def overdue_error(limit_ms: int) -> TimeoutError:
 
 def is_overdue(message: Message, limit_ms: int) -> bool:
     """Return True if the handler exceeded its timeout and has not settled the message."""
-    ran_ms = timing.now_ms() - timing.epoch_ms(message.locked_at)
+    ran_ms = timing.now_ms() - timing.epoch_ms(message.claimed_at)
     return message.state == State.LOCKED and ran_ms > limit_ms
 
 
@@ -102,7 +102,7 @@ class Timeouts:
 
     def _check(self, message: Message, limit_ms: int) -> None:
         token = message.claimed_token
-        excess_ms = timing.now_ms() - timing.epoch_ms(message.locked_at) - limit_ms
+        excess_ms = timing.now_ms() - timing.epoch_ms(message.claimed_at) - limit_ms
         if excess_ms > 0 and token not in self._overdue:
             self._overdue.add(token)
             self._stop(message, overdue_error(limit_ms))

@@ -20,8 +20,8 @@ from . import write_api
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
 WITHOUT_PROMISE = {
-    "Message": """claimed_token in_flight_limited lease_lost newest_progress on_completed
-        postponed_ms read_error save written_progress""",
+    "Message": """claimed_at claimed_token in_flight_limited lease_lost newest_progress
+        on_completed postponed_ms read_error save written_progress""",
     "Queue": "save",
     "MessageManager": """arrivals claimable claimable_limits connection data_version database
         get_queryset heads_of ids_enqueued newest_id of_task renew_leases set_progress settle

@@ -27,6 +27,7 @@ from tests.support.steps import (
     run_handler,
 )
 from tests.support.subsets import cross_product, variations
+from tests.support.verbs import state_of
 from tests.support.waiting import PATIENCE
 from tests.support.workers import ALIAS, at_alias
 
@@ -371,6 +372,35 @@ def test_cursors_of_each_engine_end_with_their_delivery(
         assert connections[ALIAS].settings_dict["OPTIONS"] == settings["OPTIONS"]
 
     assert (locks, DeadLetter.objects.count()) == ([0], 0)
+
+
+def test_cursor_without_unread_rows_can_be_kept_for_the_next_delivery(jobs):
+    kept, rows = [], []
+
+    def act(message):
+        kept.append(kept[0] if kept else connection.cursor())
+        rows.extend(kept[0].execute("SELECT 1").fetchall())
+
+    work = Work("plain", act)
+    work.enqueue()
+    work.enqueue()
+
+    work.run(threads=1)
+
+    assert (rows, DeadLetter.objects.count()) == ([(1,), (1,)], 0)
+
+
+@pytest.mark.parametrize("timeout_ms", [None, 600_000])
+def test_handler_can_refresh_a_message_that_it_has_settled(jobs, timeout_ms):
+    def act(message):
+        message.defer()
+        message.refresh_from_db()
+
+    message = Message.objects.enqueue("jobs", None)
+
+    result = run_handler(act, timeout_ms=timeout_ms)
+
+    assert (result.code, state_of(message)) == (0, "deferred")
 
 
 variable = ContextVar("variable", default="of nothing")
