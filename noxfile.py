@@ -37,7 +37,7 @@ ENGINE_TESTS = [
             "database_errors",
             "delivery_context",
             "executor",
-            "leases",
+            "lease_renewal",
             "reaper",
             "supervisor",
         )

@@ -3,11 +3,11 @@
 from django.db import connection
 
 from benchmarks.measure import Row
-from benchmarks.revisions.revisions import compare
+from benchmarks.revisions import revisions
 
 
 def run() -> list[Row]:
     with connection.cursor() as cursor:
         cursor.execute("CREATE DATABASE old")
         cursor.execute("CREATE DATABASE new")
-    return compare()
+    return revisions.run()

@@ -22,10 +22,6 @@ BEFORE = os.environ.get("MQLITE_BENCHMARK_BEFORE", "HEAD~1")
 
 
 def run() -> list[Row]:
-    return compare()
-
-
-def compare() -> list[Row]:
     with checkout(BEFORE) as before, started(before, "old") as old, started(ROOT, "new") as new:
         names = [read_line(process).split("|") for process in (old, new)][-1]
         return [row(name, measure_pairs(old, new, name)) for name in names]

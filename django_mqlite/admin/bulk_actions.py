@@ -270,9 +270,6 @@ def _with_delay(options: Options, progress: Progress) -> Options:
     return {**options, "delay": max(0, progress.due - timing.now_ms()) / 1000}
 
 
-# The admin log
-
-
 def _logged(
     model_admin: BaseAdmin,
     request: HttpRequest,
@@ -315,9 +312,6 @@ def _matching(model_admin: BaseAdmin, request: HttpRequest, count: int) -> str:
 
 def _noun(model_admin: BaseAdmin) -> str:
     return "dead letters" if model_admin.model is DeadLetter else "messages"
-
-
-# The page between two requests
 
 
 def _continuation(

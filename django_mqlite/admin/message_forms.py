@@ -91,9 +91,6 @@ def initial_body(message: Message) -> dict[str, str] | None:
     return None
 
 
-# Redrive a dead letter with an edited body
-
-
 def may_edit(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> bool:
     """Return whether the user may redrive this dead letter with an edited body.
 
@@ -157,9 +154,6 @@ def _after_redrive(
     text %= {"old": letter.pk, "message": copy}
     model_admin.message_user(request, text, messages.SUCCESS)
     return HttpResponseRedirect(model_admin.page_or_list_url(request, copy.pk))
-
-
-# Enqueue a message
 
 
 class EnqueueForm(BodyForm):

@@ -61,14 +61,14 @@ class DatabaseWrapper(base.DatabaseWrapper):
             raise
         return connection
 
-    def _prepare(self, connection: Any) -> None:
+    def _prepare(self, connection: Connection) -> None:
         connection.set_busy_timeout(0)  # overrides the init commands
         if self._enter_journal_mode(connection) != "wal":
             # Without WAL every commit waits for readers, including those of fetch() and close().
             connection.keep_busy_timeout()
         close_with_thread(self, connection)
 
-    def _enter_journal_mode(self, connection: Any) -> str:
+    def _enter_journal_mode(self, connection: Connection) -> str:
         """Set the journal mode and return the actual one; a read-only file keeps its own."""
         if self._journal_mode is not None:
             try:
@@ -152,7 +152,7 @@ def _with_named_placeholders(sql: str) -> str:
     return _convert(sql, tuple(re.findall(r"%\((\w+)\)s", sql)))
 
 
-def _journal_mode(connection: Any, pragma: str) -> str:
+def _journal_mode(connection: Connection, pragma: str) -> str:
     ((mode,),) = connection.execute(pragma).fetchall()
     return str(mode)
 

@@ -8,15 +8,20 @@ shared with `inc_thread_sharing()` stay open.
 import os
 import threading
 from contextlib import suppress
-from typing import Any
 from weakref import WeakKeyDictionary, ref
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from .connection import Connection
 
 
 class _ThreadConnections:
     """The connections of one thread, deleted with the thread because nothing else refers to it."""
 
     def __init__(self) -> None:
-        self.connections: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
+        self.connections: WeakKeyDictionary[Connection, ref[BaseDatabaseWrapper]] = (
+            WeakKeyDictionary()
+        )
         self._pid = os.getpid()
 
     def __del__(self) -> None:
@@ -36,6 +41,6 @@ class _Thread(threading.local):
 _thread = _Thread()
 
 
-def close_with_thread(wrapper: Any, connection: Any) -> None:
+def close_with_thread(wrapper: BaseDatabaseWrapper, connection: Connection) -> None:
     """Close `connection` when the calling thread ends, unless other threads may use it."""
     _thread.opened.connections[connection] = ref(wrapper)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from django_mqlite.store import common, postgresql, sqlite
+from django_mqlite.store import VENDORS, common, postgresql, sqlite
 from tests.support.source import PACKAGE, python_files, tree_of
 from tests.support.statements import statements
 
@@ -68,6 +68,20 @@ def test_operation_of_the_store_is_used():
 
     assert len(operations) > 120
     assert operations - used - used_in_subject == set()
+
+
+@pytest.mark.parametrize("vendor", VENDORS)
+def test_public_method_of_a_database_overrides_a_declared_one(vendor):
+    """mypy accepts a misspelled override, and the shared method would run without its lock."""
+    subjects = vars(VENDORS[vendor](None))
+
+    assert [
+        f"{name}.{method}"
+        for name, declared in common.Store.__annotations__.items()
+        if name != "connection"
+        for method in vars(type(subjects[name]))
+        if method.islower() and not method.startswith("_") and not hasattr(declared, method)
+    ] == []
 
 
 @each_store

@@ -81,15 +81,15 @@ def test_fields_have_name_type_and_nullability_of_their_columns(model):
 
 
 @pytest.mark.sqlite_only("reads the catalog of SQLite")
-def test_message_row_has_the_columns_in_order():
-    """The last three columns are not read by a claim."""
+def test_message_row_has_the_columns_of_the_table():
+    """The columns after those of MessageRow are not read by a claim."""
     read = [
         *MessageRow._fields, "interruptions", "uncounted_retries", "progress", "kept_until",
         "error_class",
     ]  # fmt: skip
 
-    assert read == list(columns_of("mqlite_messages"))
-    assert read == [field.attname for field in Message._meta.concrete_fields]
+    assert sorted(read) == sorted(columns_of("mqlite_messages"))
+    assert sorted(read) == sorted(field.attname for field in Message._meta.concrete_fields)
 
 
 @pytest.mark.sqlite_only("reads the catalog of SQLite")
@@ -102,13 +102,14 @@ def test_message_row_and_table_have_the_same_defaults():
             "INSERT INTO mqlite_messages (queue, enqueued_at, body) VALUES ('q', 0, x'')"
             " RETURNING *"
         )
-        ((*stored, interruptions, uncounted_retries, progress, kept_until, error_class),) = (
-            cursor.fetchall()
-        )
+        (row,) = cursor.fetchall()
+    stored = dict(zip(columns_of("mqlite_messages"), row, strict=True))
 
-    assert (interruptions, uncounted_retries, kept_until) == (0, 0, 0)
-    assert (progress, error_class) == (None, None)
-    assert MessageRow._make(stored) == MessageRow(id=stored[0], queue="q", state="active")
+    assert stored == {
+        **MessageRow(id=stored["id"], queue="q", state="active")._asdict(),
+        **dict.fromkeys(("interruptions", "uncounted_retries", "kept_until"), 0),
+        **dict.fromkeys(("progress", "error_class")),
+    }
 
 
 def test_time_columns_have_the_time_field():

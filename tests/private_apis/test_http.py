@@ -9,7 +9,7 @@ import httptools
 import pytest
 import urllib3
 import uvicorn
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.http.request import split_domain_port, validate_host
 from django.test import RequestFactory
 from django.test.utils import CaptureQueriesContext
@@ -59,7 +59,7 @@ def test_first_hook_in_run_on_commit_runs_first_and_survives_a_savepoint():
 @pytest.mark.django_db(transaction=True)
 def test_transaction_mode_of_a_connection_decides_its_next_begin(monkeypatch):
     connection.ensure_connection()
-    monkeypatch.setattr(connection, "transaction_mode", "DEFERRED")
+    monkeypatch.setattr(connections["default"], "transaction_mode", "DEFERRED")
 
     with CaptureQueriesContext(connection) as queries, transaction.atomic():
         assert connection.in_atomic_block

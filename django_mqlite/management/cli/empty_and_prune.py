@@ -13,8 +13,6 @@ from .dead_letters import kept_lines
 from .message_actions import counts_of_queue
 from .output import Output, plural, require_terminal
 
-# empty
-
 DELETED = (State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED)
 
 
@@ -49,9 +47,6 @@ def _empty(options: Options, output: Output) -> None:
         {"queue": queue, "deleted": deleted, "kept": list(deleted.kept), "locked": locked},
         text + kept_lines(deleted),
     )
-
-
-# prune
 
 
 def _add_prune_arguments(parser: ArgumentParser) -> None:

@@ -14,8 +14,6 @@ from django_mqlite.verbs.storage import DatabaseFile, DatabaseServer
 from .arguments import Options, Subcommand, seconds
 from .output import ERROR, SUCCESS, WARNING, Output, lines
 
-# health
-
 HEALTH = (
     "healthy", "problems", "oldest_due_age", "last_poll_age", "live_workers", "wal_bytes",
     "oldest_transaction_age", "disk_free", "retrying", "recent_dead_letters", "busy_queues",
@@ -59,8 +57,6 @@ def _health(options: Options, output: Output) -> None:
 def _ago(age: float | None) -> str:
     return "none" if age is None else f"{format_duration(round(age * 1000))} ago"
 
-
-# doctor
 
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
 

@@ -18,8 +18,6 @@ from django_mqlite.verbs.move import Move
 from .arguments import Options, Subcommand, add_yes
 from .output import Output, cell
 
-# backup
-
 
 def _add_backup_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("path", type=Path, metavar="PATH", help="a file that does not exist yet")
@@ -33,9 +31,6 @@ def _backup(options: Options, output: Output) -> None:
     output.answer(
         {"path": str(path), "bytes": written}, f"{cell(path)} written: {written:,} bytes."
     )
-
-
-# vacuum
 
 
 def _add_vacuum_arguments(parser: ArgumentParser) -> None:
@@ -64,9 +59,6 @@ def _vacuum(options: Options, output: Output) -> None:
         {"bytes_before": before.size, "bytes_freed": freed, "full": options["full"]},
         f"{freed:,} of {before.size:,} bytes freed.",
     )
-
-
-# move
 
 
 def _add_move_arguments(parser: ArgumentParser) -> None:

@@ -15,8 +15,6 @@ from django_mqlite.utils.error_text import stored_failures
 from .output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
 from .table import Column
 
-# JSON
-
 FIRST_KEYS = (
     "queue", "state", "priority", "blocked", "delivery_count", "interruptions",
     "uncounted_retries", "enqueued_at", "visible_at", "expires_at", "finished_at", "message_id",
@@ -66,8 +64,6 @@ def _error(stored: dict[str, Any]) -> dict[str, Any]:
     times = {name: stored[name] for name in ERROR_TIMES if isinstance(stored.get(name), int)}
     return stored | {name: iso(epoch_ms) for name, epoch_ms in times.items()}
 
-
-# Tables
 
 GENERAL_REASONS = ("MaxDeliveryCountExceeded", "NotRetried")
 """Reasons for which the last error says more."""

@@ -11,8 +11,6 @@ from .message_formats import SUMMARY, columns, document, row
 from .output import Output, shortened
 from .table import text_column
 
-# list
-
 LIST_COLUMNS = (
     "id", "queue", "state", "age", "due", "tries", "group", "subject", "error",
 )  # fmt: skip
@@ -76,9 +74,6 @@ def _list(options: Options, output: Output) -> None:
         output.note(f"For the next page, add --after {page.next}")
 
 
-# errors
-
-
 def _add_errors_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("queue", nargs="?", metavar="QUEUE", help="default: all queues")
     parser.add_argument("--limit", type=count, default=20, metavar="N", help="at most N (20)")
@@ -97,8 +92,6 @@ def _errors_by_class(options: Options, output: Output) -> None:
         empty="There are no dead letters.",
     )
 
-
-# peek
 
 PEEK_COLUMNS = ("id", "priority", "age", "tries", "blocked", "group", "subject", "body")
 DEAD_COLUMNS = ("id", "dead for", "tries", "group", "subject", "last error")

@@ -23,8 +23,6 @@ from .output import (
     require_terminal,
 )
 
-# queues
-
 QUEUE_COLUMNS = {
     "queue": "name", "kind": "kind", "order": "ordering_mode", "lease": "lock_duration_ms",
     "deliveries": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
@@ -117,9 +115,6 @@ def count_messages(queue: str, options: Options) -> int:
     """Return the number of the queue's messages in all states."""
     stats = Queue.objects.db_manager(options["database"]).stats()
     return sum(sum(row.counts.values()) for row in stats if row.queue == queue)
-
-
-# pause and resume
 
 
 def _add_queues(parser: ArgumentParser) -> None:

@@ -76,9 +76,6 @@ def format_table(
     return "\n\n".join(tables) if tables else "\n".join(_records(columns, rows, page))
 
 
-# Columns
-
-
 def _tables(
     columns: Sequence[Column], rows: Sequence[Row], page: Page, parts: int
 ) -> list[str] | None:
@@ -174,9 +171,6 @@ def _padded(cell: Cell, width: int, page: Page, *, right: bool) -> str:
     return padding + painted if right else painted + padding
 
 
-# Records
-
-
 def _records(columns: Sequence[Column], rows: Sequence[Row], page: Page) -> Iterator[str]:
     """Yield each row as its first value, followed by its other values with their headings."""
     width = page.width or 0
@@ -194,9 +188,6 @@ def _records(columns: Sequence[Column], rows: Sequence[Row], page: Page) -> Iter
                 lines += [[replace(value, text=GAP + part)] for part in parts]
         for line in lines:
             yield GAP.join(page.paint(cell.text, cell.level) for cell in line)
-
-
-# The width of text
 
 
 def display_width(text: str) -> int:

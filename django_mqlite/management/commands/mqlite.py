@@ -28,7 +28,7 @@ class HelpFormatter(RawDescriptionHelpFormatter, DjangoHelpFormatter):
 
 
 class SubcommandParser(CommandParser):
-    """A parser that records the name of each argument on the command line."""
+    """A parser that records the name of each argument on the command line, except in groups."""
 
     def __init__(self, **options: Any) -> None:
         self.argument_names: dict[str, str] = {}

@@ -154,5 +154,5 @@ def _encoded(row: MessageRow) -> MessageRow:
 
 
 def _decoded(row: Sequence[Any]) -> MessageRow:
-    message = MessageRow._make(row)
+    message = MessageRow(*row)  # an earlier release may have stored fewer columns
     return message._replace(body=b64decode(message.body))

@@ -84,8 +84,14 @@ def _instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> li
     Building the instances is the largest part of the cost of a batch in Python.
     """
     if _runs_foreign_code(model):
-        return [model.from_db(using, list(values), list(values.values())) for values in rows]
+        return [_from_db(model, using, values) for values in rows]
     return _plain_instances(model, using, rows)
+
+
+def _from_db(model: type[M], using: str, values: dict[str, Any]) -> M:
+    """Call from_db(), which expects the values in the order of the model's fields."""
+    names = [field.attname for field in model._meta.concrete_fields if field.attname in values]
+    return model.from_db(using, names, [values[name] for name in names])
 
 
 def _plain_instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> list[M]:
@@ -185,7 +191,7 @@ def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stor
 def duplicate_of(model: type[MessageT], using: str, original: int, new: NewMessage) -> MessageT:
     """Return the message that `new` repeats. Its other fields are read when they are used."""
     known = {"id": original, "queue": new.queue, "message_id": new.message_id, "body": new.body}
-    message = model.from_db(using, tuple(known), list(known.values()))
+    message = _from_db(model, using, known)
     message.duplicate = True
     return message
 
