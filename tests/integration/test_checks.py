@@ -157,8 +157,9 @@ def test_atomic_handler_with_a_timeout_beyond_its_lease_is_reported(
 
 
 @pytest.mark.postgresql_only("the leases of atomic handlers are renewed there")
-def test_long_atomic_handler_is_not_reported_on_postgresql(settings, set_handler):
+def test_long_atomic_handler_is_not_reported_on_postgresql(settings, set_handler, make_queue):
     settings.MQLITE = {"QUEUES": {"stock": {"lock_duration": 5}}}
+    make_queue("stock", lock_duration=5)
     set_handler("stock", atomic=True, timeout_ms=60_000)
 
     assert messages() == {}

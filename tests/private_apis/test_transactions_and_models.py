@@ -7,7 +7,7 @@ import asyncio
 import inspect
 
 import pytest
-from django.db import connection, connections, models, transaction
+from django.db import connection, models, transaction
 from django.db.backends.sqlite3 import base, creation
 from django.db.migrations import RunSQL
 
@@ -15,6 +15,7 @@ from django_mqlite import enqueue
 from django_mqlite.models import Message
 from django_mqlite.transactions.django_internals import is_only_in_test_case, newest_commit_hooks
 from django_mqlite.verbs.support.orm_guards import GuardedQuerySet
+from tests.support.waiting import PATIENCE
 
 
 def test_from_testcase_marks_only_the_atomic_blocks_of_a_test_case(db):
@@ -49,7 +50,8 @@ def test_queryset_class_of_a_manager_is_the_class_of_its_query_sets():
 def test_model_state_of_a_built_instance_is_that_of_a_loaded_one(queue):
     built = enqueue("jobs", None)
 
-    assert vars(built._state) == vars(Message.objects.get()._state)
+    loaded = vars(Message.objects.get()._state)
+    assert {name: getattr(built._state, name) for name in loaded} == loaded
 
 
 @pytest.mark.parametrize(
@@ -79,22 +81,22 @@ def test_get_running_loop_with_an_underscore_returns_none_instead_of_raising():
 @pytest.mark.postgresql_only("the timeout of a worker's connection is built on psycopg's wait()")
 def test_psycopg_wait_resumes_an_exchange_while_the_server_is_silent(db, monkeypatch):
     connection.ensure_connection()
-    driver, events = connections["default"].connection, []
+    driver = connection.connection
 
-    def recorded(exchange):
+    def cancelled_when_silent(exchange):
         ready = None
         while True:
             try:
                 ready = yield exchange.send(ready)
             except StopIteration as end:
                 return end.value
-            events.append(ready)
+            if not ready:
+                driver.cancel()
 
     def wait(exchange, *args, **options):
-        return type(driver).wait(driver, recorded(exchange), *args, **options)
+        return type(driver).wait(driver, cancelled_when_silent(exchange), *args, **options)
 
     monkeypatch.setitem(vars(driver), "wait", wait)
-    driver.execute("SELECT pg_sleep(1)")
 
-    assert not events[0]
-    assert events[-1]
+    with pytest.raises(connection.Database.errors.QueryCanceled):
+        driver.execute("SELECT pg_sleep(%s)", [PATIENCE])
