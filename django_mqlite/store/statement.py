@@ -1,8 +1,11 @@
 """SQL statements and their cursors."""
 
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol, TypeVar
+
+R = TypeVar("R")
 
 
 class Connection(Protocol):
@@ -33,25 +36,20 @@ def decode_text(raw: bytes) -> str:
         return NotUtf8(raw.decode(errors="replace"))
 
 
-class TolerantText:
-    """A block in which SQLite's driver uses decode_text(). PostgreSQL stores only valid text.
+def with_any_text(connection: Connection, read: Callable[..., R], *arguments: object) -> R:
+    """Call `read` while SQLite's open connection uses decode_text(), and return its result.
 
-    The connection must be open. Outside the block, the project's own queries keep their speed and
-    their errors.
+    The project's own queries keep their speed and their errors, and its own text_factory is not
+    replaced. PostgreSQL stores only valid text.
     """
-
-    def __init__(self, connection: Connection) -> None:
-        self._driver = connection.connection
-
-    def __enter__(self) -> None:
-        driver = self._driver
-        self._is_active = getattr(driver, "text_factory", None) is str  # not a project's own
-        if self._is_active:
-            driver.text_factory = decode_text
-
-    def __exit__(self, *_: object) -> None:
-        if self._is_active:
-            self._driver.text_factory = str
+    driver = connection.connection
+    if getattr(driver, "text_factory", None) is not str:
+        return read(*arguments)
+    driver.text_factory = decode_text
+    try:
+        return read(*arguments)
+    finally:
+        driver.text_factory = str
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,16 +65,16 @@ class Statement:
 
     def all(self, connection: Connection, **params: object) -> list[tuple[Any, ...]]:
         """Execute the statement and return every row."""
-        return self._rows(connection, params)
+        return self.rows(connection, params)
 
     def one(self, connection: Connection, **params: object) -> tuple[Any, ...] | None:
         """Execute the statement and return its first row, or None if there is none."""
-        rows = self._rows(connection, params)
+        rows = self.rows(connection, params)
         return rows[0] if rows else None
 
     def value(self, connection: Connection, **params: object) -> Any:
         """Execute the statement and return the first column of its first row, or None."""
-        rows = self._rows(connection, params)
+        rows = self.rows(connection, params)
         return rows[0][0] if rows else None
 
     def text(self, connection: Connection, **params: object) -> str | None:
@@ -97,13 +95,16 @@ class Statement:
             cursor.execute(self.sql, params)
             return int(cursor.rowcount)
 
-    def _rows(self, connection: Connection, params: dict[str, object]) -> list[tuple[Any, ...]]:
+    def rows(self, connection: Connection, params: dict[str, object]) -> list[tuple[Any, ...]]:
+        """Return the same as all(), for a caller that has the parameters as a dict."""
         rows: list[tuple[Any, ...]]
         if execute := getattr(connection, "direct_execute", None):
-            with TolerantText(connection):
-                rows, _ = execute(self.sql, params)
+            rows, _ = with_any_text(connection, execute, self.sql, params)
             return rows
-        with connection.cursor() as cursor, TolerantText(connection):
-            cursor.execute(self.sql, params)
-            rows = cursor.fetchall()
+        with connection.cursor() as cursor:
+            return with_any_text(connection, self._fetch, cursor, params)
+
+    def _fetch(self, cursor: Any, params: dict[str, object]) -> list[tuple[Any, ...]]:
+        cursor.execute(self.sql, params)
+        rows: list[tuple[Any, ...]] = cursor.fetchall()
         return rows

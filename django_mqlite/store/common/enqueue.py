@@ -34,14 +34,10 @@ class Enqueue(Subject, Protocol):
 
         `deduplicated` is True if the deduplication window has been checked.
         """
-        row = self.ENQUEUE.one(
-            self.connection,
-            now=now,
-            deduplicated=deduplicated,
-            visible_from=message.visible_from(now),
-            **message._asdict(),
-        )
-        return Stored._make(row) if row else None
+        params = message._asdict()
+        params.update(now=now, deduplicated=deduplicated, visible_from=message.visible_from(now))
+        rows = self.ENQUEUE.rows(self.connection, params)
+        return Stored._make(rows[0]) if rows else None
 
     def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> bool:
         """Return whether the queue has a deduplication window, which must be checked first.

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from django.apps import apps
@@ -169,6 +170,10 @@ def _with_read_error(
     return message
 
 
+_AS_GIVEN = ("queue", "priority", "max_delivery_count", *TEXT_OPTIONS, "content_type", "body")
+_values_as_given = attrgetter(*_AS_GIVEN)
+
+
 def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stored) -> MessageT:
     """Return the instance of a message that was just stored, without reading its row."""
     values = _EMPTY_VALUES.copy()  # assignments are faster than a second dict
@@ -177,14 +182,8 @@ def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stor
     values["visible_at"] = moment(new.visible_from(enqueued_at))
     values["enqueued_at"] = moment(enqueued_at)
     values["expires_at"] = moment(expires_at)
-    values["queue"] = new.queue
-    values["priority"] = new.priority
-    values["max_delivery_count"] = new.max_delivery_count
-    for name in TEXT_OPTIONS:
-        values[name] = getattr(new, name)
-    values["content_type"] = new.content_type
+    values.update(zip(_AS_GIVEN, _values_as_given(new), strict=False))
     values["properties"] = new.properties and decode_own_json(new.properties)
-    values["body"] = new.body
     return _instances(model, using, [values])[0]
 
 

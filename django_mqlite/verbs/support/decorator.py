@@ -47,37 +47,42 @@ def verb(
         return partial(verb, retries=retries, deletes=deletes, sends=sends)
     name = function.__name__
     run = traced(function) if sends else function
-    run = partial(_retry_conflicts, run) if retries else run
+    attempts = ATTEMPTS if retries else 1
 
     @wraps(function)
     def call(owner: Any, /, *args: Any, **options: Any) -> Any:
-        try:
-            return run(owner, *args, **options)
-        except SynchronousOnlyOperation as error:
-            if not hasattr(owner, _twin_name(name)):
-                raise
-            raise SynchronousOnlyOperation(
-                f"{name}() cannot be called in an event loop: use `await {_twin_name(name)}()`, or "
-                f"call {name}() in a function that sync_to_async() runs."
-            ) from error
-        except IntegrityError as error:
-            if not (deletes and "foreign key" in str(error).lower()):
-                raise
-            raise MessageReferenced(name, referring_tables(owner.connection)) from error
+        attempt = 1
+        while True:
+            try:
+                return run(owner, *args, **options)
+            except TransactionConflict:
+                if attempt == attempts or not _is_own_transaction(owner):
+                    raise
+            except (SynchronousOnlyOperation, IntegrityError) as error:
+                if (clearer := _clearer_error(error, owner, name, deletes=deletes)) is None:
+                    raise
+                raise clearer from error
+            attempt += 1
+            time.sleep(random.uniform(0, MAX_PAUSE))
 
     return call
 
 
-def _retry_conflicts(function: Callable[..., R], owner: Any, /, *args: Any, **options: Any) -> R:
-    for _ in range(ATTEMPTS - 1):
-        try:
-            return function(owner, *args, **options)
-        except TransactionConflict:
-            using = owner if isinstance(owner, str) else owner.database
-            if not connections[using].get_autocommit():
-                raise
-        time.sleep(random.uniform(0, MAX_PAUSE))
-    return function(owner, *args, **options)
+def _is_own_transaction(owner: Any) -> bool:
+    return connections[owner if isinstance(owner, str) else owner.database].get_autocommit()
+
+
+def _clearer_error(error: Exception, owner: Any, name: str, *, deletes: bool) -> Exception | None:
+    """Return an error that names the cure, or None to raise the original one."""
+    twin = _twin_name(name)
+    if isinstance(error, SynchronousOnlyOperation) and hasattr(owner, twin):
+        return SynchronousOnlyOperation(
+            f"{name}() cannot be called in an event loop: use `await {twin}()`, or call "
+            f"{name}() in a function that sync_to_async() runs."
+        )
+    if deletes and "foreign key" in str(error).lower():
+        return MessageReferenced(name, referring_tables(owner.connection))
+    return None
 
 
 def _twin_name(name: str) -> str:

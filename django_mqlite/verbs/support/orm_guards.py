@@ -7,7 +7,7 @@ from typing import Any, NoReturn, TypeVar
 
 from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, models
 
-from ...store.statement import TolerantText
+from ...store.statement import with_any_text
 from ...types import QueueConfig
 
 M = TypeVar("M", bound=models.Model)
@@ -136,8 +136,7 @@ def _read_any_text(using: str, read: Callable[[], None]) -> None:
     except OperationalError as error:
         if not str(error).startswith("Could not decode to UTF-8"):
             raise
-    with TolerantText(connections[using]):
-        return read()
+    return with_any_text(connections[using], read)
 
 
 def _refuse_create(model: type[models.Model], how: str) -> NoReturn:
