@@ -1,4 +1,4 @@
-"""What the user sees of an action: the page that confirms it, and the report of its result."""
+"""The confirmation page of an action, and the report of its result."""
 
 from collections.abc import Sequence
 from typing import Any

@@ -1,4 +1,4 @@
-"""Renew, RenewBatch and Extend: keep leases. The settles name their leases in the same structs."""
+"""Renew, RenewBatch and Extend, and the structs that identify a lease, which settles use too."""
 
 from datetime import timedelta
 

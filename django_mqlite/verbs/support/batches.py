@@ -1,4 +1,4 @@
-"""The two loops that change many messages, and give other writers a turn between batches."""
+"""Two loops that change many messages in batches, so that other writers get a turn."""
 
 from collections.abc import Callable, Sequence
 
