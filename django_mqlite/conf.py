@@ -87,6 +87,7 @@ class Settings:
     dlq_max_bytes: int = -1
     database: str | None = None
     handlers: tuple[str, ...] | None = None
+    middleware: tuple[str, ...] = ()
     schedules: Mapping[str, Schedule] = field(default_factory=dict)
     encoder: type[JSONEncoder] | None = None
     admin_body: Callable[..., Any] | None = None
@@ -160,6 +161,15 @@ def _modules(value: Any, where: str) -> tuple[str, ...] | None:
         raise ImproperlyConfigured(
             f"{where} must be a list of modules such as 'shop.handlers', or None for the "
             f"`handlers` module of each installed app, not {safe_repr(value)}"
+        )
+    return tuple(value)
+
+
+def _middleware(value: Any, where: str) -> tuple[str, ...]:
+    if not _is_list_of(is_dotted_path, value):
+        raise ImproperlyConfigured(
+            f"{where} must be a list of dotted paths such as 'shop.middleware.TenantMiddleware', "
+            f"not {safe_repr(value)}"
         )
     return tuple(value)
 
@@ -368,6 +378,7 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "HANDLERS": ("handlers", _modules),
     "LISTEN": ("listen", _listen),
     "MAX_BODY_BYTES": ("max_body_bytes", _count),
+    "MIDDLEWARE": ("middleware", _middleware),
     "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),

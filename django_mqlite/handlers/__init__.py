@@ -1,23 +1,21 @@
 """The registry of handlers, by queue and by kind of message."""
 
 import inspect
-import traceback
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
-from django.utils.module_loading import module_has_submodule
 
 from ..conf import get_settings
-from ..exceptions import HandlersNotImported, NoHandler, NothingHasRun
+from ..exceptions import NoHandler, NothingHasRun
 from ..message import TASK
 from ..schedules import Schedule
 from ..timing import Duration, milliseconds
 from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
+from .discovery import import_modules, modules_of_apps
+from .known_tasks import Enqueue, KnownTask
 from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy
 
 if TYPE_CHECKING:
@@ -209,46 +207,6 @@ def get_handlers() -> Mapping[str, Handler]:
     return dict(_handlers)
 
 
-def modules_of_apps(name: str) -> list[str]:
-    """Return the modules of this name in the installed apps."""
-    return [
-        f"{app.name}.{name}"
-        for app in apps.get_app_configs()
-        if app.module is not None and module_has_submodule(app.module, name)
-    ]
-
-
-def import_modules(modules: Iterable[str]) -> None:
-    """Import the modules; raise HandlersNotImported with the app, the file and the line."""
-    for module in modules:
-        try:
-            import_module(module)
-        except (Exception, SystemExit) as error:  # a script may exit
-            raise HandlersNotImported(_import_error_text(module, error)) from error
-
-
-def _import_error_text(module: str, error: BaseException) -> str:
-    app = apps.get_containing_app_config(module)
-    app_text = f" of app {app.label!r}" if app else ""
-    line = _failing_line(module, error)
-    at = f" at {line}" if line else ""
-    return f"Module {module!r}{app_text} cannot be imported: {type(error).__name__}{at}: {error}"
-
-
-def _failing_line(module: str, error: BaseException) -> str | None:
-    """Return the line of the module that failed, or of its syntax error."""
-    for frame, line in traceback.walk_tb(error.__traceback__):
-        if frame.f_globals.get("__name__") == module:
-            return f"{frame.f_code.co_filename}, line {line}"
-    if isinstance(error, SyntaxError):
-        return f"{error.filename}, line {error.lineno}"
-    return None
-
-
-Enqueue = Callable[[str, Mapping[str, str]], "Message"]
-"""Enqueue one call on a database, with additional properties, and return its message."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MessageKind:
     """A kind of message, such as tasks, that is identified by its content type in any queue.
@@ -260,9 +218,10 @@ class MessageKind:
     content_type: str
     handler_of: Callable[["Message"], Handler]
     queues: Callable[[], Iterable[str]]
-    discover: Callable[[], None]
+    discover: Callable[[], object]
     prepare_call: Callable[[Schedule], Enqueue]
     """Check the call that a schedule makes, and return the function that enqueues it."""
+    known_tasks: Callable[[], Iterable[KnownTask]] = tuple
 
 
 _kinds: dict[str, MessageKind] = {}
@@ -285,6 +244,11 @@ def prepare_task(schedule: Schedule) -> Enqueue:
             "django_mqlite.task_backend.MqliteBackend."
         )
     return kind.prepare_call(schedule)
+
+
+def get_known_tasks() -> dict[str, KnownTask]:
+    """Return the tasks of the task modules by path, after importing these modules."""
+    return {task.path: task for kind in _kinds.values() for task in kind.known_tasks()}
 
 
 def queues_of_kinds() -> set[str]:

@@ -6,10 +6,12 @@ Called task_backend and not tasks, because other task queues import every module
 from typing import Any
 
 from ..apps import imported_backends
-from ..handlers import MessageKind, import_modules, modules_of_apps, register_kind
+from ..handlers import MessageKind, register_kind
+from ..handlers.discovery import task_modules
 from ..message import TASK
 from .backend import MqliteBackend, prepare_call
 from .bulk import aenqueue_tasks, enqueue_tasks
+from .catalog import known_tasks
 from .compat import ReturnValueRefused, UnknownTask, task_backends
 from .options import Call, Draft, MqliteTask, task_options
 from .runner import handler_of
@@ -37,17 +39,13 @@ def queues() -> set[str]:
     return {queue for backend in backends for queue in backend.served_queues}
 
 
-def discover() -> None:
-    """Import each installed app's `tasks` module, so that an import error is raised at startup."""
-    import_modules(modules_of_apps("tasks"))
-
-
 register_kind(
     MessageKind(
         content_type=TASK,
         handler_of=handler_of,
         queues=queues,
-        discover=discover,
+        discover=task_modules,
         prepare_call=prepare_call,
+        known_tasks=known_tasks,
     )
 )

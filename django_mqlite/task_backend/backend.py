@@ -14,7 +14,8 @@ from django.utils import timezone
 
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
-from ..handlers import Enqueue, is_generator_function
+from ..handlers import is_generator_function
+from ..handlers.known_tasks import Enqueue
 from ..message import TASK, encode_json, new_message
 from ..schedules import Schedule
 from ..timing import milliseconds

@@ -40,6 +40,7 @@ class TaskOptions:
     retry_on: ExceptionClasses | None = None
     give_up_on: ExceptionClasses | None = None
     atomic: bool | None = None
+    schedulable: bool = False
 
 
 NO_OPTIONS = TaskOptions()
@@ -63,6 +64,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     unique: bool | str | None = None,
     timeout: Duration | None = None,
     atomic: bool | None = None,
+    schedulable: bool = False,
 ) -> Callable[[F], F]:
     """Set a task's options, as a decorator below `@task`. None means the queue's own setting.
 
@@ -81,6 +83,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     replaces the timeout of the queue's handler.
     `atomic`: run the task and store its result in one transaction on the queue's database. Not for
     async tasks.
+    `schedulable`: let users of the admin create recurring schedules for the task.
 
     Works on every version of Django; other backends ignore it. A `message_id` identifies one call,
     so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
@@ -96,6 +99,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
             unique=unique,
             timeout=timeout,
             atomic=atomic,
+            schedulable=schedulable,
         )
     )
 
@@ -247,10 +251,17 @@ def _own_options(task: AnyTask) -> dict[str, Any]:
 def checked_options(options: TaskOptions) -> TaskOptions:
     """Return the options; raise InvalidTask for an invalid one."""
     try:
+        _check_flags(options)
         _check_values(options)
     except (TypeError, ValueError) as error:
         raise InvalidTask(str(error)) from error
     return options
+
+
+def _check_flags(options: TaskOptions) -> None:
+    for name in ("atomic", "schedulable"):
+        if not isinstance(value := getattr(options, name), bool | None):
+            raise TypeError(f"{name} must be True or False, not {value!r}")
 
 
 def _check_values(options: TaskOptions) -> None:
@@ -258,8 +269,6 @@ def _check_values(options: TaskOptions) -> None:
     if attempts is not None and not (type(attempts) is int and 0 < attempts < 2**31):
         raise ValueError(f"max_attempts must be a whole number of at least 1, not {attempts!r}")
     retry_policy(options.retry_on, options.give_up_on, options.backoff)
-    if not (options.atomic is None or isinstance(options.atomic, bool)):
-        raise TypeError(f"atomic must be True or False, not {options.atomic!r}")
     if not (unique is None or isinstance(unique, bool) or (isinstance(unique, str) and unique)):
         raise ValueError(
             f"unique must be True, False or a format string such as 'report-{{0}}', not {unique!r}"

@@ -1,0 +1,35 @@
+"""The tasks that can be called by name: in the admin, over HTTP and by stored schedules.
+
+Such a name comes from outside the code, so it is looked up here and never imported.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from inspect import Signature
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+Enqueue = Callable[[str, Mapping[str, str]], "Message"]
+"""Enqueue one call on a database, with additional properties, and return its message."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KnownTask:
+    """A task that a task module defines or imports."""
+
+    path: str
+    queue: str
+    function: Callable[..., Any]
+    signature: Signature
+    """The parameters that a caller fills, without the context."""
+    typed_arguments: bool
+    """True if the task's backend accepts dates, decimals, model instances and so on."""
+    schedulable: bool
+    """True if the admin may create schedules for the task."""
+    prepare: Callable[[Sequence[Any], Mapping[str, Any], Mapping[str, Any]], Enqueue]
+    """Check a call, given as args, kwargs and options of using(); return its enqueue function.
+
+    Raises TypeError, ValueError or MessageTooLarge, whose text names the argument or the option.
+    """

@@ -1,0 +1,54 @@
+"""The tasks of the task modules, described for callers that have only a name."""
+
+import inspect
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from ..handlers.discovery import task_modules
+from ..handlers.known_tasks import Enqueue, KnownTask
+from .compat import InvalidTask
+from .options import MqliteTask, options_of
+
+
+def known_tasks() -> Iterator[KnownTask]:
+    """Yield the tasks with this backend that the task modules define or import."""
+    for module in task_modules():
+        for value in list(vars(module).values()):
+            # Not isinstance(), which would evaluate the lazy objects of the module.
+            if issubclass(type(value), MqliteTask) and (task := _as_defined(value)):
+                yield _described(task)
+
+
+def _as_defined(task: MqliteTask) -> MqliteTask | None:
+    """Return the task that a worker finds under this task's path, which may be a copy of it."""
+    defined = getattr(inspect.getmodule(task.func), task.func.__qualname__, None)
+    if isinstance(defined, MqliteTask) and hasattr(defined.get_backend(), "prepare"):
+        return defined
+    return None
+
+
+def _described(task: MqliteTask) -> KnownTask:
+    signature = inspect.signature(task.func)
+    parameters = list(signature.parameters.values())[1 if task.takes_context else 0 :]
+    backend: Any = task.get_backend()
+    return KnownTask(
+        path=task.module_path,
+        queue=task.queue_name,
+        function=task.func,
+        signature=signature.replace(parameters=parameters),
+        typed_arguments=bool(backend.options.get("TYPED_ARGUMENTS")),
+        schedulable=bool(options_of(task).schedulable),
+        prepare=partial(_prepare, task),
+    )
+
+
+def _prepare(
+    task: MqliteTask, args: Sequence[Any], kwargs: Mapping[str, Any], options: Mapping[str, Any]
+) -> Enqueue:
+    backend: Any = task.get_backend()
+    try:
+        enqueue: Enqueue = backend.prepare(task.using(**options) if options else task, args, kwargs)
+    except InvalidTask as error:  # callers cannot import the framework's exceptions
+        raise ValueError(str(error)) from error
+    return enqueue
