@@ -58,6 +58,7 @@ __all__ = [
     "Schedule",
     "SettlementReceipt",
     "Subscription",
+    "Task",
 ]
 
 
@@ -537,6 +538,23 @@ class Schedule(MetaEntry):
 
     def __str__(self) -> str:
         return self.key.removeprefix("schedule:")
+
+
+class Task(MetaEntry):
+    """A task function in the admin: a proxy of MetaEntry, whose rows count its runs by queue.
+
+    A key is "task:", the function's path, and in a stored row a space and the queue.
+    """
+
+    class Meta:
+        proxy = True
+        verbose_name = _("task")
+        verbose_name_plural = _("tasks")
+        default_permissions = ["view"]
+        permissions = [("run_task", "Can run tasks with any arguments")]
+
+    def __str__(self) -> str:
+        return self.key.removeprefix("task:")
 
 
 class AccessKey(GuardedModel):

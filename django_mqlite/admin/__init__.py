@@ -21,18 +21,20 @@ per schedule). Pages have no inline scripts or styles and load nothing from othe
 from django.contrib import admin
 from django.contrib.admin import AdminSite
 
-from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
+from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
 from .dead_letters import DeadLetterAdmin
 from .keys import AccessKeyAdmin
 from .messages import MessageAdmin
 from .queues import QueueAdmin
 from .schedules import ScheduleAdmin
 from .subscriptions import SubscriptionAdmin
+from .tasks import TaskAdmin
 
 
 def register(site: AdminSite) -> None:
     """Register the pages on a custom admin site; the default site has them already."""
     site.register(Queue, QueueAdmin)
+    site.register(Task, TaskAdmin)
     site.register(Message, MessageAdmin)
     site.register(DeadLetter, DeadLetterAdmin)
     site.register(Subscription, SubscriptionAdmin)
