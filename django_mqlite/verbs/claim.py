@@ -1,7 +1,7 @@
 """Claim messages under a lease or delete them, also in the transaction that settles others."""
 
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -47,6 +47,9 @@ class Claim(NamedTuple):
     max_bytes: int = MAX_BYTES
     wait: bool = True
 
+
+Shares = Mapping[str | None, int]
+"""The most messages to claim from each of these queues; None stands for all others together."""
 
 Take = Callable[..., list[MessageRow]]
 """A function that claims at most `limit` messages in one statement."""
@@ -324,30 +327,41 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         limit: int,
         worker: str,
         at_least_ms: int = 0,
+        shares: Shares | None = None,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
         Claims from the queues in the given order; a lease lasts at least `at_least_ms`. Returns for
         each settlement whether its lease was still held, and the claimed messages. None means that
         a long transaction holds the message's group: the lease was renewed, so try again later.
+        `shares` limits single queues within `limit`.
 
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.
         """
         claim = Claim(limit=limit, worker=worker, at_least_ms=at_least_ms, wait=False)
-        return self._settle_and_claim(settlements, list(queues), claim)
+        return self._settle_and_claim(settlements, list(queues), claim, shares)
 
     @verb(retries=True)
     def _settle_and_claim(
-        self, settlements: Sequence[Settlement], queues: Sequence[str], claim: Claim
+        self,
+        settlements: Sequence[Settlement],
+        queues: Sequence[str],
+        claim: Claim,
+        shares: Shares | None,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         claims: list[Claimed] = []
+        total = claim.limit
+        left = dict(shares) if shares else {None: total}
         with restoring_states(settlements), write_transaction(self.database) as (connection, now):
             held = settle_or_postpone(connection, settlements, now=now)
             for queue in queues:
-                if claim.limit > 0:
-                    claims.append(claim_rows(connection, queue, claim, now=now))
-                    claim = claim._replace(limit=claim.limit - len(claims[-1].rows))
+                share = queue if queue in left else None
+                if (limit := min(total, left[share])) > 0:
+                    claimed = claim_rows(connection, queue, claim._replace(limit=limit), now=now)
+                    claims.append(claimed)
+                    total -= len(claimed.rows)
+                    left[share] -= len(claimed.rows)
         return held, self._readable(connection, *claims)
 
     def _readable(self, connection: BaseDatabaseWrapper, *claims: Claimed) -> list[MessageT]:

@@ -3,8 +3,10 @@
 import os
 import secrets
 import socket
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+DEFAULT_THREADS = 8
 MAX_THREADS = 1_000
 """Each thread has its own connection, with three open files; coroutines share the slots."""
 MAX_PROCESSES = 256
@@ -26,12 +28,14 @@ class WorkerOptions:
 
     Queues are served strictly in order or, if `round_robin` is true, in rotation. If
     `supervised` is true, a supervisor enforces timeouts by killing the process.
+    `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
     """
 
     using: str
     queues: tuple[str, ...]
     round_robin: bool = False
-    threads: int = 8
+    threads: int = DEFAULT_THREADS
+    queue_threads: Mapping[str, int] = field(default_factory=dict)
     burst: bool = False
     max_messages: int | None = None
     max_memory_mb: int | None = None
