@@ -2,34 +2,24 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from contextvars import copy_context
-from datetime import timedelta
 
 from django.db.models import Min, Q
 
-from ..exceptions import TransactionLeftOpen, TransactionRefused
-from ..handlers import Handler, get_handlers, handler_of, queues_of_kinds
+from ..exceptions import TransactionRefused
+from ..handlers import Handler, get_handlers, queues_of_kinds
 from ..handlers.periodic import all_schedules
-from ..logs import CurrentMessage, current_message
 from ..models import Message, Queue
 from ..schedules import Schedule
 from ..timing import EPOCH, clock_in_use, epoch_ms
-from ..tracing import delivery_span
 from ..transactions import in_callers_transaction
 from ..types import State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer
-from ..worker.cleanup import sync_state_from_database
-from ..worker.delivery_result import DeliveryResult, delivery_result, failed
 from ..worker.dispatcher import Dispatcher
-from ..worker.handler_calls import run_handler
+from ..worker.inline import claim, deliver
+from ..worker.inline_connections import worker_connections
 from ..worker.reaper import URGENT, run_round
-from ..worker.timeouts import timeout_ms
-from .connections import worker_connections
 from .fake_clock import FakeClock
-from .timeouts import with_timeout
-
-LONG_LEASE = timedelta(days=365)
 
 
 class TooManyDeliveries(AssertionError):
@@ -95,9 +85,9 @@ def drain(
                     f"drain() stopped after {limit} deliveries with more messages due; the last "
                     f"was {deliveries[-1]}. Pass a higher limit if this is expected."
                 )
-            for message in _claim(queue, handlers.get(queue), manager.database):
+            for message in claim(queue, handlers.get(queue), manager.database, worker="drain()"):
                 deliveries.append(message)
-                error = _deliver(message, handlers, manager.database)
+                error = deliver(message, handlers, manager.database)
                 if raise_errors and error is not None:
                     raise error
     return deliveries
@@ -160,19 +150,6 @@ def _next_queue(
         clock.ms = max(clock.ms, min(due))
 
 
-@worker_connections()
-def _claim(queue: str, handler: Handler | None, using: str) -> list[Message]:
-    """Claim a message with a lease that outlasts the moves of a FakeClock.
-
-    A worker would renew the lease. It could not renew it during the transaction of an atomic
-    handler, whose message gets the lock duration of its queue.
-    """
-    is_atomic = handler is not None and handler.atomic
-    return Message.objects.db_manager(using).claim(
-        queue, lock_duration=None if is_atomic else LONG_LEASE, worker="drain()"
-    )
-
-
 def _next_retry(queues: Sequence[str], using: str) -> int | None:
     was_delivered = Q(delivery_count__gt=0) | Q(uncounted_retries__gt=0)
     retries = Message.objects.using(using).filter(
@@ -180,42 +157,3 @@ def _next_retry(queues: Sequence[str], using: str) -> int | None:
     )
     due = retries.aggregate(due=Min("visible_at"))["due"]
     return None if due is None else epoch_ms(due)
-
-
-def _deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
-    """Run and settle one message; return the error of a failed delivery."""
-    handler = with_timeout(handler_of(message, handlers), timeout_ms(message, handlers), message)
-    with worker_connections() as left_open:
-        # In a context of its own, so that the next delivery does not see its language, for example.
-        result = copy_context().run(_run, message, handler, using)
-    if left_open and result.error is None:
-        result = failed(handler, message, TransactionLeftOpen(left_open))
-    _settle(result, using)
-    return result.error
-
-
-def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
-    current_message.set(CurrentMessage.of(message))
-    with delivery_span(message) as finish:
-        result = _result(message, handler, using)
-        finish(result.error)
-    return result
-
-
-def _result(message: Message, handler: Handler, using: str) -> DeliveryResult:
-    try:
-        return delivery_result(message, run_handler(handler, message, using))
-    except KeyboardInterrupt:
-        raise
-    except BaseException as error:  # noqa: BLE001 - every error fails the message
-        return failed(handler, message, error)
-
-
-@worker_connections()
-def _settle(result: DeliveryResult, using: str) -> None:
-    message, messages = result.message, Message.objects.db_manager(using)
-    sync_state_from_database(message)
-    if not result.settled and not messages.settle(message, result.outcome, error=result.error):
-        # The lease has ended: the message was discarded or released, for example.
-        states = messages.using(using).filter(pk=message.pk).values_list("state", flat=True)
-        message.state = states.first() or message.state

@@ -1,4 +1,4 @@
-"""Handler timeouts in drain(), where no other thread watches the handler."""
+"""Handler timeouts of inline deliveries, where no other thread watches the handler."""
 
 import asyncio
 import time
@@ -13,8 +13,8 @@ from ..handlers import Handler
 from ..models import Message
 from ..timing import epoch_ms
 from ..types import HandlerResult, State
-from ..worker.handler_calls import call
-from ..worker.timeouts import overdue_error
+from .handler_calls import call
+from .timeouts import overdue_error
 
 CHECK_INTERVAL = 0.01
 """Seconds between two checks of a coroutine's deadline."""

@@ -1,0 +1,77 @@
+"""Inline delivery: handle messages as a worker would, in the caller's thread and connection."""
+
+from collections.abc import Mapping
+from contextvars import copy_context
+from datetime import timedelta
+
+from ..exceptions import TransactionLeftOpen
+from ..handlers import Handler, handler_of
+from ..logs import CurrentMessage, current_message
+from ..models import Message
+from ..timing import SystemClock, clock_in_use
+from ..tracing import delivery_span
+from .cleanup import sync_state_from_database
+from .delivery_result import DeliveryResult, delivery_result, failed
+from .handler_calls import run_handler
+from .inline_connections import worker_connections
+from .inline_timeouts import with_timeout
+from .timeouts import timeout_ms
+
+LEASE = timedelta(hours=1)
+"""The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
+
+LONG_LEASE = timedelta(days=365)
+"""The same under a FakeClock, which the handler may move."""
+
+
+@worker_connections()
+def claim(queue: str, handler: Handler | None, using: str, *, worker: str) -> list[Message]:
+    """Claim a message with a lease that outlasts its delivery.
+
+    A worker would renew the lease. It could not renew it during the transaction of an atomic
+    handler, whose message gets the lock duration of its queue.
+    """
+    lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
+    is_atomic = handler is not None and handler.atomic
+    return Message.objects.db_manager(using).claim(
+        queue, lock_duration=None if is_atomic else lease, worker=worker
+    )
+
+
+def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
+    """Run and settle one message; return the error of a failed delivery."""
+    handler = with_timeout(handler_of(message, handlers), timeout_ms(message, handlers), message)
+    with worker_connections() as left_open:
+        # In a context of its own, so that the next delivery does not see its language, for example.
+        result = copy_context().run(_run, message, handler, using)
+    if left_open and result.error is None:
+        result = failed(handler, message, TransactionLeftOpen(left_open))
+    _settle(result, using)
+    return result.error
+
+
+def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
+    current_message.set(CurrentMessage.of(message))
+    with delivery_span(message) as finish:
+        result = _result(message, handler, using)
+        finish(result.error)
+    return result
+
+
+def _result(message: Message, handler: Handler, using: str) -> DeliveryResult:
+    try:
+        return delivery_result(message, run_handler(handler, message, using))
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # noqa: BLE001 - every error fails the message
+        return failed(handler, message, error)
+
+
+@worker_connections()
+def _settle(result: DeliveryResult, using: str) -> None:
+    message, messages = result.message, Message.objects.db_manager(using)
+    sync_state_from_database(message)
+    if not result.settled and not messages.settle(message, result.outcome, error=result.error):
+        # The lease has ended: the message was discarded or released, for example.
+        states = messages.using(using).filter(pk=message.pk).values_list("state", flat=True)
+        message.state = states.first() or message.state
