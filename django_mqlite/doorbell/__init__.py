@@ -2,8 +2,12 @@
 
 `sqlite` touches a file beside the database, `postgresql` sends a notification. A doorbell that
 fails costs latency only, because processes that wait for it also poll slowly.
+
+The end of a task rings a second doorbell, which workers do not listen to. It rings only if a
+process has announced that it waits for results.
 """
 
+from collections.abc import Callable
 from pathlib import Path
 from types import MethodType
 from typing import Any, Protocol
@@ -17,10 +21,13 @@ from .sqlite import sidecar
 
 __all__ = [
     "Doorbell",
+    "announce_waiting",
     "database_path",
     "open_doorbell",
+    "open_results_doorbell",
     "poll_interval",
     "ring_after_commit",
+    "ring_results_after_commit",
     "sidecar",
 ]
 
@@ -42,19 +49,43 @@ RECENT_HOOKS = 16
 """The number of commit hooks that are searched for a ring, so that the search stays short."""
 
 
-def ring_after_commit(connection: BaseDatabaseWrapper) -> None:
+def ring_after_commit(
+    connection: BaseDatabaseWrapper, ring: Callable[[Any], None] | None = None
+) -> None:
     """Wake the processes that wait: after the open transaction commits, or now if there is none.
 
     The messages of a transaction share one ring. Django does not notice the commit of a caller that
     has turned autocommit off, so workers find its messages when they poll.
     """
-    ring = _BY_VENDOR[connection.vendor].ring
+    ring = ring or _BY_VENDOR[connection.vendor].ring
     if connection.in_atomic_block:
         hook = MethodType(ring, connection)  # unlike a partial, it is equal to an earlier one
         if hook not in newest_commit_hooks(connection, RECENT_HOOKS):
             connection.on_commit(hook, robust=True)
     elif connection.autocommit:
         ring(connection)
+
+
+def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
+    """Wake the processes that wait for results, if there may be any."""
+    vendor = _BY_VENDOR[connection.vendor]
+    if vendor.is_awaited(connection):
+        ring_after_commit(connection, vendor.ring_results)
+
+
+def announce_waiting(using: str) -> None:
+    """Ask the workers to ring when a task ends. Call it before each read of the awaited tasks."""
+    if (connection := connections[using]).vendor == "postgresql":  # SQLite's file announces itself
+        postgresql.announce_waiting(connection)  # type: ignore[arg-type]
+
+
+def open_results_doorbell(using: str) -> Doorbell | None:
+    """Return a doorbell as open_doorbell() does, which also rings when a task ends."""
+    connection = connections[using]
+    doorbell: Doorbell | None = _BY_VENDOR[connection.vendor].open_doorbell(
+        connection, results=True
+    )
+    return doorbell
 
 
 def open_doorbell(using: str) -> Doorbell | None:

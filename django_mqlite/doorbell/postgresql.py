@@ -8,12 +8,20 @@ transaction another connection, it hears nothing and polls; MQLITE["LISTEN"] can
 """
 
 import contextlib
+import time
 from typing import TYPE_CHECKING
 
 from django.db import Error
 
 from ..conf import get_settings
-from ..store.postgresql.transactions import CHANNEL, notify
+from ..store.postgresql.transactions import (
+    CHANNEL,
+    RESULTS_CHANNEL,
+    WAITING,
+    notify,
+    notify_results,
+    notify_waiting,
+)
 
 if TYPE_CHECKING:
     from django.db.backends.postgresql.base import DatabaseWrapper
@@ -42,10 +50,41 @@ def ring(connection: "DatabaseWrapper") -> None:
             notify(connection)
 
 
+ANNOUNCE_INTERVAL = 2.0
+"""Seconds between two announcements of a process that waits for results."""
+
+AWAITED_FOR = 10.0
+"""Seconds that a worker rings for results after it has heard an announcement."""
+
+_announce_at: dict[str, float] = {}
+_awaited_until: dict[str, float] = {}
+
+
+def announce_waiting(connection: "DatabaseWrapper") -> None:
+    """Notify the workers that this process waits for results, unless it has just done so."""
+    now = time.monotonic()
+    if get_settings().listen and now >= _announce_at.get(connection.alias, 0):
+        _announce_at[connection.alias] = now + ANNOUNCE_INTERVAL
+        with contextlib.suppress(Error):
+            notify_waiting(connection)
+
+
+def is_awaited(connection: "DatabaseWrapper") -> bool:
+    """Return whether a listener of this process has heard an announcement recently."""
+    return time.monotonic() < _awaited_until.get(connection.alias, 0)
+
+
+def ring_results(connection: "DatabaseWrapper") -> None:
+    """Notify the processes that wait for results."""
+    with contextlib.suppress(Error):
+        notify_results(connection)
+
+
 class Listener:
     """A connection that becomes readable when a notification arrives."""
 
-    def __init__(self, connection: "DatabaseWrapper") -> None:
+    def __init__(self, connection: "DatabaseWrapper", *, results: bool = False) -> None:
+        self._alias = connection.alias
         self._errors = connection.Database.Error
         parameters = {
             "connect_timeout": CONNECT_TIMEOUT,
@@ -58,6 +97,8 @@ class Listener:
         try:
             self._connection.autocommit = True
             self._connection.execute(f"LISTEN {CHANNEL}")
+            if results:
+                self._connection.execute(f"LISTEN {RESULTS_CHANNEL}")
             self._descriptor = int(self._connection.fileno())
         except BaseException:
             self._connection.close()
@@ -72,8 +113,9 @@ class Listener:
         driver = self._connection.pgconn
         try:
             driver.consume_input()
-            while driver.notifies() is not None:
-                pass
+            while (notification := driver.notifies()) is not None:
+                if notification.extra.decode(errors="replace") == WAITING:
+                    _awaited_until[self._alias] = time.monotonic() + AWAITED_FOR
         except self._errors as error:
             raise OSError(str(error)) from error
 
@@ -82,10 +124,10 @@ class Listener:
         self._connection.close()
 
 
-def open_doorbell(connection: "DatabaseWrapper") -> Listener | None:
+def open_doorbell(connection: "DatabaseWrapper", *, results: bool = False) -> Listener | None:
     """Return a listener, or None if it is turned off or cannot connect."""
     if not get_settings().listen:
         return None
     with contextlib.suppress(connection.Database.Error, OSError):
-        return Listener(connection)
+        return Listener(connection, results=results)
     return None

@@ -9,6 +9,7 @@ import ctypes
 import os
 import select
 import sys
+import time
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -38,15 +39,18 @@ def sidecar(path: Path, suffix: str) -> Path:
     return real.with_name(f"{real.name}{suffix}")
 
 
-def doorbell_path(connection: BaseDatabaseWrapper) -> Path | None:
+WORKERS, RESULTS = "-doorbell", "-results-doorbell"
+
+
+def doorbell_path(connection: BaseDatabaseWrapper, suffix: str = WORKERS) -> Path | None:
     """Return the path of the database's doorbell, or None if the database is not a file."""
-    return _beside(str(connection.settings_dict["NAME"]))
+    return _beside(str(connection.settings_dict["NAME"]), suffix)
 
 
 @lru_cache(maxsize=16)
-def _beside(name: str) -> Path | None:
+def _beside(name: str, suffix: str) -> Path | None:
     path = _path(name)
-    return None if path is None else sidecar(path, "-doorbell")
+    return None if path is None else sidecar(path, suffix)
 
 
 def ring(connection: BaseDatabaseWrapper) -> None:
@@ -59,20 +63,40 @@ def ring(connection: BaseDatabaseWrapper) -> None:
         pass  # the file is missing or read-only; workers also poll
 
 
+MISSING_FOR = 1.0
+"""Seconds until a worker looks again for a doorbell of results that it could not touch."""
+
+_missing_until: dict[str, float] = {}
+
+
+def is_awaited(connection: BaseDatabaseWrapper) -> bool:
+    """Return False if the doorbell of results, which the first waiter creates, was just missing."""
+    return time.monotonic() >= _missing_until.get(connection.alias, 0)
+
+
+def ring_results(connection: BaseDatabaseWrapper) -> None:
+    """Touch the doorbell of results, if there is one."""
+    try:
+        os.utime(doorbell_path(connection, RESULTS) or "")
+    except OSError:
+        _missing_until[connection.alias] = time.monotonic() + MISSING_FOR
+
+
 IN_ATTRIB = 0x4
 
 
 class Inotify:
-    """A file watch that becomes readable when the file's times change."""
+    """A file watch that becomes readable when the times of one of the files change."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, *paths: Path) -> None:
         libc = ctypes.CDLL(None, use_errno=True)
         self._descriptor = int(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
         if self._descriptor < 0:
             raise OSError(ctypes.get_errno(), "inotify_init1")
-        if libc.inotify_add_watch(self._descriptor, os.fsencode(path), IN_ATTRIB) < 0:
-            self.close()
-            raise OSError(ctypes.get_errno(), "inotify_add_watch", str(path))
+        for path in paths:
+            if libc.inotify_add_watch(self._descriptor, os.fsencode(path), IN_ATTRIB) < 0:
+                self.close()
+                raise OSError(ctypes.get_errno(), "inotify_add_watch", str(path))
 
     def fileno(self) -> int:
         """Return the descriptor, for selectors."""
@@ -91,20 +115,22 @@ class Inotify:
 if sys.platform != "win32" and sys.platform != "linux":
 
     class Kqueue:
-        """A file watch that becomes readable when the file's times change."""
+        """A file watch that becomes readable when the times of one of the files change."""
 
-        def __init__(self, path: Path) -> None:
-            self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        def __init__(self, *paths: Path) -> None:
+            self._queue = select.kqueue()
+            self._files: list[int] = []
             try:
-                self._queue = select.kqueue()
-                self._queue.control([self._event()], 0, 0)
+                for path in paths:
+                    self._files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+                self._queue.control([self._event(file) for file in self._files], 0, 0)
             except OSError:
-                os.close(self._file)
+                self.close()
                 raise
 
-        def _event(self) -> select.kevent:
+        def _event(self, file: int) -> select.kevent:
             return select.kevent(
-                self._file,
+                file,
                 filter=select.KQ_FILTER_VNODE,
                 flags=select.KQ_EV_ADD | select.KQ_EV_CLEAR,
                 fflags=select.KQ_NOTE_ATTRIB,
@@ -121,29 +147,32 @@ if sys.platform != "win32" and sys.platform != "linux":
         def close(self) -> None:
             """Close the descriptors."""
             self._queue.close()
-            os.close(self._file)
+            for file in self._files:
+                os.close(file)
 
 
 Watch = Any
 """An Inotify or a Kqueue: the second is not defined on every system."""
 
 
-def open_doorbell(connection: BaseDatabaseWrapper) -> Watch | None:
+def open_doorbell(connection: BaseDatabaseWrapper, *, results: bool = False) -> Watch | None:
     """Return the doorbell; None without a file, without permission, or on Windows."""
-    path = doorbell_path(connection)
-    if path is None:
+    suffixes = (WORKERS, RESULTS) if results else (WORKERS,)
+    paths = [path for suffix in suffixes if (path := doorbell_path(connection, suffix))]
+    if not paths:
         return None
-    with contextlib.suppress(OSError):  # a file of another user can still be watched
-        path.touch()
+    for path in paths:
+        with contextlib.suppress(OSError):  # a file of another user can still be watched
+            path.touch()
     with contextlib.suppress(OSError):
-        return _watch(path)
+        return _watch(*paths)
     return None
 
 
-def _watch(path: Path) -> Watch | None:
+def _watch(*paths: Path) -> Watch | None:
     watch: Watch = None
     if sys.platform == "linux":
-        watch = Inotify(path)
+        watch = Inotify(*paths)
     elif sys.platform != "win32":
-        watch = Kqueue(path)
+        watch = Kqueue(*paths)
     return watch

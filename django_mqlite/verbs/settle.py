@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, cast
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
-from ..doorbell import ring_after_commit
+from ..doorbell import ring_after_commit, ring_results_after_commit
 from ..exceptions import Retry
+from ..message import TASK
 from ..signals import send_after_commit
 from ..store import for_connection
 from ..store.rows import SettleResult
@@ -108,13 +109,14 @@ def settle(
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
     settle that succeeded returns True and sends no signal.
     """
-    leases, completions, makes_room = [], {}, False
+    leases, completions, makes_room, has_task = [], {}, False, False
     for settlement in settlements:
         message = settlement.message
         leases.append(lease := message.lease)
         if lease is not None and isinstance(settlement.outcome, Completion):
             completions[lease] = settlement
         makes_room = makes_room or message.line is not None or message.in_flight_limited
+        has_task = has_task or message.content_type == TASK
     if len(settlements) > max(1, len(completions)):  # several statements follow
         # In one order, so that two such batches cannot deadlock.
         for_connection(connection).settle.lock_messages([s.message.id for s in settlements])
@@ -130,6 +132,8 @@ def settle(
         ]
     if makes_room:  # another message may have become claimable
         ring_after_commit(connection)
+    elif has_task:  # those who wait for results listen to both doorbells
+        ring_results_after_commit(connection)
     return held
 
 

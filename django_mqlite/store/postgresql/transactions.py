@@ -49,3 +49,23 @@ NOTIFY = Statement(f"NOTIFY {CHANNEL}")
 def notify(connection: Connection) -> None:
     """Wake the connections that listen on CHANNEL."""
     NOTIFY.run(connection)
+
+
+WAITING = "waiting"
+
+ANNOUNCE_WAITING = Statement(f"NOTIFY {CHANNEL}, '{WAITING}'")
+
+
+def notify_waiting(connection: Connection) -> None:
+    """Report to the connections that listen on CHANNEL that a process waits for results."""
+    ANNOUNCE_WAITING.run(connection)
+
+
+RESULTS_CHANNEL = "mqlite_results"
+
+NOTIFY_RESULTS = Statement(f"NOTIFY {RESULTS_CHANNEL}")
+
+
+def notify_results(connection: Connection) -> None:
+    """Wake the connections that listen on RESULTS_CHANNEL."""
+    NOTIFY_RESULTS.run(connection)
