@@ -278,7 +278,8 @@ def _flag_from_text(value: object) -> object:
     return FLAGS.get(value.strip().lower(), value) if isinstance(value, str) else value
 
 
-def _flag(value: object, where: str) -> bool:
+def read_flag(value: object, where: str) -> bool:
+    """Return True or False, which may be given as text; raise ImproperlyConfigured."""
     value = _flag_from_text(value)
     if not isinstance(value, bool):
         raise ImproperlyConfigured(f"{where} must be True or False, not {safe_repr(value)}")
@@ -319,7 +320,7 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "backoff_base": _column("backoff_base_ms", _duration(0)),
     "backoff_max": _column("backoff_max_ms", _duration(0)),
     "default_ttl": _column("default_ttl_ms", _duration(0)),
-    "dead_letter_on_expire": _column("dead_letter_on_expire", _flag),
+    "dead_letter_on_expire": _column("dead_letter_on_expire", read_flag),
     "dedup_window": _column("dedup_window_ms", _duration(0)),
     "retain_completed": _column("retain_completed_ms", _duration(0)),
     "dlq_max_age": _column("dlq_max_age_ms", _bound(_duration(1))),

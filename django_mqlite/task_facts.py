@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any
 
 from .message import TASK, decode
+from .message.typed_json import has_notes, plain_value
 from .timing import moment
 from .types import State
 from .utils.error_text import stored_failures
@@ -66,6 +67,8 @@ class TaskFacts:
     """The facts about a message's task. `worker_ids` has one entry per attempt, in order.
 
     `options` are the call's own options beyond the framework's, as the backend stored them.
+    `args`, `kwargs` and `return_value` are plain JSON. If they have types that JSON lacks,
+    `typed_call` and `typed_result` are the stored documents, and otherwise None.
     """
 
     id: str
@@ -86,6 +89,8 @@ class TaskFacts:
     errors: list[Failure]
     return_value: Any
     progress: Any
+    typed_call: Any
+    typed_result: Any
 
     @property
     def attempts(self) -> int:
@@ -100,7 +105,8 @@ def is_task(message: "Message") -> bool:
 
 def task_facts(message: "Message") -> TaskFacts:
     """Return the facts of a task's message. Raises NotATask."""
-    call = _call(message)
+    document = _call_document(message)
+    call = plain_value(document)
     properties = _properties(message)
     run_after, options = _options(message, properties)
     failures = [_failure(error) for error in stored_failures(message.errors)]
@@ -124,17 +130,20 @@ def task_facts(message: "Message") -> TaskFacts:
         finished_at=message.finished_at,
         worker_ids=_worker_ids(message, failures),
         errors=[*failures, *_unattempted_end(message, failures)],
-        return_value=message.result,
+        return_value=plain_value(message.result),
+        typed_call=document if call is not document else None,
+        typed_result=message.result if has_notes(message.result) else None,
         # A claim does not read it, and a delivery does not need it.
         progress=vars(message).get("progress"),
     )
 
 
-def _call(message: "Message") -> dict[str, Any]:
+def _call_document(message: "Message") -> Any:
     try:
-        call = decode(bytes(message.body), message.content_type)
+        document = decode(bytes(message.body), message.content_type)
     except (ValueError, RecursionError) as error:
         raise NotATask(f"The body of {message} is not that of a task: {error}") from error
+    call = plain_value(document)
     if not (
         is_task(message)
         and isinstance(call, dict)
@@ -142,7 +151,7 @@ def _call(message: "Message") -> dict[str, Any]:
         and isinstance(call.get("kwargs"), dict)
     ):
         raise NotATask(f"{message} is not a task: its content type is {message.content_type}")
-    return call
+    return document
 
 
 def _properties(message: "Message") -> dict[str, str]:

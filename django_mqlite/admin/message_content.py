@@ -24,6 +24,7 @@ from django.utils.translation import gettext
 from ..conf import get_settings
 from ..formatting import format_progress
 from ..message import decode
+from ..message.typed_json import plain_value
 from ..models import Message
 from ..task_facts import is_task
 from ..utils.foreign_code import call_guarded, get_logger
@@ -65,7 +66,8 @@ class ContentView:
         return self._shown(self._masked_body, "body")
 
     def result(self) -> str | None:
-        return self._shown(lambda: readable_json(self._masked(self._message.result)), "result")
+        result = plain_value(self._message.result)
+        return self._shown(lambda: readable_json(self._masked(result)), "result")
 
     def error(self, text: str) -> str | None:
         """Return the text or the traceback of an error, or the description of a dead letter."""
@@ -115,6 +117,8 @@ class ContentView:
         data: Any = body
         with suppress(ValueError):
             data = decode(body, self._message.content_type)
+        if is_task(self._message):  # masks look for `args` and `kwargs`
+            data = plain_value(data)
         if isinstance(data, bytes):
             with suppress(ValueError):
                 text = body.decode("utf-8-sig")

@@ -15,16 +15,21 @@ from .catalog import known_tasks
 from .compat import ReturnValueRefused, UnknownTask, task_backends
 from .options import Call, Draft, MqliteTask, task_options
 from .runner import handler_of
+from .value_errors import InstanceDoesNotExist, UnknownType
+from .value_types import register_type
 
 __all__ = [
     "Call",
     "Draft",
+    "InstanceDoesNotExist",
     "MqliteBackend",
     "MqliteTask",
     "ReturnValueRefused",
     "UnknownTask",
+    "UnknownType",
     "aenqueue_tasks",
     "enqueue_tasks",
+    "register_type",
     "task_options",
 ]
 

@@ -2,8 +2,9 @@
 
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import copy
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
@@ -12,7 +13,7 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
-from ..conf import get_settings
+from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
 from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
@@ -22,16 +23,17 @@ from ..timing import milliseconds
 from ..transactions import after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
-from ..utils.validation import optional_text
+from ..utils.validation import optional_text, suggestion_sentence
 from .checks import check_backend, check_installed
 from .codec import check_unique, encoded_call, unique_key
 from .compat import (
     AnyTask,
     BaseTaskBackend,
+    FrameworkInvalidTask,
     InvalidTask,
     TaskResultDoesNotExist,
     UnknownTask,
-    signals,
+    send_signal,
 )
 from .options import (
     Call,
@@ -43,6 +45,7 @@ from .options import (
     options_of,
 )
 from .results import MqliteTaskResult, new_result, new_result_id, readable_result, registered_task
+from .values import Conversion
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
@@ -58,7 +61,8 @@ class MqliteBackend(BaseTaskBackend):
     """A task backend that uses the project's own database.
 
     enqueue() joins the caller's transaction on that database. OPTIONS: RESULT_TTL, a timedelta or
-    seconds, how long the result of a successful task is kept (7 days).
+    seconds, how long the result of a successful task is kept (7 days); TYPED_ARGUMENTS,
+    STRICT_ARGUMENTS and EAGER, which are off by default.
     """
 
     task_class = MqliteTask
@@ -86,9 +90,25 @@ class MqliteBackend(BaseTaskBackend):
         except (TypeError, ValueError) as error:
             raise ImproperlyConfigured(str(error)) from error
 
+    def flag(self, name: str) -> bool:
+        """Return an option that is True or False. Raises ImproperlyConfigured."""
+        if name not in self.options:
+            return False
+        return read_flag(self.options[name], f"TASKS[{self.alias!r}]['OPTIONS'][{name!r}]")
+
+    @cached_property
+    def eager(self) -> bool:
+        """True if the process that enqueues a task also runs it."""
+        return self.flag("EAGER")
+
+    @cached_property
+    def conversion(self) -> Conversion:
+        """The rules by which arguments are stored."""
+        return Conversion(typed=self.flag("TYPED_ARGUMENTS"), strict=self.flag("STRICT_ARGUMENTS"))
+
     @property
     def served_queues(self) -> set[str]:
-        """The queues that tasks may use. An empty QUEUES allows every declared queue."""
+        """The queues that workers serve by default: QUEUES or, if empty, all declared queues."""
         return set(self.queues) or set(get_settings().queues)
 
     def validate_task(self, task: AnyTask) -> None:
@@ -98,7 +118,7 @@ class MqliteBackend(BaseTaskBackend):
             self._last_valid = task
 
     def _validate(self, task: AnyTask) -> None:
-        super().validate_task(task)
+        self._apply_rules_of_framework(task)
         if is_generator_function(task.func):
             raise InvalidTask(
                 f"{task.name}() contains a yield, so calling it would run none of its code."
@@ -114,6 +134,23 @@ class MqliteBackend(BaseTaskBackend):
             raise InvalidTask(
                 "A task with a group_id cannot have a priority: tasks of a group run in order."
             )
+
+    def _apply_rules_of_framework(self, task: AnyTask) -> None:
+        """Validate as the framework does, but also accept the queues of MQLITE['QUEUES']."""
+        backend = self
+        if self.queues and (name := task.queue_name) not in self.queues:
+            if name not in (declared := get_settings().queues):
+                raise InvalidTask(
+                    f"Queue {name!r} is not valid for backend {self.alias!r}."
+                    f"{suggestion_sentence(name, {*self.queues, *declared})} Declare it in "
+                    "MQLITE['QUEUES'] and run `manage.py migrate`."
+                )
+            backend = copy(self)
+            backend.queues = {name}
+        try:
+            super(MqliteBackend, backend).validate_task(task)
+        except FrameworkInvalidTask as error:
+            raise InvalidTask(*error.args) from None
 
     def enqueue(self, task: AnyTask, args: Any, kwargs: Any) -> MqliteTaskResult:
         """Enqueue one call, in the caller's transaction if there is one, and return its TaskResult.
@@ -177,7 +214,8 @@ class MqliteBackend(BaseTaskBackend):
             self.validate_task(task)
             _check_importable(task)
             options = options_of(task)
-            drafter = partial(_message_of_call, task, options, self._template(task, options))
+            template = self._template(task, options)
+            drafter = partial(_message_of_call, task, options, self.conversion, template)
             if task.run_after is None:  # a naive time depends on the active time zone
                 self._drafters[task.func] = task, drafter
         return drafter
@@ -224,7 +262,7 @@ class MqliteBackend(BaseTaskBackend):
 
     def _send_enqueued(self, results: Iterable[MqliteTaskResult]) -> None:
         for result in results:
-            run_guarded(partial(signals.task_enqueued.send_robust, type(self), task_result=result))
+            run_guarded(partial(send_signal, "task_enqueued", type(self), result))
 
     def _first_result(
         self, manager: "MessageManager[Message]", duplicate: "Message"
@@ -243,17 +281,18 @@ class MqliteBackend(BaseTaskBackend):
 def _message_of_call(
     task: AnyTask,
     options: TaskOptions,
+    conversion: Conversion,
     template: NewMessage,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
 ) -> NewMessage:
     max_bytes = get_settings().max_body_bytes
     return template._replace(
-        body=encoded_call(
-            task.func, args, kwargs, takes_context=task.takes_context, max_bytes=max_bytes
-        ),
+        body=encoded_call(task, args, kwargs, conversion=conversion, max_bytes=max_bytes),
         message_id=template.message_id or new_result_id(),
-        unique_key=optional_text(unique_key(task, options.unique, args, kwargs), "unique_key"),
+        unique_key=optional_text(
+            unique_key(task, options.unique, args, kwargs, conversion=conversion), "unique_key"
+        ),
     )
 
 

@@ -37,7 +37,7 @@ def _described(task: MqliteTask) -> KnownTask:
         queue=task.queue_name,
         function=task.func,
         signature=signature.replace(parameters=parameters),
-        typed_arguments=bool(backend.options.get("TYPED_ARGUMENTS")),
+        typed_arguments=backend.conversion.typed,
         schedulable=bool(options_of(task).schedulable),
         prepare=partial(_prepare, task),
     )

@@ -13,7 +13,8 @@ from ..utils.validation import checked_name, suggestion_sentence
 if TYPE_CHECKING:
     from .backend import MqliteBackend
 
-OPTIONS = ("RESULT_TTL",)
+FLAGS = ("TYPED_ARGUMENTS", "STRICT_ARGUMENTS", "EAGER")
+OPTIONS = ("RESULT_TTL", *FLAGS)
 
 
 def check_backend(backend: "MqliteBackend") -> list[CheckMessage]:
@@ -21,6 +22,7 @@ def check_backend(backend: "MqliteBackend") -> list[CheckMessage]:
     return [
         *check_installed(),
         *_check_options(backend),
+        *_check_flags(backend),
         *_check_queue_names(backend),
         *_check_windows(backend),
     ]
@@ -56,6 +58,14 @@ def _check_options(backend: "MqliteBackend") -> Iterator[CheckMessage]:
     except ImproperlyConfigured as error:
         hint = "Set RESULT_TTL to a timedelta or a number of seconds."
         yield Error(f"{error}.", hint=hint, id="mqlite.E005")
+
+
+def _check_flags(backend: "MqliteBackend") -> Iterator[CheckMessage]:
+    for name in FLAGS:
+        try:
+            backend.flag(name)
+        except ImproperlyConfigured as error:
+            yield Error(f"{error}.", hint=f"Set {name} to True or False.", id="mqlite.E005")
 
 
 def _check_queue_names(backend: "MqliteBackend") -> Iterator[CheckMessage]:

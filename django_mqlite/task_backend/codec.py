@@ -1,9 +1,10 @@
-"""Lossless encoding of task arguments as JSON, and the unique key of a call."""
+"""A call of a task: its body, its fit with the signature, and its unique key."""
 
 import inspect
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
 from inspect import Parameter
@@ -11,52 +12,77 @@ from string import Formatter
 from typing import Any
 
 from ..exceptions import MessageTooLarge
-from ..message.strict_json import encode_json, hint_for
+from ..message.strict_json import encode_json
+from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.foreign_code import safe_repr
-from ..utils.json_walk import path_text, walk
 from .compat import AnyTask, InvalidTask
-
-MAX_DEPTH = 100
-"""The deepest nesting of containers; a worker must be able to decode it on its stack."""
+from .values import Conversion, Encoder
 
 SCALARS = frozenset((type(None), bool, int, float, str))
-JSON_TYPES = SCALARS | {list, dict}
 
 
 def encoded_call(
-    function: Callable[..., Any],
+    task: AnyTask,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     *,
-    takes_context: bool,
+    conversion: Conversion,
     max_bytes: int,
 ) -> bytes:
     """Return the call as the body of a message.
 
-    Raises TypeError, ValueError or MessageTooLarge, which name the argument. A value that JSON
-    would change (a tuple, an enum, a key that is not a string) raises TypeError, so that the error
-    is raised in the caller instead of the task.
+    Raises TypeError, ValueError or MessageTooLarge, which name the argument.
     """
-    _check_keys(kwargs, "kwargs")
-    check_shape(function, len(args), tuple(kwargs), takes_context)
-    if not SCALARS.issuperset(map(type, (*args, *kwargs.values()))):
-        for name, value in _by_name(args, kwargs).items():
-            _check(value, name)
+    for name in kwargs:
+        if not isinstance(name, str):
+            raise TypeError(f"kwargs has the key {safe_repr(name)}, which is not a str")
+    check_shape(task.func, len(args), tuple(kwargs), task.takes_context)
+    if _are_scalars(args, kwargs):
+        with suppress(ValueError):  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
+            body = encode_json({"args": list(args), "kwargs": dict(kwargs)}, "the call").encode()
+            if len(body) <= max_bytes:
+                return body
+    return _checked_body(_call_document(args, kwargs, conversion), max_bytes)
+
+
+def _are_scalars(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
+    return SCALARS.issuperset(map(type, (*args, *kwargs.values())))
+
+
+def _call_document(args: Sequence[Any], kwargs: Mapping[str, Any], conversion: Conversion) -> Any:
+    call: dict[str, Any] = {"args": list(args), "kwargs": dict(kwargs)}
+    notes: list[Note] = []
+    for part, key, name in _arguments(call):
+        encoder = Encoder(conversion, name)
+        call[part][key] = encoder.plain(call[part][key])
+        notes += [note._replace(path=[part, key, *note.path]) for note in encoder.notes]
+    return document_of(call, notes)
+
+
+def _arguments(call: Mapping[str, Any]) -> list[tuple[str, int | str, str]]:
+    """Return the place of each argument in the call, and the name that errors use for it."""
+    return [
+        *(("args", index, f"args[{index}]") for index in range(len(call["args"]))),
+        *(("kwargs", name, f"argument {name!r}") for name in call["kwargs"]),
+    ]
+
+
+def _checked_body(document: Any, max_bytes: int) -> bytes:
     try:
-        body = encode_json({"args": list(args), "kwargs": dict(kwargs)}, "the call").encode()
-    except ValueError:  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
-        for name, value in _by_name(args, kwargs).items():
-            encode_json(value, name)
+        body = encode_json(document, "the call").encode()
+    except ValueError:
+        _sizes(plain_value(document))  # raises with the name of the argument
         raise
-    if len(body) > max_bytes:
-        raise _too_large(len(body), max_bytes, _by_name(args, kwargs))
-    return body
+    if len(body) <= max_bytes:
+        return body
+    error = MessageTooLarge(len(body), max_bytes)
+    if sizes := _sizes(plain_value(document)):
+        error.add_note(f"The largest of the arguments is {max(sizes, key=sizes.__getitem__)}.")
+    raise error
 
 
-def _by_name(args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the arguments by the names that errors use for them."""
-    positional = {f"args[{index}]": value for index, value in enumerate(args)}
-    return positional | {f"argument {name!r}": value for name, value in kwargs.items()}
+def _sizes(call: Mapping[str, Any]) -> dict[str, int]:
+    return {name: len(encode_json(call[part][key], name)) for part, key, name in _arguments(call)}
 
 
 @lru_cache(maxsize=1_024)
@@ -90,7 +116,12 @@ def _bind(
 
 
 def unique_key(
-    task: AnyTask, unique: bool | str | None, args: Sequence[Any], kwargs: Mapping[str, Any]
+    task: AnyTask,
+    unique: bool | str | None,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    *,
+    conversion: Conversion,
 ) -> str | None:
     """Return the unique key of a call, or None if it has none.
 
@@ -103,17 +134,41 @@ def unique_key(
     bound = _bind(task.func, args, kwargs, takes_context=task.takes_context)
     first = 1 if task.takes_context else 0
     if unique is True:
-        encoded = json.dumps([bound.args[first:], bound.kwargs], sort_keys=True)
-        return f"{task.module_path}:{sha256(encoded.encode()).hexdigest()}"
+        return f"{task.module_path}:{_digest(bound.args[first:], bound.kwargs, conversion)}"
     bound.apply_defaults()
     by_name = {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
+    render = str.format if _are_scalars(args, kwargs) else _PlainFormatter(conversion).format
     try:
-        return unique.format(*bound.args[first:], **by_name)
+        return render(unique, *bound.args[first:], **by_name)
     except (LookupError, AttributeError, TypeError, ValueError) as error:
         raise InvalidTask(
             f"unique={unique!r} does not fit this call of {task.name}(): "
             f"{type(error).__name__}: {error}"
         ) from error
+
+
+def _digest(args: Sequence[Any], kwargs: Mapping[str, Any], conversion: Conversion) -> str:
+    """Return a hash of the arguments that does not depend on the order of keys."""
+    parts: list[Any] = [args, kwargs]
+    if not _are_scalars(args, kwargs):
+        document = _call_document(args, kwargs, conversion)
+        parts = list(plain_value(document).values())
+        if has_notes(document):
+            parts.append(sorted(json.dumps(note, sort_keys=True) for note in document[TYPES]))
+    return sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()
+
+
+class _PlainFormatter(Formatter):
+    """Format values as they are stored: str() of two model instances may be the same."""
+
+    def __init__(self, conversion: Conversion) -> None:
+        self._conversion = conversion
+
+    def format_field(self, value: Any, format_spec: str) -> Any:
+        if not format_spec:
+            with suppress(TypeError):  # a default or an attribute, which need not be storable
+                value = Encoder(self._conversion, "unique").plain(value)
+        return format(value, format_spec)
 
 
 def check_unique(task: AnyTask, unique: str) -> None:
@@ -144,46 +199,3 @@ def _arguments_of(unique: str) -> list[str]:
     except ValueError as error:
         raise InvalidTask(f"unique={unique!r} is not a format string: {error}") from error
     return [re.split(r"[.\[]", field, maxsplit=1)[0] for field in fields]
-
-
-def _too_large(size: int, limit: int, arguments: Mapping[str, Any]) -> MessageTooLarge:
-    error = MessageTooLarge(size, limit)
-    sizes = {name: len(encode_json(value, name)) for name, value in arguments.items()}
-    if sizes:
-        largest = max(sizes, key=lambda name: sizes[name])
-        error.add_note(f"The largest of the arguments is {largest}.")
-    return error
-
-
-def _check(value: object, name: str) -> None:
-    for path, item in walk(value):
-        if len(path) > MAX_DEPTH:
-            raise ValueError(
-                f"{name} is nested more than {MAX_DEPTH} levels deep, or contains itself"
-            )
-        if type(item) is dict:
-            _check_keys(item, name, path)
-        elif not _is_json(item):
-            raise TypeError(_unsupported(item, path_text(name, path)))
-
-
-def _is_json(item: object) -> bool:
-    """Allow subclasses of str, such as rendered templates, but not enums."""
-    if isinstance(item, str):
-        return not hasattr(type(item), "__members__")
-    return type(item) in JSON_TYPES
-
-
-def _check_keys(item: Mapping[Any, object], name: str, path: Sequence[object] = ()) -> None:
-    for key in item:
-        if type(key) is not str:
-            raise TypeError(
-                f"{path_text(name, path)} has the key {safe_repr(key)}, which is not a str. "
-                "Unsupported type: JSON would change it; pass str(…)"
-            )
-
-
-def _unsupported(item: object, path: str) -> str:
-    kind = type(item)
-    text = f"{path} is {safe_repr(item)}. Unsupported type: JSON would change or reject {kind}"
-    return text + hint_for(item)

@@ -1,12 +1,16 @@
 """The tasks framework: Django's own since 6.0, the package django-tasks before.
 
-This is the only module that imports either of them.
+This is the only module that imports either of them. Apps such as Wagtail use django-tasks on
+Django 6 too, so its signals are sent and its exceptions match there as well.
 """
 
+import sys
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 import django
 from django.core.exceptions import ImproperlyConfigured
+from django.dispatch import Signal
 
 from ..exceptions import MqliteError, Reject
 from ..utils.deprecation import renamed_argument
@@ -73,10 +77,52 @@ if TYPE_CHECKING:
 else:  # Django's own Task takes no type arguments
     AnyTask = Task
 
+FrameworkInvalidTask = InvalidTask
+FrameworkMismatch = TaskResultMismatch
+
+
+def _also_in_django_tasks(error: type[Exception], *names: str) -> type[Exception]:
+    """Return a subclass of the exception that `except` also catches by its django-tasks name."""
+    try:
+        module = import_module("django_tasks.exceptions")
+    except ImportError:
+        return error
+    twins = (getattr(module, name, error) for name in (error.__name__, *names))
+    bases = tuple(dict.fromkeys((error, *twins)))
+    return error if len(bases) == 1 else type(error.__name__, bases, {"__module__": __name__})
+
+
+if not TYPE_CHECKING and django.VERSION >= (6, 0):
+    InvalidTask = _also_in_django_tasks(InvalidTask, "InvalidTaskError")
+    TaskResultDoesNotExist = _also_in_django_tasks(TaskResultDoesNotExist)
+    TaskResultMismatch = _also_in_django_tasks(TaskResultMismatch)
+
+
+def _signals_named(name: str) -> tuple[Signal, ...]:
+    """Return the framework's signal, and that of django-tasks if it is another one and in use."""
+    signal = getattr(signals, name)
+    twin = getattr(sys.modules.get("django_tasks.signals"), name, signal)
+    return (signal,) if twin is signal else (signal, twin)
+
+
+def send_signal(name: str, sender: type, result: object) -> None:
+    """Send a signal of the framework. The exceptions of receivers are logged."""
+    for signal in _signals_named(name):
+        signal.send_robust(sender, task_result=result)
+
+
+async def asend_signal(name: str, sender: type, result: object) -> None:
+    """Call send_signal() from async code."""
+    for signal in _signals_named(name):
+        await signal.asend_robust(sender, task_result=result)
+
+
 __all__ = [
     "TASK_REFRESH_ATTRS",
     "AnyTask",
     "BaseTaskBackend",
+    "FrameworkInvalidTask",
+    "FrameworkMismatch",
     "InvalidTask",
     "Task",
     "TaskContext",
@@ -85,7 +131,9 @@ __all__ = [
     "TaskResultDoesNotExist",
     "TaskResultMismatch",
     "TaskResultStatus",
+    "asend_signal",
     "normalize_json",
+    "send_signal",
     "signals",
     "task",
     "task_backends",

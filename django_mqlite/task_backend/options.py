@@ -15,7 +15,7 @@ from ..timing import Duration, milliseconds, moment
 from ..utils.deprecation import renamed_argument, warn
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import integer_from_text, suggestion
-from .compat import AnyTask, InvalidTask, Task
+from .compat import AnyTask, FrameworkMismatch, InvalidTask, Task, TaskResultMismatch
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -163,6 +163,20 @@ class MqliteTask(Task):  # type: ignore[type-arg]
     async def aenqueue(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call enqueue() from async code."""
         return await self.get_backend().aenqueue(self, args, kwargs)
+
+    def get_result(self, result_id: str) -> Any:
+        """Return the TaskResult of a call. Raises TaskResultDoesNotExist or TaskResultMismatch."""
+        try:
+            return Task.get_result(self, result_id)
+        except FrameworkMismatch as error:
+            raise TaskResultMismatch(*error.args) from None
+
+    async def aget_result(self, result_id: str) -> Any:
+        """Call get_result() from async code."""
+        try:
+            return await Task.aget_result(self, result_id)
+        except FrameworkMismatch as error:
+            raise TaskResultMismatch(*error.args) from None
 
     @renamed_argument("calls", "drafts")
     def enqueue_many(self, drafts: "Sequence[Draft]") -> list[Any]:

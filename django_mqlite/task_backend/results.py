@@ -3,6 +3,7 @@
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ from django.utils.module_loading import import_string
 
 from .. import timing
 from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
+from ..message.typed_json import has_notes, plain_value
 from ..task_facts import TaskFacts, task_facts
 from .compat import (
     TASK_REFRESH_ATTRS,
@@ -27,6 +29,7 @@ from .compat import (
     task_backends,
 )
 from .options import MqliteTask, decode_options
+from .values import StoredValue, decoded
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -53,8 +56,8 @@ def named_task(message: "Message") -> AnyTask:
 
     A message from outside the project can neither import a module nor run another queue's task.
     """
-    path, properties = message.subject or "", message.properties
-    if not (isinstance(properties, dict) and properties.get(ORIGIN) == FROM_OUTSIDE):
+    path = message.subject or ""
+    if not _is_from_outside(message):
         return registered_task(path)
     module, _, name = path.rpartition(".")
     namespace: Any = getattr(sys.modules.get(module), "__dict__", {})  # getattr() could import
@@ -70,6 +73,10 @@ def named_task(message: "Message") -> AnyTask:
     return task
 
 
+def _is_from_outside(message: "Message") -> bool:
+    return isinstance(message.properties, dict) and message.properties.get(ORIGIN) == FROM_OUTSIDE
+
+
 def result_of(message: "Message") -> "MqliteTaskResult":
     """Return the TaskResult of a message. Raises UnknownTask if this code lacks the task."""
     facts = task_facts(message)
@@ -83,7 +90,11 @@ def readable_result(message: "Message") -> "MqliteTaskResult":
         task = task_of(message, facts)
     except UnknownTask as error:
         task = _task_as_stored(message, facts, error)
-    return result_from(facts, task)
+    result = result_from(facts, task)
+    if facts.typed_result is not None:
+        with suppress(Exception):  # raised again when it is read
+            _ = result.return_value  # here, because a coroutine that reads it cannot query
+    return result
 
 
 def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) -> MqliteTask:
@@ -116,6 +127,8 @@ def _missing_function(unknown: UnknownTask) -> Callable[..., None]:
 def task_of(message: "Message", facts: TaskFacts) -> AnyTask:
     """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it."""
     task = named_task(message)
+    if facts.typed_call is not None and _is_from_outside(message):
+        raise UnknownTask(facts.path, "a task that is sent over HTTP takes only plain JSON")
     if facts.backend not in task_backends:
         raise UnknownTask(facts.path, f"its backend {facts.backend!r} is not in TASKS")
     backend = shared_backend(facts.backend)
@@ -162,6 +175,12 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
 
     progress: Any = None
 
+    @property
+    def return_value(self) -> Any:
+        """The value that the task returned. Raises ValueError unless the task has succeeded."""
+        value = super(MqliteTaskResult, self).return_value
+        return value.value if isinstance(value, StoredValue) else value
+
     def refresh(self) -> None:
         """Read the result again."""
         self._copy(self.task.get_backend().get_result(self.id))
@@ -207,8 +226,9 @@ def new_result_id() -> str:
 
 def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskResult:
     """Return the TaskResult of a message that was just stored, which has no history to read."""
-    call = decode_own_json(bytes(message.body).decode())
-    return MqliteTaskResult(
+    document = decode_own_json(bytes(message.body).decode())
+    call = plain_value(document)
+    result = MqliteTaskResult(
         task=task,
         id=message.message_id or "",
         status=TaskResultStatus.READY,
@@ -222,6 +242,17 @@ def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskRes
         errors=[],
         worker_ids=[],
     )
+    if has_notes(document):
+        _restore_arguments(result, document)
+    return result
+
+
+def _restore_arguments(result: MqliteTaskResult, document: Any) -> None:
+    """Give the arguments their types, which the constructor refuses, without a query."""
+    with suppress(Exception):  # a result stays readable, with plain values, in other code
+        call = decoded(document, load_models=False)
+        object.__setattr__(result, "args", call["args"])
+        object.__setattr__(result, "kwargs", call["kwargs"])
 
 
 def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
@@ -247,5 +278,8 @@ def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
         worker_ids=facts.worker_ids,
     )
     # Not an argument of the constructor; the framework's own backends set it this way too.
-    object.__setattr__(result, "_return_value", facts.return_value)
+    value = facts.return_value if facts.typed_result is None else StoredValue(facts.typed_result)
+    object.__setattr__(result, "_return_value", value)
+    if facts.typed_call is not None:
+        _restore_arguments(result, facts.typed_call)
     return result

@@ -3,6 +3,7 @@
 import json
 import logging
 import sys
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from inspect import iscoroutinefunction
@@ -19,12 +20,20 @@ from ..exceptions import DeadLettered, Discarded
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, encode_json
+from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
 from ..task_facts import NotATask, task_facts
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import call_guarded
 from .codec import check_shape
-from .compat import AnyTask, ReturnValueRefused, UnknownTask, normalize_json, signals
+from .compat import (
+    AnyTask,
+    ReturnValueRefused,
+    UnknownTask,
+    asend_signal,
+    normalize_json,
+    send_signal,
+)
 from .options import TaskOptions, options_of, stored_options
 from .results import (
     MqliteTaskContext,
@@ -35,6 +44,8 @@ from .results import (
     shared_backend,
     task_of,
 )
+from .value_errors import UnknownType
+from .values import Conversion, Encoder, decoded
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -58,7 +69,7 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
         logger.exception("task_finished is not sent for message #%s", message.pk)
         return
     sender = type(shared_backend(result.backend))
-    send = partial(signals.task_finished.send_robust, sender, task_result=result)
+    send = partial(send_signal, "task_finished", sender, result)
     try:
         if exception is not None:
             raise exception
@@ -148,8 +159,9 @@ def run(message: "Message") -> HandlerResult:
     except Exception:
         postpone(message)
         raise
-    signals.task_started.send_robust(attempt.sender, task_result=attempt.result)
-    value = attempt.task.func(*attempt.args, **attempt.result.kwargs)
+    args, kwargs = attempt.arguments()
+    send_signal("task_started", attempt.sender, attempt.result)
+    value = attempt.task.func(*args, **kwargs)
     check_has_run(value)
     return attempt.succeeded(value)
 
@@ -161,8 +173,10 @@ async def run_async(message: "Message") -> HandlerResult:
     except Exception:
         await sync_to_async(postpone)(message)
         raise
-    await signals.task_started.asend_robust(attempt.sender, task_result=attempt.result)
-    value = await attempt.task.func(*attempt.args, **attempt.result.kwargs)
+    is_typed = attempt.typed_call is not None
+    args, kwargs = await sync_to_async(attempt.arguments)() if is_typed else attempt.arguments()
+    await asend_signal("task_started", attempt.sender, attempt.result)
+    value = await attempt.task.func(*args, **kwargs)
     check_has_run(value)
     return attempt.succeeded(value)
 
@@ -176,6 +190,8 @@ class Attempt:
     result: MqliteTaskResult
     sender: type
     retain_ms: int
+    typed_results: bool
+    typed_call: Any
 
     @classmethod
     def of(cls, message: "Message") -> "Attempt":
@@ -196,19 +212,28 @@ class Attempt:
             result=result_from(facts, task),
             sender=type(backend),
             retain_ms=backend.result_ttl_ms,
+            typed_results=backend.conversion.typed,
+            typed_call=facts.typed_call,
         )
 
-    @property
-    def args(self) -> list[Any]:
-        if not self.task.takes_context:
-            return list(self.result.args)
-        context = MqliteTaskContext(task_result=self.result, message=self.message)
-        return [context, *self.result.args]
+    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        """Return the arguments of the function, with their model instances loaded."""
+        args, kwargs = self.result.args, self.result.kwargs
+        if self.typed_call is not None:
+            try:
+                call = decoded(self.typed_call)
+            except UnknownType:
+                postpone(self.message)
+                raise
+            args, kwargs = call["args"], call["kwargs"]
+        if self.task.takes_context:
+            args = [MqliteTaskContext(task_result=self.result, message=self.message), *args]
+        return args, kwargs
 
     def succeeded(self, value: object) -> HandlerResult:
         """Store the return value, and send task_finished after commit."""
         try:
-            encoded = encoded_value(value)
+            encoded = encoded_value(value, typed=self.typed_results)
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
@@ -217,13 +242,21 @@ class Attempt:
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
 
 
-def encoded_value(value: object) -> str:
-    """Return the task's return value as JSON, normalized as in the framework's own backends.
+def _result_as_json(value: object, *, typed: bool) -> str:
+    name = "the return value"
+    if not typed or value is None:
+        with suppress(TypeError, ValueError):  # the encoder can store it, or names the part
+            return encode_json(document_of(normalize_json(value), []), name)
+    return encode_json(Encoder(Conversion(typed=typed), name).document(value), name)
 
-    Raise ReturnValueRefused if it is not JSON or exceeds the size limit.
+
+def encoded_value(value: object, *, typed: bool) -> str:
+    """Return the task's return value as JSON, converted like an argument, but never strictly.
+
+    Raise ReturnValueRefused if it cannot be converted or exceeds the size limit.
     """
     try:
-        encoded = encode_json(normalize_json(value), "the return value")
+        encoded = _result_as_json(value, typed=typed)
     except Exception as error:  # methods of the value can raise anything
         raise ReturnValueRefused(f"{type(error).__name__}: {error}") from error
     limit = get_settings().max_body_bytes

@@ -9,7 +9,6 @@ from django.db.models import QuerySet
 from ..conf import get_settings
 from ..message import TASK, encode_json
 from ..models import Message, Queue
-from ..task_facts import task_facts
 from ..types import State
 from ..utils.foreign_code import safe_repr
 
@@ -81,9 +80,12 @@ def _is_call(
 ) -> bool:
     if message.content_type != TASK or (task is not None and message.subject != task.module_path):
         return False
-    facts = task_facts(message)
-    return (args is ANYTHING or _equals(facts.args, list(args))) and (
-        kwargs is ANYTHING or _equals(facts.kwargs, dict(kwargs))
+    # Imported only now: without tasks, the tasks framework need not be installed.
+    from ..task_backend.results import readable_result  # noqa: PLC0415
+
+    result = readable_result(message)
+    return (args is ANYTHING or _equals(result.args, list(args))) and (
+        kwargs is ANYTHING or _equals(result.kwargs, dict(kwargs))
     )
 
 

@@ -1,0 +1,23 @@
+"""The errors of a stored argument or result that cannot be restored."""
+
+from django.core.exceptions import ObjectDoesNotExist
+
+from ..exceptions import MqliteError, Reject
+
+
+class InstanceDoesNotExist(Reject, ObjectDoesNotExist):
+    """The row of a model instance was deleted after it was passed to a task, or returned by one.
+
+    The task fails without a retry.
+    """
+
+    def __init__(self, model: str, key: str) -> None:
+        super().__init__("InstanceDoesNotExist", f"{model} with the key {key} no longer exists.")
+
+
+class UnknownType(MqliteError):
+    """An argument or a result has a type that this version of the code does not have."""
+
+    def __init__(self, name: str, cause: str) -> None:
+        self.name = name
+        super().__init__(f"Cannot restore a value of the type {name!r}: {cause}.")

@@ -1,0 +1,196 @@
+"""The types of TYPED_ARGUMENTS: the plain form of each, and the way back.
+
+A message names a type only by a key of the tables here, or an enum that is already imported.
+"""
+
+import sys
+from base64 import b64decode, b64encode
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any, TypeVar
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+from django.apps import apps
+from django.db import router
+from django.db.models import Model
+from django.utils.dateparse import parse_duration
+from django.utils.duration import duration_iso_string
+
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_name
+from .value_errors import InstanceDoesNotExist, UnknownType
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ValueType:
+    """A type that JSON lacks. `encode` returns a simpler value, which is encoded in turn."""
+
+    name: str
+    cls: type
+    encode: Callable[[Any], Any]
+    decode: Callable[..., Any]
+    detail: Callable[[Any], Any] = lambda value: None
+    """Return what `decode` needs as a second argument, as JSON; None for no second argument."""
+
+
+def _zone_name(value: datetime | time) -> str | None:
+    return value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+
+
+def _datetime(text: str, zone: str | None = None) -> datetime:
+    value = datetime.fromisoformat(text)
+    return value if zone is None else value.astimezone(ZoneInfo(zone))
+
+
+def _time(text: str, zone: str | None = None) -> time:
+    value = time.fromisoformat(text)
+    return value if zone is None else value.replace(tzinfo=ZoneInfo(zone))
+
+
+def _enum_path(member: Enum) -> str:
+    path = f"{type(member).__module__}:{type(member).__qualname__}"
+    if path.startswith("__main__:") or _imported_enum(path) is not type(member):
+        raise ValueError("a worker cannot find its enum: define the enum in a module of an app")
+    return path
+
+
+def _imported_enum(path: str) -> type[Enum] | None:
+    module, _, name = path.partition(":")
+    owner: Any = sys.modules.get(module)
+    for part in name.split("."):
+        owner = getattr(owner, "__dict__", {}).get(part)  # getattr() could import
+    return owner if issubclass(type(owner), type) and issubclass(owner, Enum) else None
+
+
+def _member(value: Any, path: str) -> Enum:
+    if (enum := _imported_enum(path)) is None:
+        raise UnknownType(path, "import the enum in the module of the task")
+    try:
+        return enum(value)
+    except ValueError:
+        raise UnknownType(path, "the enum lacks the member that was passed") from None
+
+
+def _saved_key(instance: Model) -> Any:
+    key = instance.pk
+    if instance._state.adding or None in (key if isinstance(key, tuple) else (key,)):
+        raise ValueError("it is not in the database: save it first")
+    return key
+
+
+def _model_detail(instance: Model) -> list[str | None]:
+    """Return the label, and the database if the routers would not choose it by themselves."""
+    model = instance.__class__  # not type(): `request.user` is a lazy object
+    alias = router.db_for_write(model, instance=instance)
+    return [instance._meta.label, None if alias == router.db_for_write(model) else alias]
+
+
+def _model_and_database(label: str, alias: str | None) -> tuple[type[Model], str]:
+    """Return the model and its database for writing: a replica may not have the row yet."""
+    try:
+        model = apps.get_model(label)
+    except LookupError:
+        raise UnknownType(label, "no installed app has this model") from None
+    return model, alias or router.db_for_write(model)
+
+
+def _loaded_instance(key: Any, detail: list[Any]) -> Model:
+    model, alias = _model_and_database(*detail)
+    instance = model._base_manager.using(alias).filter(pk=key).first()  # noqa: SLF001 - documented
+    if instance is None:
+        raise InstanceDoesNotExist(model._meta.label, safe_repr(key))
+    return instance
+
+
+def deferred_instance(key: Any, detail: list[Any]) -> Model:
+    """Return an instance that has only its key, without a query."""
+    model, alias = _model_and_database(*detail)
+    parts = key if isinstance(key, tuple) else (key,)
+    values = dict(zip((field.attname for field in model._meta.pk_fields), parts, strict=True))
+    names = [field.attname for field in model._meta.concrete_fields if field.attname in values]
+    return model.from_db(alias, names, [values[name] for name in names])
+
+
+MODEL = ValueType(
+    name="model", cls=Model, encode=_saved_key, decode=_loaded_instance, detail=_model_detail
+)
+
+BUILT_IN = (
+    MODEL,
+    ValueType(name="enum", cls=Enum, encode=lambda m: m.value, decode=_member, detail=_enum_path),
+    ValueType(
+        name="datetime",
+        cls=datetime,
+        encode=datetime.isoformat,
+        decode=_datetime,
+        detail=_zone_name,
+    ),
+    ValueType(name="date", cls=date, encode=date.isoformat, decode=date.fromisoformat),
+    ValueType(name="time", cls=time, encode=time.isoformat, decode=_time, detail=_zone_name),
+    ValueType(name="timedelta", cls=timedelta, encode=duration_iso_string, decode=parse_duration),
+    ValueType(name="decimal", cls=Decimal, encode=str, decode=Decimal),
+    ValueType(name="uuid", cls=UUID, encode=str, decode=UUID),
+    ValueType(name="bytes", cls=bytes, encode=lambda b: b64encode(b).decode(), decode=b64decode),
+    ValueType(name="tuple", cls=tuple, encode=list, decode=tuple),
+    ValueType(name="set", cls=set, encode=list, decode=set),
+    ValueType(name="frozenset", cls=frozenset, encode=list, decode=frozenset),
+)
+"""In the order in which they are tried: an enum can be a tuple, and a datetime is a date."""
+
+NOT_FINITE = ValueType(name="float", cls=float, encode=float.__repr__, decode=float)
+SURROGATES = ValueType(
+    name="surrogates",
+    cls=str,
+    encode=lambda text: text.encode("unicode_escape").decode(),
+    decode=lambda text: text.encode().decode("unicode_escape"),
+)
+"""Values that Django's own backends accept, and that are not valid in JSON or UTF-8."""
+
+_by_name = {kind.name: kind for kind in (*BUILT_IN, NOT_FINITE, SURROGATES)}
+_registered: dict[type, ValueType] = {}
+
+PREFIX = "project."
+"""Keeps the names of registered types apart from the built-in ones, including future ones."""
+
+
+def register_type(
+    cls: type[T], name: str, *, encode: Callable[[T], Any], decode: Callable[[Any], T]
+) -> None:
+    """Let tasks take and return instances of `cls` and its subclasses, with TYPED_ARGUMENTS.
+
+    `encode` returns a value that tasks accept already, and `decode` rebuilds the instance from it.
+    Messages store `name`, so keep it when the class moves. Call this in `AppConfig.ready()`, so
+    that every process knows the type. Raises TypeError, or ValueError if the name is taken.
+    """
+    if not isinstance(cls, type) or cls in (object, type(None), bool, int, float, str, list, dict):
+        raise TypeError(f"register_type() takes a class that JSON lacks, not {safe_repr(cls)}")
+    if not (callable(encode) and callable(decode)):
+        raise TypeError("encode and decode must be functions of one argument")
+    kind = ValueType(
+        name=PREFIX + checked_name(name, "type"), cls=cls, encode=encode, decode=decode
+    )
+    other = _by_name.get(kind.name, kind).cls
+    if (other.__module__, other.__qualname__) != (cls.__module__, cls.__qualname__):
+        raise ValueError(f"The name {name!r} is registered for {other}: choose another one.")
+    _by_name[kind.name] = _registered[cls] = kind
+
+
+def type_of(value: object) -> ValueType | None:
+    """Return the registered or built-in type of the value."""
+    for cls in type(value).__mro__:
+        if cls in _registered:
+            return _registered[cls]
+    return next((kind for kind in BUILT_IN if isinstance(value, kind.cls)), None)
+
+
+def type_named(name: str) -> ValueType:
+    """Return the type that a note names. Raises UnknownType."""
+    if name not in _by_name:
+        raise UnknownType(name.removeprefix(PREFIX), "call register_type() in AppConfig.ready()")
+    return _by_name[name]

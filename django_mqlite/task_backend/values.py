@@ -1,0 +1,231 @@
+"""Convert the arguments and results of tasks to JSON documents and back."""
+
+import json
+import math
+import re
+from collections.abc import Mapping, Sequence
+from copy import deepcopy
+from dataclasses import dataclass
+from functools import cached_property, reduce
+from operator import getitem
+from typing import Any
+
+from ..message.strict_json import hint_for
+from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
+from ..utils.foreign_code import safe_repr
+from ..utils.json_walk import path_text
+from .value_types import (
+    MODEL,
+    NOT_FINITE,
+    SURROGATES,
+    ValueType,
+    deferred_instance,
+    type_named,
+    type_of,
+)
+
+MAX_DEPTH = 100
+"""The deepest nesting of containers; a worker must be able to decode it on its stack."""
+
+KEYS = "keys"
+"""The type of a dict with keys that are not strings. Its detail maps their texts to documents."""
+
+SURROGATE = re.compile("[\ud800-\udfff]")
+
+TYPED_HINT = ", or set TYPED_ARGUMENTS to True in the OPTIONS of the tasks backend"
+REGISTER_HINT = ". To pass it as it is, call django_mqlite.task_backend.register_type()"
+
+Path = tuple[Any, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Conversion:
+    """The backend's options TYPED_ARGUMENTS and STRICT_ARGUMENTS.
+
+    Values without a type are converted as by Django's `normalize_json()`, unless `strict` is set.
+    """
+
+    typed: bool = False
+    strict: bool = False
+
+
+class Encoder:
+    """Convert one value to plain JSON, and collect the notes that restore it.
+
+    Errors are TypeError or ValueError, and name the part of the value.
+    """
+
+    def __init__(self, conversion: Conversion, name: str) -> None:
+        self.notes: list[Note] = []
+        self._conversion = conversion
+        self._name = name
+
+    def document(self, value: object, path: Path = (), depth: int = 0) -> Any:
+        """Return a document for the value, which is at this path in errors."""
+        encoder = Encoder(self._conversion, self._name)
+        plain = encoder.plain(value, path, depth)
+        notes = [note._replace(path=note.path[len(path) :]) for note in encoder.notes]
+        return document_of(plain, notes)
+
+    def plain(self, value: Any, path: Path = (), depth: int = 0) -> Any:
+        """Return the plain form of the value, and add its notes."""
+        if depth > MAX_DEPTH:
+            raise ValueError(
+                f"{self._name} is nested more than {MAX_DEPTH} levels deep, or contains itself"
+            )
+        cls = type(value)
+        if value is None or cls is int or cls is bool:
+            return value
+        if cls is str or cls is float:
+            return self._scalar(value, path)
+        if cls is list:
+            return [self.plain(item, (*path, i), depth + 1) for i, item in enumerate(value)]
+        if cls is dict:
+            return self._dict(value, path, depth)
+        if self._conversion.typed and (kind := type_of(value)):
+            return self._typed(kind, value, path, depth)
+        return self.plain(self._converted(value, path), path, depth)
+
+    def _scalar(self, value: str | float, path: Path) -> Any:
+        if isinstance(value, str):
+            kind = SURROGATES if _has_surrogates(value) else None
+        else:
+            kind = None if math.isfinite(value) else NOT_FINITE
+        if kind is None:
+            return value
+        if self._conversion.strict:
+            raise ValueError(f"{self._is(value, path)}, which JSON cannot represent")
+        return self._typed(kind, value, path, 0)
+
+    def _typed(self, kind: ValueType, value: Any, path: Path, depth: int) -> Any:
+        try:
+            simpler, detail = kind.encode(value), kind.detail(value)
+        except ValueError as error:
+            raise ValueError(f"{self._is(value, path)}: {error}") from error
+        plain: Any
+        if kind.encode is list and isinstance(value, set | frozenset):
+            plain = self._sorted(simpler, path, depth)
+        else:  # counted as a level unless it is one itself, so that a registered type cannot loop
+            plain = self.plain(simpler, path, depth + (type(simpler) is not list))
+        self.notes.append(Note(list(path), kind.name, detail))
+        return plain
+
+    def _sorted(self, items: list[Any], path: Path, depth: int) -> list[Any]:
+        """Return the items of a set in an order that is the same in every process."""
+        documents = sorted((self.document(item, path, depth + 1) for item in items), key=json.dumps)
+        for index, document in enumerate(documents):
+            notes = document[TYPES] if has_notes(document) else []
+            self.notes += [note._replace(path=[*path, index, *note.path]) for note in notes]
+        return [plain_value(document) for document in documents]
+
+    def _dict(self, value: dict[Any, Any], path: Path, depth: int) -> dict[str, Any]:
+        plain: dict[str, Any] = {}
+        keys: dict[str, Any] = {}
+        for key, item in value.items():
+            text = key
+            if type(key) is not str or _has_surrogates(key):
+                document = self._key_document(key, path, depth)
+                text = _key_text(document)
+                while text in plain or (text != key and text in value):  # 1 beside "1"
+                    text += "'"
+                if text != document:
+                    keys[text] = document
+            plain[text] = self.plain(item, (*path, text), depth + 1)
+        if keys:
+            self.notes.append(Note(list(path), KEYS, keys))
+        return plain
+
+    def _key_document(self, key: object, path: Path, depth: int) -> Any:
+        where = f"{path_text(self._name, path)} has the key {safe_repr(key)}"
+        if self._conversion.strict and not self._conversion.typed and type(key) is not str:
+            raise TypeError(
+                f"{where}, which is not a str. Unsupported type: JSON would change it; pass str(…)"
+            )
+        document = self.document(key, path, depth + 1)
+        if isinstance(document, list):
+            raise TypeError(f"{where}, which would become a list; pass str(…){TYPED_HINT}")
+        return document
+
+    def _converted(self, value: Any, path: Path) -> Any:
+        """Return the value as one of JSON's own types."""
+        if isinstance(value, str) and not hasattr(type(value), "__members__"):
+            return _base_value(value)  # such as a rendered template, which loses nothing
+        converted = None if self._conversion.strict else _normalized(value)
+        if converted is not None:
+            return converted
+        text = f"{self._is(value, path)}. Unsupported type: JSON would change or reject"
+        hint = TYPED_HINT if type_of(value) else REGISTER_HINT if self._conversion.typed else ""
+        raise TypeError(f"{text} {type(value)}{hint_for(value)}{hint}")
+
+    def _is(self, value: object, path: Path) -> str:
+        return f"{path_text(self._name, path)} is {safe_repr(value)}"
+
+
+def _has_surrogates(text: str) -> bool:
+    return not text.isascii() and SURROGATE.search(text) is not None
+
+
+def _normalized(value: object) -> Any:
+    """Convert one level of a value as Django's `normalize_json()` does; None if it refuses."""
+    match value:
+        case Mapping():
+            return dict(value.items())
+        case bytes():
+            try:
+                return value.decode()
+            except UnicodeDecodeError:
+                return None
+        case str() | int() | float():
+            return _base_value(value)
+        case Sequence():
+            return list(value)
+    return None
+
+
+def _base_value(value: str | float) -> Any:
+    """Return an instance of a subclass, such as a member of TextChoices, as its base type."""
+    if isinstance(value, str):
+        return value.__getnewargs__()[0]  # str() of an enum can be the member's name
+    return next(base(value) for base in (bool, int, float) if isinstance(value, base))
+
+
+def _key_text(document: Any) -> str:
+    plain = plain_value(document)
+    return plain if isinstance(plain, str) else json.dumps(plain)
+
+
+def decoded(document: Any, *, load_models: bool = True) -> Any:
+    """Return the value of a document. Raises UnknownType or InstanceDoesNotExist.
+
+    Without `load_models`, there is no query, and model instances have only their key.
+    """
+    if not has_notes(document):
+        return document
+    root = [deepcopy(plain_value(document))]
+    for path, name, detail in document[TYPES]:
+        *steps, step = [0, *path]
+        parent: Any = reduce(getitem, steps, root)
+        parent[step] = _restored(parent[step], name, detail, load_models=load_models)
+    return root[0]
+
+
+def _restored(plain: Any, name: str, detail: Any, *, load_models: bool) -> Any:
+    if name == KEYS:
+        keys = {text: decoded(key, load_models=load_models) for text, key in detail.items()}
+        return {keys.get(text, text): item for text, item in plain.items()}
+    kind = type_named(name)
+    if kind is MODEL and not load_models:
+        return deferred_instance(plain, detail)
+    return kind.decode(plain) if detail is None else kind.decode(plain, detail)
+
+
+class StoredValue:
+    """A document with notes, which is decoded once, when its value is first needed."""
+
+    def __init__(self, document: Any) -> None:
+        self._document = document
+
+    @cached_property
+    def value(self) -> Any:
+        """The value, with its model instances loaded."""
+        return decoded(self._document)
