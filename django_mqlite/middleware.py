@@ -1,18 +1,91 @@
-"""Middleware that lets reading requests run concurrently under ATOMIC_REQUESTS on SQLite."""
+"""The middleware that the package ships, for two different settings.
+
+- LocaleMiddleware wraps tasks and handlers, and belongs in MQLITE['MIDDLEWARE'].
+- DeferredReadsMiddleware wraps HTTP requests, and belongs in Django's MIDDLEWARE.
+"""
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import datetime, tzinfo
+from functools import cache
 from typing import TYPE_CHECKING, Any
+from zoneinfo import ZoneInfo, available_timezones
 
+from django.conf import settings
 from django.db import OperationalError, connections
 from django.http import HttpRequest, HttpResponse
+from django.utils import timezone, translation
 
 from .transactions.django_internals import on_commit_first
 
 if TYPE_CHECKING:
+    from .models import Message
     from .sqlite3.base import DatabaseWrapper
+    from .types import NewMessage
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
+
+
+class LocaleMiddleware:
+    """Run tasks and handlers in the language and time zone that were active at enqueue.
+
+    List it in MQLITE["MIDDLEWARE"]. It stores the properties `language` and `time_zone`. The
+    language is matched against LANGUAGES, as for a request. If a property is missing or its value
+    is unknown, the worker's language or time zone applies.
+    """
+
+    async_safe = True
+
+    def on_enqueue(self, message: "NewMessage") -> dict[str, str]:
+        """Return the active language, if there is one, and the current time zone."""
+        properties = {"time_zone": _name_of(timezone.get_current_timezone())}
+        if language := translation.get_language():
+            properties["language"] = language
+        return properties
+
+    @contextmanager
+    def around_delivery(self, message: "Message") -> Iterator[None]:
+        """Activate the stored language and time zone."""
+        properties = message.properties or {}
+        with ExitStack() as stack:
+            if language := _supported_language(properties.get("language")):
+                stack.enter_context(translation.override(language))
+            if zone := _time_zone(properties.get("time_zone")):
+                stack.enter_context(timezone.override(zone))
+            yield
+
+
+def _supported_language(code: object) -> str | None:
+    """Return a language of the settings: Django never frees the catalog of an activated one."""
+    if not isinstance(code, str):
+        return None
+    code = code.lower()
+    if code == settings.LANGUAGE_CODE.lower() or code in dict(settings.LANGUAGES):
+        return code
+    try:
+        return translation.get_supported_language_variant(code)
+    except LookupError:
+        return None
+
+
+def _name_of(zone: tzinfo) -> str:
+    """Return the zone's key, such as "Europe/Berlin", or a fixed offset, such as "+0530"."""
+    if isinstance(zone, ZoneInfo) or zone.utcoffset(None) is None:
+        return str(zone)
+    return datetime(2000, 1, 1, tzinfo=zone).strftime("%z")
+
+
+def _time_zone(name: object) -> tzinfo | None:
+    if not isinstance(name, str):
+        return None
+    if name in _zone_keys():  # ZoneInfo() would use any other text as a path
+        return ZoneInfo(name)
+    with suppress(ValueError):
+        return datetime.strptime(name, "%z").tzinfo
+    return None
+
+
+_zone_keys = cache(available_timezones)
 
 
 class DeferredReadsMiddleware:

@@ -14,6 +14,7 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import MqliteError
+from ..handlers.middleware import without_middleware
 from ..message import is_json, is_text
 from ..models import DeadLetter, Message, Subscription
 from ..transactions import write_transaction
@@ -241,11 +242,12 @@ def _enqueued(model_admin: BaseAdmin, request: HttpRequest, form: EnqueueForm) -
     """
     kind, _colon, name = form.cleaned_data["target"].partition(":")
     options, data = dict(form.options), form.cleaned_data["data"]
-    with write_transaction(Message.objects.database):
+    manager = without_middleware(Message.objects)
+    with write_transaction(manager.database):
         stored = (
-            Message.objects.publish(name, data, **options)
+            manager.publish(name, data, **options)
             if kind == "topic"
-            else [Message.objects.enqueue(name, data, **options)]
+            else [manager.enqueue(name, data, **options)]
         )
         if model_admin.hides_rows(request) and not all(
             model_admin.get_object(request, str(message.pk)) for message in stored

@@ -9,6 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict, TopicNotFound
+from ..handlers.middleware import with_middleware_properties
 from ..message import Draft, MessageOptions, new_message
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
@@ -157,6 +158,9 @@ def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
 class EnqueueVerbs(Verbs[MessageT]):
     """Enqueue and publish messages."""
 
+    runs_middleware = True
+    """False in the copy that without_middleware() returns."""
+
     @verb(sends=True)
     def enqueue(self, queue: str, data: Any, **options: Unpack[MessageOptions]) -> MessageT:
         """Store a message in `queue`, in the caller's transaction if there is one.
@@ -174,7 +178,8 @@ class EnqueueVerbs(Verbs[MessageT]):
         Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, DuplicateConflict, or
         a ValueError or TypeError that names the argument, each before anything is written.
         """
-        return self._store_one(_new_message(queue, data, options, current_trace()))
+        new = _new_message(queue, data, options, current_trace(), self.runs_middleware)
+        return self._store_one(new)
 
     aenqueue = async_twin(enqueue)
 
@@ -202,7 +207,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         result contains a DuplicateConflict in its place. Raises the errors of enqueue().
         """
         queue = checked_text(queue, "queue")
-        new_messages = new_messages_of(queue, items, common)
+        new_messages = new_messages_of(queue, items, common, middleware=self.runs_middleware)
         stored = self._store_many(queue, new_messages)
         ring_after_commit(self.connection)
         using = self.database
@@ -224,7 +229,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         topic = checked_text(topic, "topic")
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
-        message = _new_message(topic, data, options, current_trace())
+        message = _new_message(topic, data, options, current_trace(), self.runs_middleware)
         (copies,) = self._store_copies(topic, [message], Publication([message]), _store)
         ring_after_commit(self.connection)
         return [self._instance(self.database, new, result) for new, result in copies]
@@ -243,7 +248,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         a DuplicateConflict in its place. Raises the errors of publish().
         """
         topic = checked_text(topic, "topic")
-        messages = new_messages_of(topic, items, common)
+        messages = new_messages_of(topic, items, common, middleware=self.runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
         copies = self._store_copies(topic, messages, publication, _store_copy)
         ring_after_commit(self.connection)
@@ -302,31 +307,36 @@ class EnqueueVerbs(Verbs[MessageT]):
         return from_stored(self.model, using, new, stored)
 
 
-def new_messages_of(queue: str, items: Iterable[Any], common: MessageOptions) -> list[NewMessage]:
+def new_messages_of(
+    queue: str, items: Iterable[Any], common: MessageOptions, *, middleware: bool = False
+) -> list[NewMessage]:
     """Validate the items of enqueue_many() or publish_many(); return their messages."""
     if isinstance(items, str | bytes | Mapping) or not isinstance(items, Iterable):
         raise TypeError(f"items must be a sequence of messages, not {safe_repr(items)}")
     trace = current_trace()
     return [
-        _new_message(queue, item.data, {**common, **item.options}, trace)
+        _new_message(queue, item.data, {**common, **item.options}, trace, middleware)
         if isinstance(item, Draft)
-        else _new_message(queue, item, common, trace)
+        else _new_message(queue, item, common, trace, middleware)
         for item in items
     ]
 
 
 def _new_message(
-    queue: str, data: Any, options: MessageOptions, trace: Mapping[str, str]
+    queue: str, data: Any, options: MessageOptions, trace: Mapping[str, str], middleware: bool
 ) -> NewMessage:
-    if type(data) is NewMessage:  # a task, which its backend has validated
-        return with_trace(data, trace) if trace else data
-    for name in options:
-        if name not in OPTIONS:
-            raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
     settings = get_settings()
-    message = new_message(
-        queue, data, max_body_bytes=settings.max_body_bytes, encoder=settings.encoder, **options
-    )
+    if type(data) is NewMessage:  # a task, which its backend has validated
+        message = data
+    else:
+        for name in options:
+            if name not in OPTIONS:
+                raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
+        message = new_message(
+            queue, data, max_body_bytes=settings.max_body_bytes, encoder=settings.encoder, **options
+        )
+    if settings.middleware and middleware:
+        message = with_middleware_properties(message)
     return with_trace(message, trace) if trace else message
 
 

@@ -1,4 +1,4 @@
-"""Call a handler: a function or a coroutine, and an atomic one in its transaction."""
+"""Call a handler: a function or a coroutine, inside the middleware and any transaction."""
 
 import inspect
 from collections.abc import Awaitable
@@ -8,6 +8,7 @@ from typing import cast
 from asgiref.sync import async_to_sync
 from django.db import transaction
 
+from ..conf import get_settings
 from ..exceptions import LockLost
 from ..handlers import Handler, check_has_run
 from ..models import Message
@@ -15,6 +16,7 @@ from ..transactions import write_transaction
 from ..types import HandlerResult, Outcome, State
 from .delivery_result import COMPLETION, DeliveryResult, delivery_result, failed
 from .forks import ForkGuard, end_forked_children
+from .middleware import await_in_middleware, call_in_middleware
 
 # The frames of these two functions are in the traceback of the error, so their locals must not
 # refer to it: such a cycle would keep all objects in the handler's frames alive.
@@ -31,11 +33,19 @@ def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
 async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     """Await a coroutine handler; an exception becomes the error of the result."""
     try:
-        returned = await ForkGuard(_call_async(handler, message))
-        check_has_run(returned)
+        if get_settings().middleware:
+            returned = await await_in_middleware(message, partial(_run_async, handler, message))
+        else:
+            returned = await _run_async(handler, message)
         return delivery_result(message, returned)
     except BaseException as error:  # noqa: BLE001 - see handle()
         return failed(handler, message, error)
+
+
+async def _run_async(handler: Handler, message: Message) -> object:
+    returned = await ForkGuard(_call_async(handler, message))
+    check_has_run(returned)
+    return returned
 
 
 async def _call_async(handler: Handler, message: Message) -> object:
@@ -44,6 +54,9 @@ async def _call_async(handler: Handler, message: Message) -> object:
 
 def run_handler(handler: Handler, message: Message, using: str) -> object:
     """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
+    if get_settings().middleware:
+        run = partial(_run_atomic, using=using) if handler.atomic else call
+        return call_in_middleware(message, partial(run, handler, message))
     if handler.atomic:
         return _run_atomic(handler, message, using)
     return call(handler, message)

@@ -1,0 +1,128 @@
+"""Load the classes of MQLITE['MIDDLEWARE'], and add their properties to new messages.
+
+A middleware has one or both of these methods:
+
+- `on_enqueue(message)` gets a NewMessage, and returns the properties to add, or None.
+- `around_delivery(message)` gets the claimed Message, and returns a context manager. See
+  worker/middleware.py.
+
+Each class is instantiated once per process, and all threads share the instance.
+"""
+
+import inspect
+import json
+from collections.abc import Mapping
+from copy import copy
+from functools import cache
+from typing import Any, TypeVar
+
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
+
+from ..conf import get_settings
+from ..message import MAX_PROPERTIES, ORIGIN, encode_json
+from ..types import NewMessage
+from ..utils.error_text import text_of
+from ..utils.foreign_code import safe_repr
+from . import is_generator_function
+
+ManagerT = TypeVar("ManagerT")
+
+HOOKS = ("on_enqueue", "around_delivery")
+
+RESERVED_PROPERTIES = frozenset((
+    ORIGIN, "backend", "options", "run_after", "timeout_ms", "schedule", "scheduled_for",
+    "imported_from",
+))  # fmt: skip
+"""The properties that the tasks backend, the broker, schedules and imports write."""
+
+
+def middleware_with(hook: str) -> list[Any]:
+    """Return the middleware that have this method, in order. Raises ImproperlyConfigured."""
+    configured = map(load_middleware, get_settings().middleware)
+    return [middleware for middleware in configured if hasattr(middleware, hook)]
+
+
+@cache
+def load_middleware(path: str) -> object:
+    """Return the instance of the class at `path`. Raises ImproperlyConfigured."""
+    where = f"{path!r} in MQLITE['MIDDLEWARE']"
+    try:
+        kind = import_string(path)
+    except Exception as error:  # a module may raise anything when it is imported
+        raise ImproperlyConfigured(f"{where} cannot be imported: {text_of(error)}") from error
+    if mistake := _mistake_in(kind):
+        raise ImproperlyConfigured(f"{where} {mistake}.")
+    try:
+        return kind()
+    except Exception as error:
+        raise ImproperlyConfigured(
+            f"{where} cannot be instantiated without arguments: {text_of(error)}"
+        ) from error
+
+
+def _mistake_in(kind: object) -> str | None:
+    if not isinstance(kind, type):
+        return "is not a class"
+    hooks = {name: getattr(kind, name) for name in HOOKS if hasattr(kind, name)}
+    if not hooks:
+        return "has neither on_enqueue() nor around_delivery()"
+    for name, hook in hooks.items():
+        function = inspect.unwrap(hook)
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+            return f"has an async {name}(): define it with `def`, which also serves coroutines"
+    if is_generator_function(hooks.get("around_delivery")):
+        return "has a yield in around_delivery(): decorate it with @contextlib.contextmanager"
+    return None
+
+
+def path_of(middleware: object) -> str:
+    """Return the dotted path of the middleware's class, for errors."""
+    kind = type(middleware)
+    return f"{kind.__module__}.{kind.__qualname__}"
+
+
+def with_middleware_properties(message: NewMessage) -> NewMessage:
+    """Return the message with the properties of each on_enqueue(); existing ones are kept.
+
+    Call it once per message, outside the package's own transactions. Raises the errors of the
+    middleware, and TypeError or ValueError for what it returns.
+    """
+    for middleware in middleware_with("on_enqueue"):
+        if (added := middleware.on_enqueue(message)) is not None:
+            message = _with_properties(message, added, f"{path_of(middleware)}.on_enqueue()")
+    return message
+
+
+def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessage:
+    if not isinstance(added, Mapping):
+        raise TypeError(f"{hook} must return a dict of properties or None, not {safe_repr(added)}")
+    for name, value in added.items():
+        if not (isinstance(name, str) and isinstance(value, str)):
+            raise TypeError(
+                f"{hook} must return properties that map str to str, not {safe_repr(name)} to "
+                f"{safe_repr(value)}"
+            )
+        if name in RESERVED_PROPERTIES:
+            raise ValueError(f"{hook} returned the reserved property {name!r}: use another name.")
+    if not added:
+        return message
+    properties = {**added, **json.loads(message.properties or "{}")}
+    encoded = encode_json(properties, f"the result of {hook}")
+    if (size := len(encoded.encode())) > MAX_PROPERTIES:
+        raise ValueError(
+            f"With those of {hook}, the properties take {size:,} bytes as JSON; at most "
+            f"{MAX_PROPERTIES:,} are allowed. Store large values elsewhere and return a reference."
+        )
+    return message._replace(properties=encoded)
+
+
+def without_middleware(manager: ManagerT) -> ManagerT:
+    """Return a copy of a manager of messages that does not call on_enqueue().
+
+    Schedules, the broker and the admin use it. They enqueue in a transaction of their own, and
+    their context, such as the active language, is not that of the message.
+    """
+    plain: Any = copy(manager)
+    plain.runs_middleware = False
+    return plain  # type: ignore[no-any-return]
