@@ -82,9 +82,8 @@ def announce_waiting(using: str) -> None:
 def open_results_doorbell(using: str) -> Doorbell | None:
     """Return a doorbell as open_doorbell() does, which also rings when a task ends."""
     connection = connections[using]
-    doorbell: Doorbell | None = _BY_VENDOR[connection.vendor].open_doorbell(
-        connection, results=True
-    )
+    vendor = _BY_VENDOR[connection.vendor]
+    doorbell: Doorbell | None = vendor.open_doorbell(connection, results=True)
     return doorbell
 
 
