@@ -143,7 +143,19 @@ class ScheduleNotFound(MqliteError):
         self.name = name
         super().__init__(
             f"There is no schedule {name!r}.{suggestion_sentence(name, known)} Declare it in "
-            "MQLITE['SCHEDULES'] or with @periodic."
+            "MQLITE['SCHEDULES'] or with @periodic, or call Schedule.objects.create_schedule()."
+        )
+
+
+class ScheduleExists(MqliteError):
+    """The name belongs to another schedule, which is declared or was created at run time."""
+
+    def __init__(self, name: str, is_declared: bool = False) -> None:
+        self.name = name
+        super().__init__(
+            f"Schedule {name!r} is declared in the project's code: choose another name."
+            if is_declared
+            else f"There is a schedule {name!r} already: change it, or choose another name."
         )
 
 

@@ -537,7 +537,7 @@ class Schedule(MetaEntry):
         ]
 
     def __str__(self) -> str:
-        return self.key.removeprefix("schedule:")
+        return self.key.rpartition(":")[2]
 
 
 class Task(MetaEntry):

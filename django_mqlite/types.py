@@ -1,7 +1,7 @@
 """Value types that cross layers: states, leases, outcomes, configuration and statistics."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 from hashlib import sha256
@@ -233,6 +233,7 @@ class WorkerRecord:
     `process_started_at`: seconds, as the system counts them; with the pid, it identifies a process.
     `reaps`: it also runs the reaper. A worker without queues runs nothing else.
     `supervisor_pid`: the process that supervises it under `--processes`; otherwise 0.
+    `queue_slots`: how many of the `slots` belong to single queues; the other queues share the rest.
     """
 
     worker: str
@@ -248,6 +249,7 @@ class WorkerRecord:
     seen_at: int = 0
     reaps: bool = True
     supervisor_pid: int = 0
+    queue_slots: Mapping[str, int] = field(default_factory=dict, hash=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -289,7 +291,7 @@ class ScheduleStatus:
     """A recurring schedule at a glance. Times are aware datetimes; None means not known or never.
 
     `last_message` is the sequence number of the last message, and `last_outcome` explains what
-    became of it.
+    became of it. `options` are those of a schedule created at run time; None for a declared one.
     """
 
     name: str
@@ -301,6 +303,7 @@ class ScheduleStatus:
     last_message: int | None
     last_outcome: Explanation | None
     explanation: Explanation
+    options: Mapping[str, Any] | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

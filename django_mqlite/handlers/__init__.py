@@ -226,6 +226,9 @@ class MessageKind:
 
 _kinds: dict[str, MessageKind] = {}
 
+kind_content_types = _kinds.keys()
+"""A live view of the content types of the registered kinds. Their subject names a task."""
+
 
 def register_kind(kind: MessageKind) -> None:
     """Register the kind for messages of its content type."""

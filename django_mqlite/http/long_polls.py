@@ -14,10 +14,10 @@ from threading import Lock, Thread
 
 from django.db import Error, connections
 
+from ..doorbell.wakeup import Wakeup
 from ..models import Message
 from ..transactions import close_broken_connection, service_connection
 from ..worker.database_errors import FIRST_RETRY_DELAY
-from ..worker.wakeup import Wakeup
 
 RECHECK_INTERVAL = 1.0
 """Seconds until queues are read without a commit, because a rate limit ends with time."""

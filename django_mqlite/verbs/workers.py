@@ -79,6 +79,7 @@ FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("host", "boot_id"), str),
     **dict.fromkeys(("pid_namespace", "pid", "slots", "in_flight", "started_at", "reaps"), int),
     "supervisor_pid": int,
+    "queue_slots": dict,
     "process_started_at": int | float,
 }
 RECORD_FIELDS = {field.name for field in fields(WorkerRecord)} - {"worker", "seen_at"}
@@ -100,8 +101,10 @@ def _parse_record(worker: str, text: str, seen_at: int) -> WorkerRecord | None:
 
 
 def _has_valid_types(record: WorkerRecord) -> bool:
-    return all(isinstance(queue, str) for queue in record.queues) and all(
-        isinstance(getattr(record, name), kind) for name, kind in FIELD_TYPES.items()
+    return (
+        all(isinstance(queue, str) for queue in record.queues)
+        and all(isinstance(getattr(record, name), kind) for name, kind in FIELD_TYPES.items())
+        and all(isinstance(slots, int) for slots in record.queue_slots.values())
     )
 
 

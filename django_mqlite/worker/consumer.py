@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 
 from django.db import Error
 
+from ..doorbell.wakeup import Wakeup
 from ..exceptions import QueueNotFound
 from ..models import Message
 from ..utils.foreign_code import get_logger
@@ -20,7 +21,6 @@ from .reaper import MAX_POLL_INTERVAL, Reaper
 from .registry import WorkerEntry
 from .shutdown import Shutdown
 from .sweep_timer import SweepTimer
-from .wakeup import Wakeup
 from .watchdogs import Memory
 
 logger = get_logger("django_mqlite.worker")

@@ -16,6 +16,7 @@ from ..transactions import is_lock_conflict, is_refusal, short_lock_waits
 from ..types import Abandonment, Completion, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails
 from ..utils.foreign_code import get_logger
+from ..verbs.claim import Shares
 from ..verbs.settle import POSTPONED_LEASE_MS, Settlement
 from ..verbs.sweeps import interrupt
 from .database_errors import concerns_some_rows, summary
@@ -66,7 +67,12 @@ class PendingSettles:
                 _log_failed_after_settle(finished.message, finished.error)
 
     def write(
-        self, queues: Sequence[str] = (), *, limit: int = 0, at_least_ms: int = 0
+        self,
+        queues: Sequence[str] = (),
+        *,
+        limit: int = 0,
+        at_least_ms: int = 0,
+        shares: Shares | None = None,
     ) -> list[Message]:
         """Write the ready settlements and claim in one transaction; return the claimed messages."""
         try:
@@ -77,6 +83,7 @@ class PendingSettles:
                     limit=limit,
                     worker=self._options.name,
                     at_least_ms=at_least_ms,
+                    shares=shares,
                 )
         except (Error, MessageReferenced) as error:
             if not (self.ready and concerns_some_rows(error)):

@@ -10,6 +10,7 @@ from functools import partial
 
 from django.db import Error
 
+from ..doorbell.wakeup import Wakeup
 from ..handlers import Handler
 from ..models import Message, Queue
 from ..transactions import service_connection
@@ -30,7 +31,6 @@ from .shutdown import Shutdown
 from .sqlite_cursors import tracked_cursors
 from .subprocesses import children_of, kill, mark_subprocesses, marked_by, with_descendants
 from .timeouts import Timeouts
-from .wakeup import Wakeup
 from .watchdogs import watched
 
 logger = get_logger("django_mqlite.worker")

@@ -80,6 +80,7 @@ class WorkerEntry:
                 process_started_at=self._process.started_at,
                 queues=self._options.queues,
                 slots=self._options.threads,
+                queue_slots=self._options.queue_threads,
                 in_flight=in_flight,
                 started_at=self._started_at,
                 reaps=self._options.reaper,

@@ -13,8 +13,8 @@ import httpx
 import pytest
 
 from django_mqlite.doorbell.postgresql import FAST_POLL, SLOW_POLL
+from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message
-from django_mqlite.worker.wakeup import Wakeup
 from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening
 from tests.http.serving import Client, free_port, lease_of, start_server

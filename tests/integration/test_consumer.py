@@ -11,6 +11,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject, Retry
 from django_mqlite.doorbell.sqlite import SLOW_POLL
+from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
@@ -25,7 +26,6 @@ from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.registry import release_all
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
-from django_mqlite.worker.wakeup import Wakeup
 from tests.support.statements import writes_of
 from tests.support.transactions import connect_driver, lock_tables
 from tests.support.verbs import reap, row_of, state_of

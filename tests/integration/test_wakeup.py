@@ -13,8 +13,8 @@ from django_mqlite import enqueue
 from django_mqlite.doorbell import sqlite as doorbell_module
 from django_mqlite.doorbell.postgresql import CHANNEL
 from django_mqlite.doorbell.sqlite import FAST_POLL, SLOW_POLL, doorbell_path
+from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message, Queue
-from django_mqlite.worker.wakeup import Wakeup
 from tests.settings import ENGINE
 from tests.support.transactions import another_connection
 from tests.support.verbs import claim_one, enqueue_and_claim

@@ -64,7 +64,7 @@ def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
     assert loader.detect_conflicts() == {}
-    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0003_exact_locks")]
+    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0004_task_permissions")]
 
 
 @COMMITTED
@@ -171,7 +171,7 @@ def test_flush_keeps_only_the_declared_queues(settings):
 def test_permissions_of_the_admin_exist():
     expected = {"redrive_message", "purge_message", "release_message", "pause_queue"}
 
-    assert expected <= permissions()
+    assert expected | {"view_task", "run_task"} <= permissions()
 
 
 @COMMITTED

@@ -90,7 +90,7 @@ def test_wrapper_keeps_queries_in_queries_log(wrapper):
     assert wrapper.queries == []
 
 
-# testing/connections.py
+# worker/inline_connections.py
 
 
 @pytest.mark.parametrize(

@@ -67,6 +67,7 @@ SAMPLES = [
     exceptions.QueueNotDeletable("jobs", "it has work"),
     exceptions.TopicNotFound("orders", ["order"]),
     exceptions.ScheduleNotFound("nightly", ["nightly-report"]),
+    exceptions.ScheduleExists("nightly"),
     exceptions.AccessKeyExists("shop"),
     exceptions.AccessKeyNotFound("shp", ["shop"]),
     exceptions.LockLost("jobs", 17, "complete"),

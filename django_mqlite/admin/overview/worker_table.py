@@ -5,6 +5,7 @@ from typing import Any
 from django.utils.translation import gettext
 
 from ...formatting import format_duration
+from ...formatting.workers import queue_labels
 from ...types import State, WorkerRecord
 from ..charts import grouped
 from ..formatting import printable
@@ -16,7 +17,8 @@ SHOWN_QUEUES = 4
 
 def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[str, Any]:
     """Return the row of a worker."""
-    names = [printable(queue) for queue in worker.queues[:SHOWN_QUEUES]]
+    labels = queue_labels(worker.queues[:SHOWN_QUEUES], worker.queue_slots)
+    names = [printable(label) for label in labels]
     more = len(worker.queues) - len(names)
     if more:
         names.append(gettext("%(count)s more") % {"count": grouped(more)})

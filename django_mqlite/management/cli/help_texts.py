@@ -27,7 +27,7 @@ DETAILS = {
     "stats": """
         Blocked messages wait behind the head of their group, and retrying messages are scheduled
         after a failure. `busy` counts the occupied slots of the queue's workers, including those
-        that handle other queues. `wait` is the median time that a due message waited to be claimed,
+        shared with other queues. `wait` is the median time that a due message waited to be claimed,
         and `run` the median duration of a delivery; both are accurate to about 9%.
 
         Workers record the last hour's figures every 15 s. The figures omit messages that were
