@@ -203,9 +203,9 @@ def decoded(document: Any, *, load_models: bool = True) -> Any:
         return document
     root = [deepcopy(plain_value(document))]
     for path, name, detail in document[TYPES]:
-        *steps, step = [0, *path]
-        parent: Any = reduce(getitem, steps, root)
-        parent[step] = _restored(parent[step], name, detail, load_models=load_models)
+        steps = [0, *path]
+        parent: Any = reduce(getitem, steps[:-1], root)
+        parent[steps[-1]] = _restored(parent[steps[-1]], name, detail, load_models=load_models)
     return root[0]
 
 

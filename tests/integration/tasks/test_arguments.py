@@ -1,17 +1,20 @@
-"""Arguments: stored without loss, or refused at enqueue() with an error that names one."""
+"""Arguments: converted as by Django's backends, or refused with an error that names one."""
 
 import datetime as dt
 import enum
 import json
 import math
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque, namedtuple
 from decimal import Decimal
+from types import MappingProxyType
 from uuid import UUID
 
 import pytest
 from django.contrib.auth.models import Group
+from django.core.files.storage import default_storage
 from django.db import models
 from django.http import QueryDict
+from django.utils.functional import SimpleLazyObject
 from django.utils.safestring import mark_safe
 from django.utils.translation import gettext_lazy
 from hypothesis import given
@@ -19,14 +22,20 @@ from hypothesis import strategies as st
 
 from django_mqlite import MessageTooLarge
 from django_mqlite.models import Message
-from django_mqlite.task_backend.codec import MAX_DEPTH, encoded_call
-from django_mqlite.task_backend.compat import task_backends
+from django_mqlite.task_backend.codec import encoded_call
+from django_mqlite.task_backend.compat import normalize_json, task_backends
+from django_mqlite.task_backend.values import MAX_DEPTH, Conversion, decoded
 
 from . import calls
 
 pytestmark = pytest.mark.django_db
 
 BACKEND = task_backends["default"]
+
+
+@pytest.fixture
+def strict(set_tasks):
+    set_tasks(OPTIONS={"STRICT_ARGUMENTS": True})
 
 
 class Colour(enum.Enum):
@@ -112,6 +121,64 @@ def test_json_value_reaches_the_task_unchanged(tasks_queue, finish, name):
     assert (stored.args, stored.kwargs) == ([value], {"key": value})
 
 
+CONVERTED = {
+    "tuple": ((1, (2,)), [1, [2]]),
+    "named tuple": (namedtuple("Point", "x y")(1, 2), [1, 2]),
+    "storage": (default_storage.deconstruct(), [default_storage.deconstruct()[0], [], {}]),
+    "sequences": ([range(2), deque("a"), bytearray(b"a")], [[0, 1], ["a"], [97]]),
+    "bytes": ("é".encode(), "é"),
+    "mappings": ([OrderedDict(a=1), MappingProxyType({"b": ()})], [{"a": 1}, {"b": []}]),
+    "query": (QueryDict("a=1&a=2"), {"a": "2"}),
+    "choices": ({Status.PAID: Level.HIGH, b"k": Status.PAID}, {"paid": 1, "k": "paid"}),
+    "lazy object": (SimpleLazyObject(lambda: "text"), "text"),
+    "keys": ({1: "a", "1": "b", None: (), 1.5: 0}, {1: "a", "1": "b", None: [], 1.5: 0}),
+    "not finite": ([math.nan, -math.inf], [math.nan, -math.inf]),
+    "infinity": (math.inf, math.inf),
+    "file name": ({"\udcff": "é\\u\udcff"}, {"\udcff": "é\\u\udcff"}),
+}
+
+
+@pytest.mark.parametrize("name", CONVERTED)
+def test_argument_and_result_are_converted_as_by_django(tasks_queue, finish, name):
+    value, expected = CONVERTED[name]
+
+    finish(calls.note, value, key=value)
+    result = finish(calls.echo, value)
+
+    assert normalize_json(value) == expected or name == "not finite"
+    assert repr(calls.seen) == repr([((expected,), {"key": expected})])
+    assert repr([result.args, result.return_value]) == repr([[expected], expected])
+
+
+def test_converted_arguments_are_stored_as_earlier_releases_read_them(tasks_queue, message_of):
+    result = calls.note.enqueue((1, b"a"), key=Status.PAID)
+
+    assert message_of(result).data == {"args": [[1, "a"]], "kwargs": {"key": "paid"}}
+
+
+@pytest.mark.parametrize(
+    "value",
+    [*(UNSUPPORTED[name][0] for name in ("date", "UUID", "model", "set", "enum")), b"\xff"],
+    ids=repr,
+)
+def test_error_for_a_typed_value_names_the_option(tasks_queue, value):
+    with pytest.raises(TypeError, match=r"^args\[0\]\[0\] is .*, or set TYPED_ARGUMENTS to True"):
+        calls.note.enqueue((value,))
+
+
+@pytest.mark.parametrize("name", ["digits", "deep", "endless"])
+def test_limits_apply_without_strictness(tasks_queue, name):
+    value, reason = BAD_VALUES[name]
+
+    with pytest.raises(ValueError, match=rf"^argument 'when'.* {reason}"):
+        calls.note.enqueue(1, when=value)
+
+
+def test_key_that_would_become_a_list_is_refused(tasks_queue):
+    with pytest.raises(TypeError, match=r"^args\[0\] has the key \(1, 2\), which would become a"):
+        calls.note.enqueue({(1, 2): 1})
+
+
 def test_rendered_template_reaches_the_task_as_plain_str(tasks_queue, finish):
     finish(calls.note, mark_safe("<b>"))
 
@@ -121,7 +188,9 @@ def test_rendered_template_reaches_the_task_as_plain_str(tasks_queue, finish):
 
 @pytest.mark.parametrize("name", UNSUPPORTED)
 @pytest.mark.parametrize("inside", [False, True])
-def test_unsupported_value_is_refused_with_its_place_and_a_hint(tasks_queue, name, inside):
+def test_strict_backend_refuses_a_value_with_its_place_and_a_hint(
+    tasks_queue, strict, name, inside
+):
     value, hint = UNSUPPORTED[name]
     value, place = ({"a": [0, value]}, r"\['a'\]\[1\]") if inside else (value, "")
 
@@ -134,7 +203,7 @@ def test_unsupported_value_is_refused_with_its_place_and_a_hint(tasks_queue, nam
 
 
 @pytest.mark.parametrize("name", BAD_VALUES)
-def test_value_that_json_lacks_is_refused_by_name(tasks_queue, name):
+def test_value_that_json_lacks_is_refused_by_name(tasks_queue, strict, name):
     value, reason = BAD_VALUES[name]
 
     with pytest.raises(ValueError, match=rf"^argument 'when'.* {reason}"):
@@ -144,7 +213,7 @@ def test_value_that_json_lacks_is_refused_by_name(tasks_queue, name):
 
 
 @pytest.mark.parametrize("key", [1, None, True, 1.5, (1, 2), Status.PAID], ids=repr)
-def test_key_that_is_not_a_str_is_refused_with_its_place(tasks_queue, key):
+def test_key_that_is_not_a_str_is_refused_with_its_place(tasks_queue, strict, key):
     with pytest.raises(TypeError, match=r"^args\[0\]\['a'\] has the key .*not a str"):
         calls.note.enqueue({"a": {key: 1}})
 
@@ -206,8 +275,9 @@ ANYTHING = st.recursive(
 )
 
 
-def encoded(value):
-    return encoded_call(calls.note.func, [value], {}, takes_context=False, max_bytes=2**20)
+def encoded(value, *, strict=True):
+    conversion = Conversion(strict=strict)
+    return encoded_call(calls.note, [value], {}, conversion=conversion, max_bytes=2**20)
 
 
 @given(JSON)
@@ -223,6 +293,18 @@ def test_any_value_is_encoded_without_loss_or_refused_by_name(value):
         assert "args[0]" in str(error)  # noqa: PT017 - both outcomes are right
     else:
         assert json.loads(body) == {"args": [value], "kwargs": {}}
+
+
+@given(ANYTHING)
+def test_any_value_is_converted_or_refused_as_by_django(value):
+    try:
+        expected = normalize_json(value)
+    except (TypeError, ValueError):
+        with pytest.raises(TypeError, match=r"^args\[0\]"):
+            encoded(value, strict=False)
+    else:
+        (stored,) = decoded(json.loads(encoded(value, strict=False)))["args"]
+        assert repr(stored) == repr(expected)  # NaN is not equal to itself
 
 
 @pytest.mark.rule("1.5")
