@@ -241,13 +241,14 @@ class UniqueKeyTaken(MqliteError):
 
 
 class TransactionRefused(MqliteError):
-    """claim() was called inside atomic(), where a rollback would undo a lease that is in use."""
+    """claim() or a result's wait() was called inside atomic(), where it cannot work."""
 
-    def __init__(self) -> None:
+    def __init__(self, text: str | None = None) -> None:
         super().__init__(
-            "claim() cannot run inside transaction.atomic(): a rollback would undo the lease while "
-            "its message is being handled. Claim first, then open the transaction; settling inside "
-            "it is fine."
+            text
+            or "claim() cannot run inside transaction.atomic(): a rollback would undo the lease "
+            "while its message is being handled. Claim first, then open the transaction; settling "
+            "inside it is fine."
         )
 
 

@@ -412,12 +412,14 @@ class Page:
     """A page of a list: ids in list order, and the position of the next page, None on the last.
 
     `searched` is the number of messages after which a search in contents stopped, or None if it
-    has filled the page or reached the end of the list.
+    has filled the page or reached the end of the list. `may_omit_tasks` is True if there are too
+    many different subjects to find tasks by their short name, except those of the task modules.
     """
 
     ids: tuple[int, ...]
     next: str | None
     searched: int | None = None
+    may_omit_tasks: bool = False
 
 
 def fingerprint(lock_token: str) -> str:

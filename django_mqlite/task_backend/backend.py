@@ -17,6 +17,7 @@ from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
 from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
+from ..handlers.middleware import without_middleware
 from ..message import TASK, encode_json, new_message
 from ..schedules import Schedule
 from ..timing import milliseconds
@@ -171,7 +172,7 @@ class MqliteBackend(BaseTaskBackend):
 
         def enqueue(using: str, properties: Mapping[str, str]) -> "Message":
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
-            manager = message_manager().db_manager(using)
+            manager = without_middleware(message_manager().db_manager(using))
             message = manager.enqueue(new.queue, new._replace(properties=merged))
             if not message.duplicate:
                 self.stored_results(manager, task, [message])  # sends task_enqueued

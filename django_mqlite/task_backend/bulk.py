@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 
+from ..conf import get_settings
+from ..handlers.middleware import with_middleware_properties, without_middleware
 from ..transactions import write_transaction
 from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
@@ -48,14 +50,17 @@ def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
     manager = message_manager()
     drafts: dict[str, dict[int, NewMessage]] = {}
     drafters: dict[int, Drafter] = {}
+    has_middleware = bool(get_settings().middleware)
     for index, call in enumerate(calls):
         task = call.task
         if id(task) not in drafters:
             drafters[id(task)] = _backend_of(call).drafter(task)
             check_dedup_window(manager, task)
         draft = drafters[id(task)](call.args, call.kwargs)
+        if has_middleware:  # before the transaction, which may be repeated
+            draft = with_middleware_properties(draft)
         drafts.setdefault(task.queue_name, {})[index] = draft
-    messages = _store(manager, drafts)
+    messages = _store(without_middleware(manager), drafts)
     return [
         _backend_of(call).stored_results(manager, call.task, [messages[index]])[0]
         for index, call in enumerate(calls)

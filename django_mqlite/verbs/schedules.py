@@ -13,6 +13,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from .. import timing
 from ..exceptions import ScheduleNotFound
 from ..handlers import prepare_task
+from ..handlers.middleware import without_middleware
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule, properties_of
 from ..store import for_connection
@@ -131,7 +132,7 @@ def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") 
         # Without an id of its own, a queue with a dedup_window would take it for a duplicate.
         "message_id": f"{schedule.name}@{properties['scheduled_for']}{id_suffix}",
     }
-    messages = get_model("Message").objects.db_manager(using)
+    messages = without_middleware(get_model("Message").objects.db_manager(using))
     return messages.enqueue(schedule.target, schedule.data, **options)
 
 

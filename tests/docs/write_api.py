@@ -107,6 +107,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "django_mqlite.verbs.keys.NewKey": "",
         "django_mqlite.conf.sqlite_options": "",
         "django_mqlite.routers.MqliteRouter": "",
+        "django_mqlite.middleware.LocaleMiddleware": "",
         "django_mqlite.logs.MessageFilter": "",
         "django_mqlite.sqlite3.sqlite_in_use": "",
         "django_mqlite.sqlite3.SQLiteInUse": "",

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 
+from ...handlers.middleware import without_middleware
 from ...managers import DeadLetterManager, MessageManager, QueueManager, SubscriptionManager
 from ...models import DeadLetter, Message, Queue, Subscription
 from ...verbs.routing import Publication
@@ -47,4 +48,4 @@ class Context:
 @cache
 def _message_manager(using: str) -> MessageManager[Message]:
     """Return the manager that nearly every request uses; Django would copy it at each call."""
-    return Message.objects.db_manager(using)
+    return without_middleware(Message.objects.db_manager(using))
