@@ -4,9 +4,10 @@ import datetime as dt
 import enum
 import json
 import math
-from collections import OrderedDict, defaultdict, deque, namedtuple
+from collections import OrderedDict, defaultdict, deque
 from decimal import Decimal
 from types import MappingProxyType
+from urllib.parse import urlsplit
 from uuid import UUID
 
 import pytest
@@ -123,7 +124,7 @@ def test_json_value_reaches_the_task_unchanged(tasks_queue, finish, name):
 
 CONVERTED = {
     "tuple": ((1, (2,)), [1, [2]]),
-    "named tuple": (namedtuple("Point", "x y")(1, 2), [1, 2]),
+    "named tuple": (urlsplit("//a/b"), ["", "a", "/b", "", ""]),
     "storage": (default_storage.deconstruct(), [default_storage.deconstruct()[0], [], {}]),
     "sequences": ([range(2), deque("a"), bytearray(b"a")], [[0, 1], ["a"], [97]]),
     "bytes": ("é".encode(), "é"),

@@ -57,7 +57,9 @@ def test_signals_of_the_package_are_sent_once(tasks_queue, run_all, commit, sent
     ],
     ids=["missing", "mismatch", "async mismatch", "priority", "queue", "option"],
 )
-def test_exception_matches_in_the_package_and_the_framework(tasks_queue, action, error):
+def test_exception_matches_in_the_package_and_the_framework(tasks_queue, set_tasks, action, error):
+    set_tasks(QUEUES=["default"])
+
     with pytest.raises(error) as raised:
         action()
 

@@ -370,11 +370,11 @@ def endless():
     [
         (complex(1, 2), "Unsupported type"),
         ("x" * 2**20, "over the limit of 1,048,576"),
-        ({"a": float("nan")}, "which JSON cannot represent"),
-        ({1: "one"}, "keys in JSON are strings"),
+        ({"a": {1}}, "or set TYPED_ARGUMENTS to True"),
+        ({(1, 2): "one"}, "which would become a list"),
         (endless(), "RecursionError"),
     ],
-    ids=["complex", "large", "nan", "keys", "endless"],
+    ids=["complex", "large", "set", "keys", "endless"],
 )
 def test_refused_return_value_fails_the_task_without_a_retry(
     tasks_queue, perform, value, reason, message_of

@@ -312,15 +312,15 @@ def test_registered_type_reaches_the_task_and_comes_back(finish):
     assert finish(calls.echo, prices).return_value == prices
 
 
-def test_call_waits_for_a_worker_that_knows_its_type(run_once, run_all, message_of):
+def test_call_waits_for_a_worker_that_knows_its_type(run_once, run_all, message_of, caplog):
     register_money()
     result = calls.note.enqueue(Money(Decimal(1), "EUR"))
     del value_types._by_name["project.money"]
 
     run_once()
-    result.refresh()
+    result = calls.note.get_result(result.id)
     assert (result.args, message_of(result).delivery_count) == ([["1", "EUR"]], 0)
-    assert "'money': call register_type()" in result.errors[-1].traceback
+    assert "'money': call register_type()" in caplog.text
 
     register_money()
     run_all()
@@ -364,24 +364,20 @@ def test_enum_that_a_worker_cannot_find_is_refused():
         ["model", ["this.Zen", None]],
     ],
 )
-def test_message_cannot_import_or_call_a_class(run_once, note):
-    message = enqueue_document(
-        {TYPES: [[["args", 0], *note]], "value": {"args": ["x"], "kwargs": {}}}
-    )
+def test_message_cannot_import_or_call_a_class(run_once, caplog, note):
+    enqueue_document({TYPES: [[["args", 0], *note]], "value": {"args": ["x"], "kwargs": {}}})
 
     run_once()
 
-    message.refresh_from_db()
-    assert message.errors[-1]["class"].endswith(".UnknownType")
+    assert "UnknownType: Cannot restore" in caplog.text
     assert ("this" in sys.modules, calls.seen) == (False, [])
 
 
-def test_message_from_outside_cannot_load_an_instance(run_once):
+def test_message_from_outside_cannot_load_an_instance(run_once, caplog):
     call = {"args": [Group.objects.create(name="staff").pk], "kwargs": {}}
     document = {TYPES: [[["args", 0], "model", ["auth.Group", None]]], "value": call}
-    message = enqueue_document(document, properties={ORIGIN: FROM_OUTSIDE})
+    enqueue_document(document, properties={ORIGIN: FROM_OUTSIDE})
 
     run_once()
 
-    message.refresh_from_db()
-    assert ("takes only plain JSON" in message.errors[-1]["message"], calls.seen) == (True, [])
+    assert ("takes only plain JSON" in caplog.text, calls.seen) == (True, [])
