@@ -540,11 +540,19 @@ class Schedule(MetaEntry):
         return self.key.rpartition(":")[2]
 
 
+class _TaskRows(models.Manager["Task"]):
+    def get_queryset(self) -> models.QuerySet["Task"]:
+        """Exclude the other rows of the table, such as those of the workers."""
+        return super().get_queryset().filter(key__startswith="task:")
+
+
 class Task(MetaEntry):
     """A task function in the admin: a proxy of MetaEntry, whose rows count its runs by queue.
 
     A key is "task:", the function's path, and in a stored row a space and the queue.
     """
+
+    objects: ClassVar[_TaskRows] = _TaskRows()
 
     class Meta:
         proxy = True

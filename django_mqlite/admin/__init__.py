@@ -12,7 +12,9 @@ A project restricts the admin by registering subclasses that override these meth
   check `has_delete_permission(request, obj)` instead.
 - `has_change_permission(request, obj)` of queues and subscriptions guards their forms.
 - `has_pause_permission(request, obj)` of queues and `has_revoke_permission(request, obj)` of access
-  keys guard those two actions.
+  keys guard those two actions, and `has_run_permission(request, obj)` of tasks guards Run.
+- The figures of tasks leave out hidden queues, and their recent runs and errors leave out hidden
+  messages. `TaskAdmin` describes how to hide a task.
 
 No page needs more than ten queries, except the overview (fifteen) and the list of schedules (six
 per schedule). Pages have no inline scripts or styles and load nothing from other sites.

@@ -1,7 +1,8 @@
-"""Charts of deliveries as SVG: a small one for a table, and one with axes for a queue's page."""
+"""Charts of deliveries and durations as SVG: small ones for tables, and large ones with axes."""
 
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from typing import NamedTuple
 
 from django.utils.formats import number_format
 from django.utils.html import format_html, format_html_join
@@ -9,32 +10,37 @@ from django.utils.safestring import SafeString
 from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
+from ..formatting import DAY, HOUR, MINUTE, SECOND, format_precise_duration
 from ..timing import EPOCH, moment
 from ..types import PeriodTally, QueueOverview
 
 BARS = 20
 BAR_WIDTH = 5
 HEIGHT = 16
-SPARKLINE = """<svg class="spark" role="img" viewBox="0 0 {width} {height}">\
-<title>{title}</title>{paths}</svg>"""
+SPARKLINE = """<svg class="spark" role="img" viewBox="0 0 {width} {height}" \
+preserveAspectRatio="none"><title>{title}</title>{paths}</svg>"""
 
 
-def sparkline(minutes: Sequence[PeriodTally]) -> SafeString:
-    """Return a chart of the last hour without axes, failures on top; its title has the totals."""
-    size = len(minutes) // BARS
-    bars = [_sum(minutes[start : start + size]) for start in range(0, len(minutes), size)]
-    maximum = max(bar.completed + bar.failed for bar in bars)
+def sparkline(periods: Sequence[PeriodTally]) -> SafeString:
+    """Return a chart of deliveries without axes, failures on top; its title has the totals."""
+    size = max(1, len(periods) // BARS)
+    bars = [_sum(periods[start : start + size]) for start in range(0, len(periods), size)]
+    return small_chart([(bar.completed, bar.failed) for bar in bars], totals(periods))
+
+
+def small_chart(bars: Sequence[tuple[int, int]], title: str) -> SafeString:
+    """Return a chart without axes. Each bar has a lower and an upper part."""
+    maximum = max(map(sum, bars))
     paths = {"done": "", "failed": ""}
-    for index, bar in enumerate(bars):
-        done = _height(bar.completed, maximum, HEIGHT)
-        failed = _height(bar.failed, maximum, HEIGHT)
+    for index, (lower, upper) in enumerate(bars):
+        done = _height(lower, maximum, HEIGHT)
         paths["done"] += _bar(index, HEIGHT, done)
-        paths["failed"] += _bar(index, HEIGHT - done, failed)
+        paths["failed"] += _bar(index, HEIGHT - done, _height(upper, maximum, HEIGHT))
     return format_html(
         SPARKLINE,
         width=BAR_WIDTH * len(bars),
         height=HEIGHT,
-        title=totals(minutes),
+        title=title,
         paths=format_html_join(
             "", '<path class="{}" d="{}"/>', [item for item in paths.items() if item[1]]
         ),
@@ -107,30 +113,62 @@ def day_chart(overview: QueueOverview) -> str:
     return chart(overview.half_hours, unit=unit, tick_minutes=180)
 
 
+class Bar(NamedTuple):
+    """A period of a chart: two stacked values, and the text that it shows when it is pointed at."""
+
+    began_ms: int
+    lower: int
+    upper: int
+    text: str
+
+
 def chart(periods: Sequence[PeriodTally], *, unit: str, tick_minutes: int) -> SafeString:
     """Return a chart of deliveries with axes; a bar shows its values when it is pointed at.
 
     `unit` says what a bar counts. There is a label at each `tick_minutes` of the local time.
     """
-    maximum = round_up(max(period.completed + period.failed for period in periods))
-    step = PLOT_WIDTH / len(periods)
+    bars = [Bar(p.began_ms, p.completed, p.failed, totals([p])) for p in periods]
+    maximum = round_up(max(bar.lower + bar.upper for bar in bars))
+    return _chart(bars, maximum, grouped, (unit, totals(periods)), tick_minutes)
+
+
+def duration_chart(bars: Sequence[Bar], *, unit: str, tick_minutes: int) -> SafeString:
+    """Return a chart with axes, as chart() does, of values in milliseconds."""
+    longest = max(bars, key=lambda bar: bar.lower + bar.upper)
+    ms = longest.lower + longest.upper
+    step = next((step for step in (DAY, HOUR, MINUTE, SECOND) if ms > 0.6 * step), 1)
+    maximum = round_up(-(-ms // step)) * step
+    summary = f"{_local(longest):%H:%M}: {longest.text}"
+    return _chart(bars, maximum, format_precise_duration, (unit, summary), tick_minutes)
+
+
+def _chart(
+    bars: Sequence[Bar],
+    maximum: int,
+    label: Callable[[int], str],
+    title: tuple[str, str],
+    tick_minutes: int,
+) -> SafeString:
+    """`title` is the unit, and a summary for screen readers."""
+    step = PLOT_WIDTH / len(bars)
+    lines = [(_grid_line(half, label(maximum * half // 2)),) for half in (0, 1, 2)]
     return format_html(
         CHART,
         width=WIDTH,
         height=TOP + PLOT_HEIGHT + BOTTOM,
         left=0,
-        unit=unit,
-        title=f"{unit}: {totals(periods)}",
-        grid=format_html_join("\n", "{}", [(_grid_line(maximum, half),) for half in (0, 1, 2)]),
+        unit=title[0],
+        title=": ".join(title),
+        grid=format_html_join("\n", "{}", lines),
         bars=format_html_join(
             "\n",
             "{}",
             [
-                (_chart_bar(period, LEFT + index * step, step, maximum),)
-                for index, period in enumerate(periods)
+                (_chart_bar(bar, LEFT + index * step, step, maximum),)
+                for index, bar in enumerate(bars)
             ],
         ),
-        hours=_ticks(periods, step, lambda at: (at.hour * 60 + at.minute) % tick_minutes == 0),
+        hours=_ticks(bars, step, tick_minutes),
     )
 
 
@@ -144,7 +182,7 @@ def round_up(number: int) -> int:
         magnitude *= 10
 
 
-def _grid_line(maximum: int, half: int) -> SafeString:
+def _grid_line(half: int, value: str) -> SafeString:
     y = TOP + PLOT_HEIGHT - PLOT_HEIGHT * half // 2
     return format_html(
         GRID,
@@ -153,17 +191,17 @@ def _grid_line(maximum: int, half: int) -> SafeString:
         width=PLOT_WIDTH,
         label=LEFT - 6,
         baseline=y + 4,
-        value=grouped(maximum * half // 2),
+        value=value,
     )
 
 
-def _chart_bar(period: PeriodTally, x: float, step: float, maximum: int) -> SafeString:
-    done = _height(period.completed, maximum, PLOT_HEIGHT)
-    failed = _height(period.failed, maximum, PLOT_HEIGHT)
+def _chart_bar(bar: Bar, x: float, step: float, maximum: int) -> SafeString:
+    done = _height(bar.lower, maximum, PLOT_HEIGHT)
+    failed = _height(bar.upper, maximum, PLOT_HEIGHT)
     bottom = TOP + PLOT_HEIGHT
     return format_html(
         BAR,
-        title=f"{_local(period):%H:%M}: {totals([period])}",
+        title=f"{_local(bar):%H:%M}: {bar.text}",
         x=f"{x:.1f}",
         top=TOP,
         step=f"{step:.1f}",
@@ -176,16 +214,16 @@ def _chart_bar(period: PeriodTally, x: float, step: float, maximum: int) -> Safe
     )
 
 
-def _ticks(
-    periods: Sequence[PeriodTally], step: float, is_tick: Callable[[datetime], bool]
-) -> SafeString:
+def _ticks(bars: Sequence[Bar], step: float, tick_minutes: int) -> SafeString:
+    """Label the first bar of each tick: in some time zones, no bar begins on the hour."""
+    bar_minutes = (bars[1].began_ms - bars[0].began_ms) // MINUTE
     labels = [
-        (f"{LEFT + (index + 0.5) * step:.1f}", TOP + PLOT_HEIGHT + 18, f"{_local(period):%H:%M}")
-        for index, period in enumerate(periods)
-        if is_tick(_local(period))
+        (f"{LEFT + (index + 0.5) * step:.1f}", TOP + PLOT_HEIGHT + 18, f"{at:%H:%M}")
+        for index, at in enumerate(map(_local, bars))
+        if (at.hour * 60 + at.minute) % tick_minutes < bar_minutes
     ]
     return format_html_join("\n", '<text class="time" x="{}" y="{}">{}</text>', labels)
 
 
-def _local(period: PeriodTally) -> datetime:
-    return localtime(moment(period.began_ms) or EPOCH)
+def _local(bar: Bar) -> datetime:
+    return localtime(moment(bar.began_ms) or EPOCH)

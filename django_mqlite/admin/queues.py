@@ -20,7 +20,7 @@ from django.views.decorators.gzip import gzip_page
 
 from ..conf import get_settings
 from ..exceptions import MqliteError
-from ..models import DeadLetter, Message, Queue, Schedule, Subscription
+from ..models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..transactions import write_transaction
 from ..types import QueueConfig, State
 from .actions import EMPTY, PRUNE, Action, is_permitted
@@ -31,6 +31,7 @@ from .overview import Filter, overview_context
 from .overview.queue_table import queue_row, time_rows
 from .overview.situation import Situation, Urls
 from .queue_form import QueueForm
+from .tasks import TaskAdmin
 
 DELIVERY = (
     "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
@@ -112,9 +113,12 @@ class QueueAdmin(BaseAdmin):
         queues = list(self.get_queryset(request))
         visible = [queue for queue in queues if self.has_view_permission(request, queue)]
         is_restricted = self.is_restricted(request) or len(visible) < len(queues)
-        situation = Situation.read({queue.name for queue in visible}, restricted=is_restricted)
+        names = {queue.name for queue in visible}
+        situation = Situation.read(names, restricted=is_restricted)
+        tasks = self.admin_of(Task)
+        jumps = tasks.status_facts(request, names) if isinstance(tasks, TaskAdmin) else []
         return {
-            **overview_context(situation, self._urls(request), chosen),
+            **overview_context(situation, self._urls(request), chosen, jumps),
             "filter": chosen,
             "query": request.GET.urlencode(),
             "can_pause": self.has_pause_permission(request),

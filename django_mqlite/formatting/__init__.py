@@ -56,6 +56,18 @@ def format_duration(ms: int, *, units: int = 2) -> str:
     )
 
 
+def format_precise_duration(ms: int) -> str:
+    """Return a duration, in milliseconds if it is below a second."""
+    return _("%(count)s ms") % {"count": ms} if ms < SECOND else format_duration(ms)
+
+
+def format_share(share: float) -> str:
+    """Return a share from 0 to 1 as a percentage, which is not rounded to 0 % or 100 %."""
+    if 0 < share * 100 < 1:
+        return "<1 %"
+    return f"{min(round(share * 100), 99) if share < 1 else 100} %"
+
+
 def format_time(ms: int, *, now: int) -> str:
     """Return a time such as 12:30:05 (in 14 s), with the date if it is not today."""
     at, today = localtime(moment(ms) or EPOCH), localtime(moment(now) or EPOCH).date()

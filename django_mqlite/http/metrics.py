@@ -6,11 +6,14 @@
 A broker writes its clients' completions to the database when it is scraped, when it stops, and
 every 15 s while clients complete messages. A killed broker, or a WSGI process that ends, loses the
 rest.
+
+The label `task` is bounded: see MAX_TASKS in verbs/task_tally.py.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, partial
+from typing import Any
 from wsgiref.simple_server import WSGIServer
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -30,8 +33,9 @@ from ..transactions import service_connection
 from ..types import QueueStats, ScheduleStatus
 from ..utils.foreign_code import get_logger
 from ..verbs.completions import Completions
-from ..verbs.delivery_stats import DurationTotals, delivery_totals
+from ..verbs.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
 from ..verbs.storage import DatabaseFile, DatabaseServer, storage
+from ..verbs.task_stats import counted_runs, stats_by_task
 from ..verbs.workers import busy_slots, counted_deliveries, live_workers
 
 try:
@@ -113,6 +117,7 @@ class DatabaseCollector(Collector):
             {queue: _age_ms(at) for queue, at in enqueued_at.items()},
         )
         yield from self._deliveries(stats)
+        yield from self._tasks(stats)
         yield from self._workers(stats)
         yield from self._schedules()
         yield from self._database()
@@ -142,12 +147,46 @@ class DatabaseCollector(Collector):
         yield _histogram(
             "django_mqlite_wait_seconds",
             "Time from when a message was due until a worker claimed it.",
-            {queue: total.wait for queue, total in totals.items()},
+            {(queue,): total.wait for queue, total in totals.items()},
+            labels=["queue"],
         )
         yield _histogram(
             "django_mqlite_run_seconds",
             "Time from the claim of a message to the end of its delivery.",
-            {queue: total.run for queue, total in totals.items()},
+            {(queue,): total.run for queue, total in totals.items()},
+            labels=["queue"],
+        )
+
+    def _tasks(self, stats: list[QueueStats]) -> Iterator[Metric]:
+        queues = {"", *(row.queue for row in stats)}
+        counted = counted_runs(self._using, lambda task, queue: queue in queues)
+        yield _counter(
+            "django_mqlite_task_runs",
+            "Attempts of a task, by outcome.",
+            {
+                (*key, outcome): count
+                for key, counts in counted.items()
+                for outcome, count in zip(OUTCOMES, counts.outcomes, strict=False)
+            },
+            labels=["task", "queue", "outcome"],
+        )
+        yield _histogram(
+            "django_mqlite_task_wait_seconds",
+            "Time from when a task was due until a worker claimed it.",
+            {key: counts.wait_totals for key, counts in counted.items()},
+            labels=["task", "queue"],
+        )
+        yield _histogram(
+            "django_mqlite_task_run_seconds",
+            "Time from the claim of a task to the end of its attempt.",
+            {key: counts.run_totals for key, counts in counted.items()},
+            labels=["task", "queue"],
+        )
+        yield _gauges(
+            "django_mqlite_task_jumped",
+            "1 if the run time or the failure rate of the task has jumped.",
+            {(task.name,): int(bool(task.jumps)) for task in stats_by_task(counted)},
+            labels=["task"],
         )
 
     def _workers(self, stats: list[QueueStats]) -> Iterator[Metric]:
@@ -299,13 +338,15 @@ def _queue_gauges(name: str, text: str, values: Mapping[str, float]) -> Metric:
     return _gauges(name, text, {(queue,): n for queue, n in values.items()}, labels=["queue"])
 
 
-def _histogram(name: str, text: str, totals: Mapping[str, DurationTotals]) -> Metric:
-    family = HistogramMetricFamily(name, text, labels=["queue"])
-    for queue, durations in totals.items():
+def _histogram(
+    name: str, text: str, totals: Mapping[Any, DurationTotals], *, labels: list[str]
+) -> Metric:
+    family = HistogramMetricFamily(name, text, labels=labels)
+    for key, durations in totals.items():
         buckets = [
             (str(2**doublings / 1000), durations.below(doublings)) for doublings in DOUBLINGS
         ]
-        family.add_metric([queue], [*buckets, ("+Inf", durations.count)], durations.sum_ms / 1000)
+        family.add_metric(key, [*buckets, ("+Inf", durations.count)], durations.sum_ms / 1000)
     return family
 
 

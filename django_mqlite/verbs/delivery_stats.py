@@ -251,7 +251,7 @@ def _percentile(counts: Counter[int], fraction: float) -> int:
     for label in sorted(counts):
         passed += counts[label]
         if passed >= rank:
-            return _middle(label)
+            return middle_of_class(label)
     raise AssertionError("the rank is at most the number of deliveries")
 
 
@@ -261,6 +261,6 @@ def duration_class(ms: int) -> int:
     return 0 if ms < 1 else 1 + math.floor(CLASSES_PER_DOUBLING * math.log2(ms))
 
 
-def _middle(label: int) -> int:
+def middle_of_class(label: int) -> int:
     """Return a duration of the class, in milliseconds."""
     return 0 if label < 1 else round(2 ** ((label - 0.5) / CLASSES_PER_DOUBLING))

@@ -1,7 +1,7 @@
 """The health of the queues: what an operator has to act on, and what to keep an eye on."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -17,6 +17,7 @@ from .match_counts import match_counts
 from .schedule_records import stored_schedules
 from .storage import disk_free, oldest_transaction, wal_bytes
 from .support.base import get_model
+from .task_stats import TaskStats, task_stats
 from .workers import dead_workers, registered_workers, split_by_life
 
 LARGE_WAL = 128 * 1024 * 1024
@@ -73,6 +74,9 @@ class Health:
     the published messages, or they are at least an hour old and have had no message in the last
     day, unlike another subscription of the same topic. Paused queues are included only in
     `retrying` and `recent_dead_letters`.
+
+    `jumped_tasks` have become much slower or fail much more often. Only health() reads them. They
+    are not problems, because a liveness probe would then restart workers that are not at fault.
     """
 
     queue_problems: tuple[QueueProblem, ...]
@@ -89,6 +93,7 @@ class Health:
     paused_schedules: tuple[str, ...]
     lost_workers: tuple[str, ...]
     silent_subscriptions: tuple[str, ...]
+    jumped_tasks: tuple[TaskStats, ...] = ()
 
     @property
     def is_disk_low(self) -> bool:
@@ -123,7 +128,12 @@ def health(using: str, *, max_age_ms: int = MAX_DUE_AGE_MS) -> Health:
     live, _lost = split_by_life(workers)
     overviews = get_model("Queue").objects.db_manager(using).overview(live)
     dead = dead_workers(using, workers)
-    return health_of(overviews, workers, using=using, max_age_ms=max_age_ms, dead=dead)
+    queues = {"", *(overview.stats.queue for overview in overviews)}
+    tasks = task_stats(using, includes=lambda task, queue: queue in queues)
+    return replace(
+        health_of(overviews, workers, using=using, max_age_ms=max_age_ms, dead=dead),
+        jumped_tasks=tuple(task for task in tasks if task.jumps),
+    )
 
 
 def health_of(

@@ -14,6 +14,7 @@ from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import Lease, Tallies, WorkerRecord
 from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
+from .task_tally import TaskTally
 
 LIVE_WITHIN_MS = 60_000
 """A worker updates its record every 15 s, so a worker that is not live missed four updates."""
@@ -123,12 +124,15 @@ def register(
     deliveries: Tallies | None = None,
     *,
     previous: Tallies | None = None,
+    tasks: TaskTally | None = None,
+    is_last: bool = False,
 ) -> None:
     """Write the record with the current time, and the deliveries that the worker has counted.
 
     This is a write transaction, so call it rarely. The counts have their own row, because the
     record is read often, and they are long. `previous` are the counts of the last call: if the
     worker was taken for dead since then, they are among those of unregistered workers.
+    `tasks` are added to the rows of the tasks, all of them if this is the worker's last write.
     """
     values = {name: value for name, value in asdict(record).items() if name in RECORD_FIELDS}
     with write_transaction(using) as (connection, now):
@@ -138,6 +142,8 @@ def register(
             keep_tallies(connection, negated(previous), now=now)
         if deliveries:
             store.workers.write_tallies(record.worker, json.dumps(deliveries), now=now)
+        if tasks:
+            tasks.write(connection, now=now, is_last=is_last)
 
 
 def unregister(using: str, worker: str, *, died: bool = False) -> None:

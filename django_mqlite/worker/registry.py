@@ -10,12 +10,14 @@ from datetime import datetime
 
 from .. import timing
 from ..doorbell import database_path
+from ..handlers import kind_content_types
 from ..models import Message
 from ..timing import MILLISECOND, epoch_ms
 from ..types import Tallies, WorkerRecord
 from ..verbs.delivery_stats import Tally
 from ..verbs.support.batches import BATCH
 from ..verbs.sweeps import release_worker
+from ..verbs.task_tally import TaskTally
 from ..verbs.workers import is_live, register, registered_workers, unregister
 from .identity import ProcessIdentity, boot_id, this_process
 from .options import WorkerOptions
@@ -26,6 +28,9 @@ WRITE_INTERVAL = 15.0
 
 TALLY_BATCH = 128
 """Deliveries that are added to the counts together, which is faster than one by one."""
+
+TaskMessage = tuple[str | None, int]
+"""The subject and the sequence number of a task's message."""
 
 
 class WorkerEntry:
@@ -39,21 +44,26 @@ class WorkerEntry:
         self._next_write = 0.0
         self._tally = Tally()
         self._written: Tallies = {}
-        self._ended: list[tuple[str, str, datetime | None, datetime, int]] = []
+        self._tasks = TaskTally()
+        self._ended: list[tuple[str, str, datetime | None, datetime, int, TaskMessage | None]] = []
 
     def count(self, message: Message) -> None:
         """Count a finished delivery by the state of its message, and the times that it took."""
+        task = (message.subject, message.id) if message.content_type in kind_content_types else None
+        now = timing.now_ms()
         self._ended.append(
-            (message.queue, message.state, message.visible_at, message.claimed_at, timing.now_ms())
+            (message.queue, message.state, message.visible_at, message.claimed_at, now, task)
         )
         if len(self._ended) >= TALLY_BATCH:
             self._add_ended()
 
     def _add_ended(self) -> None:
-        for queue, state, due_at, claimed_at, now in self._ended:
+        for queue, state, due_at, claimed_at, now, task in self._ended:
             waited_ms = (claimed_at - due_at) // MILLISECOND if due_at else 0
             ran_ms = now - epoch_ms(claimed_at)
             self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
+            if task:
+                self._tasks.add(task[0] or "", queue, (now, task[1], state, waited_ms, ran_ms))
         self._ended.clear()
 
     def _recent(self) -> Tallies:
@@ -67,7 +77,7 @@ class WorkerEntry:
         self._next_write = time.monotonic() + WRITE_INTERVAL
         self._write(in_flight)
 
-    def _write(self, in_flight: int) -> None:
+    def _write(self, in_flight: int, *, is_last: bool = False) -> None:
         deliveries = self._recent()
         register(
             self._options.using,
@@ -88,13 +98,15 @@ class WorkerEntry:
             ),
             deliveries,
             previous=self._written,
+            tasks=self._tasks,
+            is_last=is_last,
         )
         self._written = deliveries
 
     def remove(self) -> None:
         """Write the final counts, then delete the registration."""
         if self._recent():
-            self._write(in_flight=0)
+            self._write(in_flight=0, is_last=True)
         unregister(self._options.using, self._options.name)
 
 

@@ -1,6 +1,6 @@
 """The overview: a status line, the queues with their figures, and the workers."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -8,7 +8,7 @@ from django.utils.timezone import localtime
 
 from ...timing import EPOCH, moment
 from .queue_table import Row, queue_row
-from .situation import Situation, Urls
+from .situation import Fact, Situation, Urls
 from .status_line import status_line
 from .worker_table import worker_row
 
@@ -29,12 +29,14 @@ class Filter:
         return is_named and (row.has_problem or not self.problems_only)
 
 
-def overview_context(situation: Situation, urls: Urls, request_filter: Filter) -> dict[str, Any]:
-    """Return the context of the overview's tables."""
+def overview_context(
+    situation: Situation, urls: Urls, request_filter: Filter, jumps: Sequence[Fact]
+) -> dict[str, Any]:
+    """Return the context of the overview's tables; `jumps` are the status line's tasks."""
     rows = [queue_row(overview, situation, urls) for overview in situation.overviews]
     workers = [*situation.workers, *reversed(situation.dead)]
     return {
-        "facts": status_line(situation, urls),
+        "facts": status_line(situation, urls, jumps),
         "rows": [row for row in rows if request_filter.matches(row)],
         "queues": len(rows),
         "workers": [worker_row(worker, situation, urls) for worker in workers],

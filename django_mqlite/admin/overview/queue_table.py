@@ -7,7 +7,7 @@ from typing import NamedTuple
 from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext
 
-from ...formatting import format_duration, state_label
+from ...formatting import format_duration, format_precise_duration, state_label
 from ...types import DeliveryTimes, QueueOverview, State
 from ...verbs.find import BLOCKED, RETRYING
 from ...verbs.health import LATE, STUCK, UNSERVED
@@ -213,7 +213,10 @@ def _slots(overview: QueueOverview) -> tuple[str, str]:
 def _times(overview: QueueOverview) -> Figure:
     if overview.run is None or overview.wait is None:
         return Figure("–", level=QUIET, column="wide")
-    words = {"wait": _precise(overview.wait.median_ms), "run": _precise(overview.run.median_ms)}
+    words = {
+        "wait": format_precise_duration(overview.wait.median_ms),
+        "run": format_precise_duration(overview.run.median_ms),
+    }
     return Figure(
         gettext("wait %(wait)s") % words, note=gettext("run %(run)s") % words, column="wide"
     )
@@ -226,9 +229,4 @@ def time_rows(overview: QueueOverview) -> list[tuple[str, str, str]]:
 
 
 def _percentiles(times: DeliveryTimes) -> tuple[str, str]:
-    return _precise(times.median_ms), _precise(times.p95_ms)
-
-
-def _precise(ms: int) -> str:
-    """Return a duration in milliseconds if it is below a second."""
-    return gettext("%(count)s ms") % {"count": ms} if ms < 1_000 else format_duration(ms)
+    return format_precise_duration(times.median_ms), format_precise_duration(times.p95_ms)

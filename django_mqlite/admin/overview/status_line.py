@@ -1,7 +1,7 @@
 """The status line of the overview: what is wrong, the worst first."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from django.template.defaultfilters import filesizeformat
 from django.utils.translation import gettext, ngettext
@@ -25,9 +25,9 @@ PROBLEMS = "?problems=1"
 """The overview of the queues with problems."""
 
 
-def status_line(situation: Situation, urls: Urls) -> list[Fact]:
+def status_line(situation: Situation, urls: Urls, jumps: Sequence[Fact]) -> list[Fact]:
     """Return what is wrong, the worst first; if nothing is, a fact that says so."""
-    facts = [*_alarms(situation.health, urls), *_warnings(situation, urls)]
+    facts = [*_alarms(situation.health, urls), *jumps, *_warnings(situation, urls)]
     return facts or [Fact(gettext("Nothing is wrong: no due message waits for long."), PLAIN)]
 
 

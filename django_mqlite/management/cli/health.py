@@ -13,9 +13,10 @@ from django_mqlite.verbs.storage import DatabaseFile, DatabaseServer
 
 from .arguments import Options, Subcommand, seconds
 from .output import ERROR, SUCCESS, WARNING, Output, lines
+from .tasks import jump_document
 
 HEALTH = (
-    "healthy", "problems", "oldest_due_age", "last_poll_age", "live_workers", "wal_bytes",
+    "oldest_due_age", "last_poll_age", "live_workers", "wal_bytes",
     "oldest_transaction_age", "disk_free", "retrying", "recent_dead_letters", "busy_queues",
     "paused_schedules", "lost_workers", "silent_subscriptions",
 )  # fmt: skip
@@ -24,17 +25,30 @@ HEALTH = (
 def _add_health_arguments(parser: ArgumentParser) -> None:
     text = "report messages that have been due for longer than this (60s)"
     parser.add_argument("--max-age", type=seconds, default=60.0, metavar="DURATION", help=text)
+    text = "also exit with 1 if a task's run time or failure rate has jumped"
+    parser.add_argument("--fail-on-jumps", action="store_true", help=text)
 
 
 def _health(options: Options, output: Output) -> None:
     using = options["database"] or queue_alias()
     result = health(using, max_age_ms=milliseconds(options["max_age"], "--max-age"))
-    document = {name: getattr(result, name) for name in HEALTH}
+    jumps = [(task.name, jump) for task in result.jumped_tasks for jump in task.jumps]
+    problems = list(result.problems)
+    warnings: list[str] = []
+    for name, jump in jumps:
+        (problems if options["fail_on_jumps"] else warnings).append(f"Task {name}: {jump}.")
+    document = {
+        "healthy": not problems,
+        "problems": problems,
+        **{name: getattr(result, name) for name in HEALTH},
+        "task_jumps": [{"task": name, **jump_document(jump)} for name, jump in jumps],
+    }
     text = [
         *(
-            [output.colored(f"PROBLEM: {printable(problem)}", ERROR) for problem in result.problems]
+            [output.colored(f"PROBLEM: {printable(problem)}", ERROR) for problem in problems]
             or [output.colored("healthy", SUCCESS)]
         ),
+        *(output.colored(f"WARNING: {printable(warning)}", WARNING) for warning in warnings),
         f"oldest due message: {_ago(result.oldest_due_age)}",
         f"last poll of a worker: {_ago(result.last_poll_age)}",
         f"live workers: {result.live_workers}",
@@ -51,7 +65,7 @@ def _health(options: Options, output: Output) -> None:
     if result.oldest_transaction_age is not None:
         age = format_duration(result.oldest_transaction_age * 1000)
         text.append(f"oldest transaction that vacuum waits for: {age}")
-    output.answer(document, "\n".join(text), failed=not result.healthy)
+    output.answer(document, "\n".join(text), failed=bool(problems))
 
 
 def _ago(age: float | None) -> str:

@@ -1,4 +1,4 @@
-"""The register of live workers, and the leases that they hold.
+"""The register of live workers, the deliveries that they count, and the leases that they hold.
 
 Each worker has a row in mqlite_meta, for monitoring and faster recovery. Correctness depends only
 on leases, so losing a row does no harm.
@@ -71,6 +71,37 @@ class Workers(MetaRows, Protocol):
         """Replace the counts of unregistered workers; read them after lock_totals()."""
         self._write("settled", tallies, now=now)
 
+    # A key is 'task:', the task, a space and the queue, whose name has no space.
+    TASK_COUNTS: Statement = Statement("""
+        SELECT substr(key, 6), value FROM mqlite_meta WHERE key > 'task:' AND key < 'task;'
+    """)
+
+    def all_task_counts(self) -> list[tuple[str, str, str]]:
+        """Return each task and queue with the counts of its runs, as JSON."""
+        return [
+            (*_task_and_queue(key), text) for key, text in self.TASK_COUNTS.all(self.connection)
+        ]
+
+    TASK_TIMES: Statement = Statement("""
+        SELECT substr(key, 6), updated_at FROM mqlite_meta WHERE key > 'task:' AND key < 'task;'
+    """)
+
+    def task_times(self) -> dict[tuple[str, str], int]:
+        """Return the time of the last write of the counts, by task and queue."""
+        return {_task_and_queue(key): at for key, at in self.TASK_TIMES.all(self.connection)}
+
+    def task_counts(self, task: str, queue: str) -> str | None:
+        """Return the counts of a task's runs in a queue, as JSON."""
+        return self._read(f"task:{task} {queue}")
+
+    def write_task_counts(self, task: str, queue: str, counts: str, *, now: int) -> None:
+        """Replace the counts of a task's runs in a queue; read them after lock_tasks()."""
+        self._write(f"task:{task} {queue}", counts, now=now)
+
+    def delete_task_counts(self, task: str, queue: str) -> None:
+        """Delete the counts of a task's runs in a queue."""
+        self._take(f"task:{task} {queue}")
+
     def held_leases(
         self, workers: Sequence[str], *, now: int
     ) -> list[tuple[str, str, int, str, int, int, int, object]]:
@@ -90,3 +121,12 @@ class Workers(MetaRows, Protocol):
     @abstractmethod
     def lock_totals(self) -> None:
         """Lock the deaths and the counts of unregistered workers until the commit."""
+
+    @abstractmethod
+    def lock_tasks(self, *, wait: bool) -> bool:
+        """Lock the counts of all tasks until the commit; return False if they are not free."""
+
+
+def _task_and_queue(key: str) -> tuple[str, str]:
+    task, _space, queue = key.rpartition(" ")
+    return task, queue

@@ -15,6 +15,15 @@ class Workers(PostgreSQL, common.Workers):
     def lock_totals(self) -> None:
         self.LOCK_TALLIES.all(self.connection)
 
+    # The last lock of a registration. One lock for all tasks keeps their number within its limit.
+    LOCK_TASKS = Statement("SELECT pg_advisory_xact_lock(hashtextextended('mqlite:tasks', 0))")
+    TRY_LOCK_TASKS = Statement("""
+        SELECT 1 WHERE pg_try_advisory_xact_lock(hashtextextended('mqlite:tasks', 0))
+    """)
+
+    def lock_tasks(self, *, wait: bool) -> bool:
+        return bool((self.LOCK_TASKS if wait else self.TRY_LOCK_TASKS).all(self.connection))
+
     HELD_LEASES = Statement("""
         SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
                q.lock_duration_ms,

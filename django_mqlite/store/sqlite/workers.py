@@ -30,3 +30,7 @@ class Workers(SQLite, common.Workers):
 
     def lock_totals(self) -> None:
         """Do nothing: the transaction has the write lock."""
+
+    def lock_tasks(self, *, wait: bool) -> bool:
+        """Return True: the transaction has the write lock."""
+        return True

@@ -1,0 +1,38 @@
+"""Real workers count the runs of tasks."""
+
+import pytest
+from django.test import override_settings
+
+from django_mqlite.verbs.task_stats import task_stats
+from django_mqlite.verbs.task_tally import TaskTally
+from tests.support.task_runs import write
+from tests.support.worker_app.tasks import double, double_async
+from tests.support.workers import ALIAS, WorkerRouter
+
+
+def test_processes_add_up_their_runs(database):
+    with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
+        for task in [double] * 30 + [double_async] * 10:
+            task.enqueue(1)
+
+    assert database.start("--processes=2", "--burst").ended_well()
+
+    assert [(task.name, task.counts.outcomes[0]) for task in task_stats(ALIAS)] == [
+        (double.module_path, 30),
+        (double_async.module_path, 10),
+    ]
+
+
+@pytest.mark.postgresql_only("SQLite has one lock for all writers")
+def test_worker_keeps_its_runs_while_another_one_writes(database):
+    tally = TaskTally()
+    tally.add("shop.mail", "default", (0, 1, "completed", 0, 1))
+
+    with database.other_program() as other:
+        other.execute("SELECT pg_advisory_lock(hashtextextended('mqlite:tasks', 0))")
+        write(tally, using=ALIAS, is_last=False)
+        assert tally
+        other.execute("SELECT pg_advisory_unlock_all()")
+    write(tally, using=ALIAS, is_last=False)
+
+    assert not tally
