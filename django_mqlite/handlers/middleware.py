@@ -32,9 +32,9 @@ HOOKS = ("on_enqueue", "around_delivery")
 
 RESERVED_PROPERTIES = frozenset((
     ORIGIN, "backend", "options", "run_after", "timeout_ms", "schedule", "scheduled_for",
-    "imported_from",
+    "imported_from", "redriven_from",
 ))  # fmt: skip
-"""The properties that the tasks backend, the broker, schedules and imports write."""
+"""The properties that the tasks backend, the broker, schedules, imports and redrives write."""
 
 
 def middleware_with(hook: str) -> list[Any]:

@@ -1,0 +1,138 @@
+"""LocaleMiddleware, and the recipes of docs/middleware.md."""
+
+import sys
+from contextlib import contextmanager
+from contextvars import copy_context
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from zoneinfo import ZoneInfo
+
+import pytest
+from django.db import connection
+from django.utils import timezone, translation
+
+from django_mqlite.middleware import LocaleMiddleware
+from django_mqlite.models import Message
+from tests.support import steps
+from tests.support.middleware import path_to
+from tests.support.pages import python_block
+
+from . import calls
+
+
+def run_block(containing):
+    names = {}
+    exec(python_block("middleware.md", containing), names)  # noqa: S102
+    return names
+
+
+def active_locale():
+    return translation.get_language(), timezone.get_current_timezone_name()
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("async_safe", [True, False])
+def test_each_task_runs_in_the_locale_of_its_caller(tasks_queue, settings, monkeypatch, async_safe):
+    settings.MQLITE = run_block("LocaleMiddleware")["MQLITE"]
+    monkeypatch.setattr(LocaleMiddleware, "async_safe", async_safe)
+    monkeypatch.setattr(calls, "action", active_locale)
+    monkeypatch.setattr(steps, "steps", lambda: calls.seen.append(active_locale()))
+    locales = [("de", "Europe/Berlin"), ("ja", "Asia/Tokyo"), active_locale()]
+    results = []
+    for language, zone in locales:
+        with translation.override(language), timezone.override(zone):
+            results += [calls.perform.enqueue(), calls.perform_async.enqueue()]
+            steps.async_task.enqueue()  # which calls a synchronous function
+
+    steps.work()
+
+    for result in results:
+        result.refresh()
+    assert [tuple(result.return_value) for result in results[::2]] == locales
+    assert [tuple(result.return_value) for result in results[1::2]] == locales
+    assert sorted(calls.seen) == sorted(locales)
+
+
+@contextmanager
+def delivered(properties):
+    with LocaleMiddleware().around_delivery(Message(properties=properties)):
+        yield
+
+
+@pytest.mark.parametrize(
+    "zone",
+    [UTC, ZoneInfo("Etc/GMT+5"), timezone.get_fixed_timezone(timedelta(minutes=-210))],
+    ids=str,
+)
+def test_time_zone_with_a_fixed_offset_is_restored(zone):
+    with timezone.override(zone):
+        properties = LocaleMiddleware().on_enqueue(None)
+
+    with delivered(properties):
+        restored = timezone.localtime(datetime(2026, 1, 1, tzinfo=UTC))
+
+    assert restored.utcoffset() == zone.utcoffset(None)
+
+
+def test_deactivated_language_is_not_stored():
+    with translation.override(None):
+        assert "language" not in LocaleMiddleware().on_enqueue(None)
+
+
+@pytest.mark.parametrize(
+    ("stored", "active"), [("de-CH", "de"), ("tlh", "tlh"), ("en-us", "en-us"), ("ja", "fr")]
+)
+def test_language_is_matched_against_the_settings(settings, stored, active):
+    settings.LANGUAGES = [("de", "German"), ("en", "English"), ("tlh", "Klingon")]
+
+    with translation.override("fr"), delivered({"language": stored}):
+        assert translation.get_language() == active
+
+
+def test_unknown_values_leave_the_locale_of_the_worker():
+    values = ["", "xx", "../..", "Europe", "+9900", "a\0", "\ud800", "x-" * 20_000, 7, None, ["de"]]
+    before = active_locale()
+
+    for properties in (None, *({"language": value, "time_zone": value} for value in values)):
+        with delivered(properties):
+            assert active_locale() == before
+
+
+def test_request_id_reaches_a_task_that_a_task_enqueues(tasks_queue, settings, perform):
+    recipe = run_block("class RequestIdMiddleware")
+    request_id = recipe["request_id"]
+    settings.MQLITE = {"MIDDLEWARE": [path_to(recipe["RequestIdMiddleware"])]}
+    request = copy_context()
+    request.run(request_id.set, "r-1")
+    request.run(calls.perform.enqueue)
+
+    def action():
+        calls.seen.append(request_id.get())
+        if len(calls.seen) == 1:
+            calls.perform_async.enqueue()
+
+    perform(action)  # enqueues another call, outside the request
+
+    assert calls.seen == ["r-1", "", "r-1"]
+
+
+def test_tenant_recipe_selects_only_an_existing_schema(tasks_queue, settings, monkeypatch, run_all):
+    """tests/neighbors runs the recipe with the real django-tenants."""
+
+    @contextmanager
+    def schema_context(name):
+        connection.schema_name = name
+        yield
+
+    utils = SimpleNamespace(schema_context=schema_context, schema_exists="acme".__eq__)
+    monkeypatch.setitem(sys.modules, "django_tenants.utils", utils)
+    monkeypatch.setattr(calls, "action", lambda: connection.schema_name)
+    settings.MQLITE = {"MIDDLEWARE": [path_to(run_block("class Tenant")["TenantMiddleware"])]}
+    for schema in ("acme", "deleted"):
+        monkeypatch.setattr(connection, "schema_name", schema, raising=False)
+        calls.perform.enqueue()
+
+    run_all()
+
+    ends = Message.objects.order_by("pk").values_list("result", "dead_letter_reason")
+    assert list(ends) == [("acme", None), (None, "UnknownTenant")]
