@@ -43,16 +43,16 @@ class LocaleMiddleware:
             properties["language"] = language
         return properties
 
-    @contextmanager
-    def around_delivery(self, message: "Message") -> Iterator[None]:
-        """Activate the stored language and time zone."""
+    def around_delivery(self, message: "Message") -> ExitStack:
+        """Activate the stored language and time zone until the returned stack is exited."""
         properties = message.properties or {}
         with ExitStack() as stack:
             if language := _supported_language(properties.get("language")):
                 stack.enter_context(translation.override(language))
             if zone := _time_zone(properties.get("time_zone")):
                 stack.enter_context(timezone.override(zone))
-            yield
+            # Not @contextmanager, which cannot pass on an exception that is a frozen dataclass.
+            return stack.pop_all()
 
 
 def _supported_language(code: object) -> str | None:

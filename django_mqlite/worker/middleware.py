@@ -118,7 +118,8 @@ class InThread:
 
     async def __aenter__(self) -> None:
         try:
-            await sync_to_async(self._enter)()
+            if (failure := await sync_to_async(_error_of)(self._enter)) is not None:
+                raise failure
         except BaseException as error:  # after a cancellation, _enter() may still be running
             await self.__aexit__(type(error), error, error.__traceback__)
             raise
@@ -132,17 +133,17 @@ class InThread:
     async def __aexit__(self, *details: object) -> None:
         """Exit even if the delivery is cancelled, because later deliveries use the thread."""
         # Not create_task(): a handler may have set a task factory that raises.
-        exiting = asyncio.Task(sync_to_async(self._exit)(details))
+        exiting = asyncio.Task(sync_to_async(_error_of)(partial(self._exit, *details)))
         while not exiting.done():
             with suppress(asyncio.CancelledError):
                 await asyncio.wait([exiting])
         if (replacement := exiting.result()) is not None:
             raise replacement
 
-    def _exit(self, details: tuple[Any, ...]) -> BaseException | None:
-        """Return the error instead of raising it: SystemExit in a task would stop the loop."""
-        try:
-            self._context.run(self._wrappers.stack.__exit__, *details)
-        except BaseException as error:  # noqa: BLE001 - raised in the coroutine
-            return error
-        return None
+    def _exit(self, *details: Any) -> None:
+        self._context.run(self._wrappers.stack.__exit__, *details)
+
+
+def _error_of(function: Callable[[], None]) -> BaseException | None:
+    """Return the function's error, because asyncio mishandles StopIteration and SystemExit."""
+    return call_guarded(function, lambda error: error)

@@ -145,6 +145,17 @@ def test_error_on_entry_fails_the_attempt_before_the_handler(deliver):
     assert (message.state, error_classes(message)) == ("scheduled", ["KeyError"])
 
 
+@variations(flavour=["async"], runner=["worker"])
+@pytest.mark.parametrize("error", [StopIteration, SystemExit])
+def test_error_that_asyncio_treats_specially_fails_only_the_attempt(deliver, error):
+    def around(message):
+        raise error
+
+    message = deliver(list, around)
+
+    assert (message.state, len(message.errors)) == ("scheduled", 1)
+
+
 @each_delivery
 def test_suppressed_error_still_fails_the_attempt(deliver):
     events = []

@@ -51,7 +51,7 @@ WAYS = {
     "enqueue_tasks": (2, lambda: enqueue_tasks([Call(calls.note), Call(calls.bare)])),
     "aenqueue": (1, lambda: async_to_sync(aenqueue)("default", 1)),
     "apublish": (1, lambda: async_to_sync(apublish)("orders", 1)),
-    "task.aenqueue": (1, lambda: async_to_sync(calls.note.aenqueue)()),
+    "task.aenqueue": (1, async_to_sync(calls.note.aenqueue)),
     "aenqueue_tasks": (1, lambda: async_to_sync(aenqueue_tasks)([Call(calls.note)])),
 }
 
@@ -154,7 +154,7 @@ def test_error_for_one_message_stores_none(use):
 
 
 def test_every_property_of_a_task_is_reserved(tasks_queue, clock):
-    calls.note.using(timeout=5, run_after=clock.now(), backoff=1).enqueue()
+    calls.note.using(timeout=5, run_after=clock.now, backoff=1).enqueue()
 
     assert len(Message.objects.get().properties) >= 4
     assert Message.objects.get().properties.keys() <= RESERVED_PROPERTIES

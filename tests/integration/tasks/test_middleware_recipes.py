@@ -3,6 +3,7 @@
 import sys
 from contextlib import contextmanager
 from contextvars import copy_context
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from zoneinfo import ZoneInfo
@@ -22,7 +23,7 @@ from . import calls
 
 def run_block(containing):
     names = {}
-    exec(python_block("middleware.md", containing), names)  # noqa: S102
+    exec(python_block("middleware.md", containing), names)
     return names
 
 
@@ -53,10 +54,20 @@ def test_each_task_runs_in_the_locale_of_its_caller(tasks_queue, settings, monke
     assert sorted(calls.seen) == sorted(locales)
 
 
-@contextmanager
 def delivered(properties):
-    with LocaleMiddleware().around_delivery(Message(properties=properties)):
-        yield
+    return LocaleMiddleware().around_delivery(Message(properties=properties))
+
+
+def test_locale_is_restored_after_an_exception_that_is_frozen():
+    @dataclass(frozen=True)
+    class Frozen(Exception): ...
+
+    before = active_locale()
+
+    with pytest.raises(Frozen), delivered({"language": "de", "time_zone": "Asia/Tokyo"}):
+        raise Frozen
+
+    assert active_locale() == before
 
 
 @pytest.mark.parametrize(
