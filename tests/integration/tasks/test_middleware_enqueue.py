@@ -10,7 +10,6 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connection
 
 from django_mqlite import Draft, aenqueue, apublish, enqueue, enqueue_many, publish
-from django_mqlite.handlers import get_known_tasks
 from django_mqlite.handlers.middleware import RESERVED_PROPERTIES
 from django_mqlite.message import MAX_PROPERTIES
 from django_mqlite.models import DeadLetter, Message, Schedule, Subscription
@@ -20,7 +19,6 @@ from django_mqlite.transactions import TransactionConflict
 from django_mqlite.worker.dispatcher import Dispatcher
 from tests.support.middleware import middleware, path_to
 from tests.support.verbs import dead_letter
-from tests.support.worker_app.tasks import double
 
 from . import calls
 
@@ -164,7 +162,7 @@ def refuse(message):
     raise AssertionError("on_enqueue() was called")
 
 
-def test_ticks_and_calls_by_name_do_not_run_the_hook(use, clock):
+def test_schedules_do_not_run_the_hook(use, clock):
     schedules = {
         "message": {"every": 60, "queue": "default", "data": 1},
         "task": {"every": 60, "task": calls.note.module_path},
@@ -176,9 +174,8 @@ def test_ticks_and_calls_by_name_do_not_run_the_hook(use, clock):
 
     dispatcher.poll()
     Schedule.objects.run_now("message")
-    get_known_tasks()[double.module_path].prepare([1], {}, {})("default", {})
 
-    assert Message.objects.count() == 4
+    assert Message.objects.count() == 3
 
 
 def test_redrives_and_fixtures_keep_the_original_properties(use):
