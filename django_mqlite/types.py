@@ -393,8 +393,8 @@ class QueueOverview:
         return sum(minute.failed for minute in self.minutes)
 
 
-Right = Literal["send", "listen", "manage", "tasks", "monitor"]
-"""The actions that an access key allows on the queues and topics of its patterns."""
+Right = Literal["send", "listen", "manage", "tasks", "monitor", "call"]
+"""The actions that an access key allows. Its patterns name queues and topics, or tasks for call."""
 
 RIGHTS: Final[tuple[Right, ...]] = get_args(Right)
 

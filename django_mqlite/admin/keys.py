@@ -30,7 +30,7 @@ MAX_DAYS = 36_500
 
 
 class PatternsField(forms.CharField):
-    """Names or patterns of queues, separated by commas or spaces."""
+    """Names or patterns of queues or tasks, separated by commas or spaces."""
 
     def __init__(self, right: Right, **options: Any) -> None:
         self.right = right
@@ -67,6 +67,11 @@ class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
         label=_("Monitor"),
         help_text=_("Read the counts of these queues; * also allows the metrics."),
     )
+    call = PatternsField(
+        "call",
+        label=_("Call tasks"),
+        help_text=_('Call these tasks and read their results, such as "shop.tasks.*".'),
+    )
     days = forms.IntegerField(
         label=_("Valid for (days)"),
         required=False,
@@ -101,8 +106,8 @@ class AccessKeyAdmin(BaseAdmin):
 
     form = AccessKeyForm
     list_display = (
-        "name", "sends", "listens", "manages", "sends_tasks", "monitors", "status_shown",
-        "created_at", "expires_at", "last_used_at",
+        "name", "sends", "listens", "manages", "sends_tasks", "monitors", "calls_tasks",
+        "status_shown", "created_at", "expires_at", "last_used_at",
     )  # fmt: skip
     ordering = ("name",)
     search_fields = ("name",)
@@ -114,6 +119,7 @@ class AccessKeyAdmin(BaseAdmin):
     manages = _patterns("manage", _("manage"))
     sends_tasks = _patterns("tasks", _("send tasks"))
     monitors = _patterns("monitor", _("monitor"))
+    calls_tasks = _patterns("call", _("call tasks"))
 
     @admin.display(description=_("status"))
     def status_shown(self, key: AccessKey) -> str:

@@ -17,15 +17,14 @@ from .messages import (
     renew_many,
 )
 from .operations import Operations
-from .transport import OWN_SERVICE, QUEUE_SERVICE, Transport
+from .tasks import TaskCalls
+from .transport import LONGEST_WAIT, OWN_SERVICE, QUEUE_SERVICE, Transport
 from .worker import POLL, Worker
 
-LONGEST_WAIT = 20.0
-"""Seconds of one long poll; receive() makes several for a longer time."""
 LARGEST_BATCH = 256
 
 
-class Client(Operations):
+class Client(Operations, TaskCalls):
     """A client of one broker. Threads may share it.
 
     `url` and `key` are by default the environment variables MQLITE_ENDPOINT and MQLITE_TOKEN.

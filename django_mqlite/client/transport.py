@@ -29,6 +29,9 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.1, 5.0
 CONNECT_TIMEOUT, READ_TIMEOUT = 10.0, 30.0
 """Seconds; a long poll has its own time in addition."""
 
+LONGEST_WAIT = 20.0
+"""Seconds of one long poll; a longer wait takes several."""
+
 TRY_LATER = frozenset({408, 429})
 """The statuses with which a proxy turns a request away before the broker sees it."""
 

@@ -7,6 +7,9 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any
 
+from django.db import Error
+
+from ..verbs.waiting import await_task
 from . import wire
 from .broker import Broker, Headers, Reply, decoded, error_reply, readable, record_request, required
 from .errors import invalid_argument
@@ -17,6 +20,7 @@ from .rpcs import RECEIVE
 from .rpcs.context import Context
 from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
 from .rpcs.services import Rpc
+from .rpcs.tasks import TaskResult, is_unfinished, result_after_wait
 from .threads import Threads
 
 Scope = MutableMapping[str, Any]
@@ -73,10 +77,10 @@ class MqliteBroker:
             await self._respond(scope, path or scope["path"], receive, send)
 
     def end_polls(self) -> None:
-        """End the requests that wait for messages with an empty answer, also later ones."""
+        """Answer the requests that wait for messages or results at once, also later ones."""
         self._closing = True
         if self._threads is not None:
-            self._threads.polls.close()
+            self._threads.end_polls()
 
     def close(self) -> None:
         """End polls, finish what runs, and end the threads."""
@@ -101,7 +105,7 @@ class MqliteBroker:
         if self._threads is None or self._threads.loop is not asyncio.get_running_loop():
             self._threads = Threads(self.broker.using)
             if self._closing:
-                self._threads.polls.close()
+                self._threads.end_polls()
         return self._threads
 
     async def _respond(self, scope: Scope, path: str, receive: Receive, send: Send) -> None:
@@ -137,7 +141,10 @@ class MqliteBroker:
             if rpc is RECEIVE:
                 response = await self._receive(request, context, receive, authorization)
                 return Reply(200, await _encoded(response), is_quiet=not response.messages)
-            return Reply(200, await _encoded(await self._started().run(rpc, request, context)))
+            answer = await self._started().run(rpc, request, context)
+            if is_unfinished(answer) and (seconds := wait_seconds(request.wait_time_ms)):
+                answer = await self._await_result(answer, seconds, receive, authorization)
+            return Reply(200, await _encoded(answer))
         except (ClientGone, asyncio.CancelledError):
             raise
         except Exception as error:  # noqa: BLE001 - every error is an answer
@@ -177,7 +184,7 @@ class MqliteBroker:
         """Claim messages; if there are none, wait until there are some, or for the given time."""
         threads = self._started()
         polls = threads.polls
-        ends_at = time.monotonic() + wait_seconds(request)
+        ends_at = time.monotonic() + wait_seconds(request.wait_time_ms)
         disconnect = asyncio.ensure_future(_disconnected(receive))
         claim = partial(_claim_if_connected, request, context, disconnect)
         try:
@@ -201,6 +208,26 @@ class MqliteBroker:
         if response.messages:
             polls.wake_after_success(request.queue)
         return response
+
+    async def _await_result(
+        self, known: TaskResult, seconds: float, receive: Receive, authorization: bytes
+    ) -> TaskResult:
+        """Wait until the task has finished or the time is up, and return its result.
+
+        At shutdown or without a database, return the known result: the client needs its id.
+        """
+        read = asyncio.ensure_future(await_task(self.broker.using, known.id, seconds))
+        disconnect = asyncio.ensure_future(_disconnected(receive))
+        events = (read, disconnect, self._started().polls_ended)
+        try:
+            done, _ = await asyncio.wait(events, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            read.cancel()
+            disconnect.cancel()
+        if read not in done or isinstance(read.exception(), Error | TimeoutError):
+            return known
+        key = await self._authenticate(authorization)  # it may have been revoked
+        return result_after_wait(read.result(), key)
 
 
 def _claim_if_connected(

@@ -25,7 +25,7 @@ class Key(Protocol):
         """The patterns by right."""
 
     def allows(self, right: Right, name: str | None = None) -> bool:
-        """Return whether the key has this right on the queue or topic, or on all of them."""
+        """Return whether the key has this right on the queue, topic or task, or on all."""
         ...
 
 

@@ -18,7 +18,8 @@ Times are epoch milliseconds and durations are milliseconds, both integers; 0 me
 Every field of a request may be absent or null, which is its zero value: 0, "", false or [].
 Unknown fields and values of another type are refused.
 Responses may get more fields in later versions.
-The examples assume a queue `orders`; replace their lock tokens with those from `Receive`.
+The examples assume a queue `orders` and a task `shop.tasks.add(a, b)`.
+Replace their lock tokens and result ids with those from `Receive` and `CallTask`.
 """
 
 FIELDS = {
@@ -98,6 +99,27 @@ FIELDS = {
     **dict.fromkeys(
         ("SettleRequest.dead_letter_description", "RejectedLease.dead_letter_description"),
         "The details of the rejection, for people; truncated to 1,000 characters.",
+    ),
+    # Tasks
+    "args": "The positional arguments of the task, as plain JSON.",
+    "attempts": "The number of attempts so far, including a current one.",
+    "id": "The id of the result.",
+    "idempotency_key": (
+        "A string that identifies the call. For 24 hours, a repeated request with it enqueues "
+        "nothing and gets the first one's result. Each access key and task has its own keys."
+    ),
+    "kwargs": "The keyword arguments of the task, as plain JSON.",
+    "progress": "Null, or an object with the `fraction` and the `text` that the task has set.",
+    "return_value": "The return value, as plain JSON; null unless the status is `SUCCESSFUL`.",
+    "task": "The dotted path of the task's function, such as `shop.tasks.add`.",
+    "CallTaskRequest.delay_ms": "Run the task after this delay; 0 is at once.",
+    "TaskResult.enqueued_at_ms": "The time at which the task was enqueued.",
+    "TaskResult.error_class": "The dotted path of the last exception; empty unless `FAILED`.",
+    "TaskResult.finished_at_ms": "The time at which the task succeeded or failed for good.",
+    "TaskResult.status": "`READY`, `RUNNING`, or the final `SUCCESSFUL` or `FAILED`.",
+    **dict.fromkeys(
+        ("CallTaskRequest.wait_time_ms", "GetTaskResultRequest.wait_time_ms"),
+        "How long to wait for the task to finish, at most 20,000.",
     ),
     # Inspecting
     "active": "The number of messages that wait for a receiver.",

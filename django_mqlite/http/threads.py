@@ -29,6 +29,8 @@ class Threads:
     def __init__(self, using: str) -> None:
         self.loop = asyncio.get_running_loop()
         self.polls = Polls(using)
+        self.polls_ended: asyncio.Future[None] = self.loop.create_future()
+        """Canceled by end_polls(), which wakes the requests that wait for results."""
         self._using = using
         self._writer = Writer(using, self._deliver)
         self._readers = ThreadPoolExecutor(READERS, thread_name_prefix="mqlite-http-reader")
@@ -87,9 +89,15 @@ class Threads:
     async def _run_in(self, pool: ThreadPoolExecutor, call: Callable[[], T]) -> T:
         return await self.loop.run_in_executor(pool, _closing, self._using, call)
 
+    def end_polls(self) -> None:
+        """Wake the requests that wait, also later ones; call it from any thread."""
+        self.polls.close()
+        with suppress(RuntimeError):  # the loop is closed
+            self.loop.call_soon_threadsafe(self.polls_ended.cancel)
+
     def close(self) -> None:
         """End polls, finish what was submitted, and end the threads."""
-        self.polls.close()
+        self.end_polls()
         self._writer.close()
         for pool in (self._slow, self._filters, self._waiters):
             pool.shutdown()

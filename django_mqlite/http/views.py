@@ -1,8 +1,8 @@
 """The broker as a Django view, for projects that are served by WSGI.
 
-A request occupies a thread of the server while it waits for a message, so it waits MAX_WAIT seconds
-at most. Middleware of the project applies, but not its transactions, its limits on the size of a
-request, its protection against cross-site requests, or its login.
+A request occupies a thread of the server while it waits for a message or a result, so it waits
+MAX_WAIT seconds at most. Middleware of the project applies, but not its transactions, its limits on
+the size of a request, its protection against cross-site requests, or its login.
 """
 
 import time
@@ -12,11 +12,12 @@ from functools import cache, partial
 from threading import Event
 
 from django.contrib.auth.decorators import login_not_required
-from django.db import connections
+from django.db import Error, connections
 from django.db.transaction import non_atomic_requests
 from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
+from ..verbs.waiting import wait_for_task
 from . import wire
 from .broker import Broker, Reply, decoded, error_reply, readable, record_request, required
 from .errors import invalid_argument
@@ -26,9 +27,10 @@ from .long_polls import Polls
 from .rpcs import RECEIVE
 from .rpcs.context import Context
 from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
+from .rpcs.tasks import TaskResult, is_unfinished, result_after_wait
 
 MAX_WAIT = 5.0
-"""Seconds that a request waits for messages at most."""
+"""Seconds that a request waits at most."""
 
 CHUNK = 64 * 1024
 
@@ -76,10 +78,14 @@ def _reply(broker: Broker, request: HttpRequest, method: str, path: str) -> Repl
         rpc = broker.rpc(method, path)
         rpc_request = decoded(rpc, readable(_read_body(request), request.headers.get), key)
         context = broker.context(key, request.headers.get)
+        authenticate = partial(_authenticate, broker, request)
         if rpc is RECEIVE:
-            response = _receive(rpc_request, context, partial(_authenticate, broker, request))
+            response = _receive(rpc_request, context, authenticate)
             return Reply(200, wire.encode(response), is_quiet=not response.messages)
-        return Reply(200, wire.encode(rpc.call(rpc_request, context)))
+        answer = rpc.call(rpc_request, context)
+        if is_unfinished(answer) and (seconds := _wait_seconds(rpc_request.wait_time_ms)):
+            answer = _wait_for_result(answer, seconds, context, authenticate)
+        return Reply(200, wire.encode(answer))
     except Exception as error:  # noqa: BLE001 - every error is an answer
         return error_reply(error)
 
@@ -95,7 +101,7 @@ def _receive(
 ) -> MessagesResponse:
     """Claim messages; if there are none, wait until there are some, or for the given time."""
     polls = _polls()
-    ends_at = time.monotonic() + min(wait_seconds(request), MAX_WAIT)
+    ends_at = time.monotonic() + _wait_seconds(request.wait_time_ms)
     while True:
         woken = Event()
         with polls.waiting(request.queue, woken.set) as waiter:
@@ -111,6 +117,21 @@ def _receive(
     if response.messages:
         polls.wake_after_success(request.queue)
     return response
+
+
+def _wait_for_result(
+    known: TaskResult, seconds: float, context: Context, authenticate: Callable[[], Key]
+) -> TaskResult:
+    """Wait until the task has finished or the time is up, and return its result."""
+    try:
+        message = wait_for_task(context.using, known.id, seconds)
+    except (Error, TimeoutError):
+        return known  # the client needs its id
+    return result_after_wait(message, authenticate())  # the key may have been revoked
+
+
+def _wait_seconds(wait_time_ms: int) -> float:
+    return min(wait_seconds(wait_time_ms), MAX_WAIT)
 
 
 def _read_body(request: HttpRequest) -> bytes:

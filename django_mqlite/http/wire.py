@@ -2,6 +2,7 @@
 
 Requests are decoded strictly, with the leniencies of Go's encoding/json that clients may rely on:
 keys in any case, null for any value, line breaks in base64, and bytes as an array of numbers.
+A field with the arguments of a task keeps its JSON as it is, including fractions and null.
 Responses are compact JSON with a line break at the end, and escape the characters of HTML.
 """
 
@@ -9,6 +10,7 @@ import json
 from base64 import b64decode
 from collections.abc import Mapping
 from functools import cache
+from math import isfinite
 from types import UnionType
 from typing import Annotated, Any, Generic, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -125,6 +127,15 @@ class _Pairs(list[tuple[str, Any]]):
     """The members of a JSON object in their order."""
 
 
+class _Fraction(str):
+    """The text of a number that is not an integer."""
+
+    __slots__ = ()
+
+
+ANY_JSON = (list[Any], dict[str, Any])
+
+
 def _decode_like_go(body: bytes, kind: type[T]) -> T:
     """Decode a request that needs the leniencies, or raise ValueError with what is wrong."""
     if not body.strip():
@@ -133,20 +144,31 @@ def _decode_like_go(body: bytes, kind: type[T]) -> T:
         document = json.loads(
             body.decode(errors="replace"),
             object_pairs_hook=_Pairs,
-            parse_float=_refuse_number,
-            parse_constant=_refuse_number,
+            parse_float=_Fraction,
+            parse_constant=_Fraction,
         )
     except RecursionError as error:
         raise ValueError("The JSON is nested too deeply.") from error
     return msgspec.convert({} if document is None else _value(document, kind), kind)
 
 
-def _refuse_number(text: str) -> Any:
-    raise ValueError(f"{text:.40} is not an integer.")
+def _any_json(value: Any) -> Any:
+    """Return the value as json.loads() would; raise ValueError for NaN and infinity."""
+    if isinstance(value, _Pairs):
+        return {key: _any_json(item) for key, item in value}
+    if isinstance(value, list):
+        return [_any_json(item) for item in value]
+    if not isinstance(value, _Fraction):
+        return value
+    if not isfinite(float(value)):
+        raise ValueError(f"{value:.40} is not a finite number.")
+    return float(value)
 
 
 def _value(value: Any, kind: Any) -> Any:
     """Return the value as msgspec expects it for this type; wrong types are left to msgspec."""
+    if isinstance(value, _Fraction):
+        raise ValueError(f"{value:.40} is not an integer.")
     if isinstance(value, _Pairs):
         return _object(value, kind)
     if isinstance(value, str):
@@ -167,7 +189,7 @@ def _object(pairs: _Pairs, kind: Any) -> Any:
     for key, item in pairs:
         name, field_kind = fields.get(key) or fields.get(key.casefold()) or (_text(key), Any)
         if item is not None:
-            members[name] = _value(item, field_kind)
+            members[name] = _any_json(item) if field_kind in ANY_JSON else _value(item, field_kind)
         elif name not in fields:
             members[name] = None  # msgspec refuses the unknown field
         elif field_kind not in (str, int):  # Go keeps an earlier string or number

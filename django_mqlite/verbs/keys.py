@@ -31,7 +31,7 @@ logger = get_logger("django_mqlite")
 SECRET = re.compile(r"mqk_[0-9a-f]{64}")
 
 PATTERN = re.compile(r"[A-Za-z0-9._*?\[\]!-]{1,128}")
-"""A queue name with the wildcards of a shell: `*`, `?`, `[abc]` and `[!abc]`."""
+"""A name with the wildcards of a shell: `*`, `?`, `[abc]` and `[!abc]`."""
 
 CACHE_MS = 2_000
 """The time for which a key is used without reading it again."""
@@ -61,7 +61,7 @@ class KeyVerbs(Verbs[KeyT]):
 
     @sensitive_variables()
     @verb
-    def create_key(
+    def create_key(  # noqa: PLR0913 - a keyword for each right
         self,
         name: str,
         *,
@@ -70,26 +70,26 @@ class KeyVerbs(Verbs[KeyT]):
         manage: Iterable[str] = (),
         tasks: Iterable[str] = (),
         monitor: Iterable[str] = (),
+        call: Iterable[str] = (),
         expires_in: Duration | None = None,
     ) -> NewKey:
         """Create an access key; return it and its secret, which is not stored.
 
         `send`, `listen`, `manage`, `tasks` and `monitor` are patterns of queue and topic names,
-        such as "orders*". At least one is needed, because a key without rights can do nothing.
+        such as "orders*". `call` has patterns of task paths, such as "shop.tasks.*": the key may
+        call these tasks and read their results. A key needs at least one right.
         `expires_in`: a timedelta or seconds; None means that the key does not expire.
 
         Raises AccessKeyExists if the name is taken, TypeError or ValueError for an invalid name or
         pattern.
         """
         name = checked_name(name, "access key")
-        rights = {
-            right: checked_patterns(patterns, right)
-            for right, patterns in zip(RIGHTS, (send, listen, manage, tasks, monitor), strict=True)
-        }
+        given = zip(RIGHTS, (send, listen, manage, tasks, monitor, call), strict=True)
+        rights = {right: checked_patterns(patterns, right) for right, patterns in given}
         if not any(rights.values()):
             raise ValueError(
                 f"Access key {name!r} needs a right: pass queue names or patterns to send, listen, "
-                "manage or monitor."
+                "manage or monitor, or task paths to call."
             )
         lifetime = (
             expires_in if expires_in is None else milliseconds(expires_in, "expires_in", minimum=1)
@@ -204,8 +204,9 @@ def checked_patterns(patterns: Iterable[str], right: str) -> list[str]:
     names = list(dict.fromkeys(patterns))
     for name in names:
         if not isinstance(name, str) or not PATTERN.fullmatch(name):
+            kind = "the dotted path of a task" if right == "call" else "a queue name"
             raise ValueError(
-                f"Invalid pattern {safe_repr(name)} of {right}: use a queue name, in which * means "
+                f"Invalid pattern {safe_repr(name)} of {right}: use {kind}, in which * means "
                 "any characters, ? one character, and [abc] one of these"
             )
     return [str.__str__(name) for name in names]

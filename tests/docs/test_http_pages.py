@@ -22,10 +22,12 @@ from tests.support.walk import fits
 QUEUE, ADMIN, OWN = SERVICES
 PAGE = ROOT / "docs" / "http-api.md"
 LEASE = re.compile(r'"seq_number": (\d+), "lock_token": "5f0c…"')
+RESULT_ID = re.compile("019b7a52-…")
 
 OK = '{"ok":true}'
 BOTH = '{"messages":[{"seq_number":1,"body":"aGVsbG8=",…"lock_token":"…"},{"seq_number":2,…}]}'
 SECOND_OK = '{"results":[{"seq_number":2,"ok":true}]}'
+READY = '{"id":"…","task":"…shop.tasks.add","status":"READY",…}'
 SESSION = (
     (ADMIN + "CreateQueue", "{}"),
     (QUEUE + "Send", '{"seq_numbers":[1,2]}'),
@@ -63,9 +65,11 @@ SESSION = (
     (ADMIN + "TestFilter", '{"valid":true,"ran":true,"matched":false}'),
     (ADMIN + "ListQueues", '{"queues":[{"name":"audit","kind":"subscription",…"orders",…}]}'),
     (ADMIN + "ListSubscriptions", '{"subscriptions":[{"topic":"events","name":"audit",…}]}'),
-    (ADMIN + "Status", '{"version":"…","backend":"local file",…"queues":2,"subscriptions":1,…}'),
+    (ADMIN + "Status", '{"version":"…","backend":"local file",…"queues":3,"subscriptions":1,…}'),
     (OWN + "Unsubscribe", OK),
     (OWN + "DeleteQueue", OK),
+    (OWN + "CallTask", READY),
+    (OWN + "GetTaskResult", READY),
 )
 """An order in which the examples of the OpenAPI document succeed, and their answers."""
 
@@ -76,7 +80,7 @@ needs_curl = pytest.mark.skipif(shutil.which("curl") is None, reason="NOT TESTED
 def server(tmp_path, migrated):
     database = str(shutil.copy(migrated, tmp_path / "queue.sqlite3"))
     with closing(sqlite3.connect(database, isolation_level=None)) as connection:
-        connection.execute("DELETE FROM mqlite_queues")  # those of the settings
+        connection.execute("DELETE FROM mqlite_queues WHERE name <> 'default'")  # of the settings
     server = start_server("runbroker", database, tmp_path / "broker.log")
     try:
         server.wait_ready()
@@ -109,11 +113,14 @@ def with_tokens(command: str, tokens: dict[int, str]) -> str:
 def check_answers(calls: list[tuple[str, str]], server: Server) -> None:
     """Run the commands in order, and compare each answer with the expected one."""
     tokens: dict[int, str] = {}
+    result_id = ""
     assert calls
     for command, shown in calls:
-        output = run(with_tokens(command, tokens), server)
+        local = RESULT_ID.sub(result_id, command.replace("shop.tasks", "tests.http.shop.tasks"))
+        output = run(with_tokens(local, tokens), server)
 
         assert fits(shown.replace("5f0c…", "…"), output), (command, output)
+        result_id = json.loads(output).get("id", "")
         for message in json.loads(output).get("messages", ()):
             tokens[message["seq_number"]] = message.get("lock_token", "")
 

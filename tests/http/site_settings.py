@@ -8,6 +8,7 @@ INSTALLED_APPS = [
     "django.contrib.contenttypes",
     "django.contrib.sessions",
     *INSTALLED_APPS,  # noqa: F405
+    "tests.http.shop",
 ]
 MIDDLEWARE = [
     "django.middleware.security.SecurityMiddleware",

@@ -17,7 +17,7 @@ from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.keys import Keyring
 from django_mqlite.http.long_polls import Polls, Waiter
-from django_mqlite.http.rpcs.receive import ReceiveRequest, wait_seconds
+from django_mqlite.http.rpcs.receive import wait_seconds
 from django_mqlite.http.writer import Writer
 from django_mqlite.models import AccessKey, Message
 from tests.http.polls import ENDLESS_MS, count_polls, wait_for_polls
@@ -113,7 +113,7 @@ def test_unknown_queue_is_not_waited_for(client):
     ("milliseconds", "seconds"), [(-1, 0), (0, 0), (1_500, 1.5), (20_001, 20), (2**62, 20)]
 )
 def test_wait_is_clamped(milliseconds, seconds):
-    assert wait_seconds(ReceiveRequest(wait_time_ms=milliseconds)) == seconds
+    assert wait_seconds(milliseconds) == seconds
 
 
 @pytest.mark.rule("19.4")

@@ -4,7 +4,18 @@ To add one, write it in the module of its subject, and describe new fields in `o
 """
 
 # Importing a module registers its RPCs.
-from . import dead_letters, leases, messages, queues, receive, send, settle, status, topics  # noqa: F401
+from . import (  # noqa: F401
+    dead_letters,
+    leases,
+    messages,
+    queues,
+    receive,
+    send,
+    settle,
+    status,
+    tasks,
+    topics,
+)
 from .services import ADMIN_SERVICE, QUEUE_SERVICE, RPCS
 
 RECEIVE = RPCS[QUEUE_SERVICE + "Receive"]

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 
+from ...handlers.known_tasks import Enqueue
 from ...handlers.middleware import without_middleware
 from ...managers import DeadLetterManager, MessageManager, QueueManager, SubscriptionManager
 from ...models import DeadLetter, Message, Queue, Subscription
@@ -27,6 +28,9 @@ class Context:
 
     publication: Publication | None = None
     """The results of filters, for the repetition of a postponed Send."""
+
+    call: Enqueue | None = None
+    """The checked call, for the repetition of a postponed CallTask."""
 
     @property
     def messages(self) -> MessageManager[Message]:

@@ -65,9 +65,9 @@ def receive(request: ReceiveRequest, context: Context) -> MessagesResponse:
     return MessagesResponse(messages=[_received(message) for message in messages])
 
 
-def wait_seconds(request: ReceiveRequest) -> float:
-    """Return how long the request waits for messages."""
-    return min(max(request.wait_time_ms, 0), MAX_WAIT_MS) / 1000
+def wait_seconds(wait_time_ms: int) -> float:
+    """Return how long a long poll waits."""
+    return min(max(wait_time_ms, 0), MAX_WAIT_MS) / 1000
 
 
 class ReceiveDeferredRequest(Request):

@@ -48,7 +48,7 @@ class Rpc:
     """Another right that is enough."""
 
     names: Sequence[str | None]
-    """The fields of the request that name a queue or a topic; None means every queue."""
+    """The fields of the request that name a queue, a topic or a task; None means every queue."""
 
     lane: Lane
     max_items: int

@@ -35,6 +35,7 @@ def _add_arguments(parser: ArgumentParser) -> None:
         ("manage", "configure, pause, redrive, purge and delete these queues"),
         ("tasks", "with --send, also send tasks, which the workers of these queues run"),
         ("monitor", "read the counts of these queues; with '*' also the status and the metrics"),
+        ("call", "call these tasks by name and read their results, such as 'shop.tasks.*'"),
     ):
         add(f"--{right}", action="append", metavar="PATTERN", help=text)
     add(

@@ -57,6 +57,52 @@ class Duplicates(Subject, Protocol):
             now=now,
         )
 
+    # The keys of calls have their own prefix and lifetime. Returns no row if the key is in use; on
+    # PostgreSQL, it first waits for a transaction that has reserved it.
+    RESERVE_CALL: Statement = Statement("""
+        INSERT INTO mqlite_dedup AS known (queue, key, data_sha256, message, expires_at)
+        VALUES (%(queue)s, 'call:' || %(key)s, %(data_sha256)s, 0, %(expires_at)s)
+        ON CONFLICT (queue, key) DO UPDATE
+           SET data_sha256 = excluded.data_sha256, message = 0, expires_at = excluded.expires_at
+         WHERE known.expires_at <= %(now)s
+        RETURNING 1
+    """)
+
+    KNOWN_CALL: Statement = Statement("""
+        SELECT message, data_sha256 FROM mqlite_dedup
+         WHERE queue = %(queue)s AND key = 'call:' || %(key)s
+    """)
+
+    def reserve_call(
+        self, queue: str, key: str, data_sha256: str, *, expires_at: int, now: int
+    ) -> int | None:
+        """Reserve an idempotency key, or return the id of the message that it was used for.
+
+        Raises DuplicateConflict if it was used with different data.
+        """
+        if self.RESERVE_CALL.one(
+            self.connection,
+            queue=queue,
+            key=key,
+            data_sha256=data_sha256,
+            expires_at=expires_at,
+            now=now,
+        ):
+            return None
+        ((original, known),) = self.KNOWN_CALL.all(self.connection, queue=queue, key=key)
+        if known != data_sha256:
+            raise DuplicateConflict(queue, key, original)
+        return int(original)
+
+    REMEMBER_CALL: Statement = Statement("""
+        UPDATE mqlite_dedup SET message = %(id)s
+         WHERE queue = %(queue)s AND key = 'call:' || %(key)s
+    """)
+
+    def remember_call(self, queue: str, key: str, id: int) -> None:
+        """Store the id of the message of a key that this transaction has reserved."""
+        self.REMEMBER_CALL.run(self.connection, queue=queue, key=key, id=id)
+
     def holders(self, queue: str, keys: Sequence[str]) -> list[MessageRow]:
         """Return the unfinished messages of the queue that have these unique keys."""
         rows = self.HOLDERS.all(self.connection, queue=queue, keys=self.array(keys))

@@ -45,6 +45,13 @@ def test_created_key_is_shown_with_its_secret(editor):
     assert "no-store" in response["Cache-Control"]
 
 
+def test_right_to_call_tasks_is_stored_and_listed(editor):
+    editor.post(ADD, {"name": "shop", "call": "shop.tasks.* mail.tasks.send"})
+
+    assert AccessKey.objects.get().rights == {"call": ["shop.tasks.*", "mail.tasks.send"]}
+    assert "shop.tasks.*, mail.tasks.send" in text_of(editor.get(LIST))
+
+
 @pytest.mark.rule("20.5")
 def test_secret_is_nowhere_after_the_answer(editor):
     response = editor.post(ADD, FORM)
@@ -54,7 +61,9 @@ def test_secret_is_nowhere_after_the_answer(editor):
     stored = [session.get_decoded() for session in Session.objects.all()]
     assert list(get_messages(response.wsgi_request)) == []
     assert secret not in f"{stored} {response.cookies} {vars(entry)}"
-    assert entry.change_message == "send: orders*, a; listen: emails; manage: ; tasks: ; monitor: "
+    assert entry.change_message == (
+        "send: orders*, a; listen: emails; manage: ; tasks: ; monitor: ; call: "
+    )
     for url in (LIST, page_of(AccessKey.objects.get())):
         page = text_of(editor.get(url))
         assert secret not in page

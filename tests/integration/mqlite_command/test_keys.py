@@ -34,7 +34,7 @@ def test_create_answers_json():
     assert AccessKey.objects.authenticate(document.pop("secret")).name == "shop"
     assert document == {
         "key": "shop", "send": [], "listen": [], "manage": ["*"], "tasks": [], "monitor": [],
-        "status": "valid",
+        "call": [], "status": "valid",
         "created_at": "2026-01-01T00:00:00+00:00", "expires_at": None, "last_used_at": None,
         "revoked_at": None,
     }  # fmt: skip
@@ -60,6 +60,13 @@ def test_list_shows_rights_and_status_without_digest(clock):
         assert key.digest not in text
 
 
+def test_right_to_call_tasks_is_stored_and_listed():
+    mqlite("keys", "create", "shop", "--call", "shop.tasks.*", "--call", "mail.tasks.send")
+
+    assert AccessKey.objects.get().rights == {"call": ["shop.tasks.*", "mail.tasks.send"]}
+    assert "shop.tasks.*, mail.tasks.send" in mqlite("keys")
+
+
 def test_list_without_keys_says_how_to_create_one():
     assert "mqlite keys create NAME" in mqlite("keys")
 
@@ -81,6 +88,7 @@ def test_revoke_ends_a_key_once():
         (["create", "shop"], "needs a right"),
         (["create", "a b", "--send", "*"], "Invalid access key name 'a b'"),
         (["create", "shop", "--send", "a b"], "Invalid pattern 'a b' of send"),
+        (["create", "shop", "--call", "shop/tasks.py"], "of call: use the dotted path of a task"),
         (["revoke", "shop", "--send", "a"], "--send belongs to `keys create NAME`"),
         (["--expires", "90d"], "--expires belongs to `keys create NAME`"),
         (["create", "shop", "--send", "*", "--expires", "soon"], "Invalid duration 'soon'"),

@@ -1,0 +1,233 @@
+"""CallTask and GetTaskResult: call a task by its name, and read its result."""
+
+import json
+from collections.abc import Callable
+from functools import cache, partial
+from hashlib import sha256
+from typing import Any, TypeGuard
+
+from django.core.signals import setting_changed
+from django.dispatch import receiver
+
+from ...exceptions import DuplicateConflict
+from ...handlers import get_known_tasks
+from ...handlers.known_tasks import Enqueue, KnownTask
+from ...message import FROM_OUTSIDE, ORIGIN
+from ...models import Message
+from ...task_facts import NotATask, Status, TaskFacts, task_facts
+from ...types import patterns_of
+from ...utils.validation import checked_text, optional_text, suggestion_sentence
+from ...verbs.idempotency import enqueue_once
+from ..errors import Refusal, invalid_argument
+from ..keys import Key
+from ..rights import denied
+from ..wire import Integer, Request, Response
+from .context import Context
+from .receive import milliseconds_of
+from .send import Postponed
+from .services import OWN_SERVICE, rpc
+from .validation import check_not_negative, duration
+
+
+class CallTaskRequest(Request):
+    """A call of a task."""
+
+    task: str = ""
+    args: list[Any] = []
+    kwargs: dict[str, Any] = {}
+    delay_ms: Integer = 0
+    idempotency_key: str = ""
+    wait_time_ms: Integer = 0
+
+
+class TaskResult(Response):
+    """The state of a call. It has no arguments, no text of an error and no traceback."""
+
+    id: str
+    task: str
+    status: str
+    return_value: Any
+    error_class: str
+    attempts: int
+    progress: Any
+    enqueued_at_ms: int
+    finished_at_ms: int
+
+
+@rpc(
+    OWN_SERVICE + "CallTask",
+    "call",
+    names=("task",),
+    example={"task": "shop.tasks.add", "args": [2], "kwargs": {"b": 3}, "wait_time_ms": 500},
+)
+def call_task(request: CallTaskRequest, context: Context) -> TaskResult:
+    """Enqueue a task, and return its result so far.
+
+    The task's own options apply, such as its queue and its retries. If it is `unique` and an equal
+    call is unfinished, the result is that call's. With `wait_time_ms`, the server answers when the
+    task has finished or the time is up.
+    """
+    if context.call is None:
+        # Not in the writer's transaction: the first call imports the project's task modules.
+        if context.shares_writer:
+            raise Postponed(partial(_prepare, request, context))
+        _prepare(request, context)
+    assert context.call is not None  # noqa: S101 - _prepare() has set it
+    enqueue = partial(_enqueue, context, context.call)
+    message = _once(request, context, enqueue) if request.idempotency_key else enqueue()
+    return _result_of(task_facts(message))
+
+
+def _prepare(request: CallTaskRequest, context: Context) -> None:
+    """Check the call, and keep its enqueue function in the context."""
+    _check_may_call(context.key)
+    task = _task_named(request.task, context.key)
+    optional_text(request.idempotency_key or None, "idempotency_key")
+    check_not_negative(request, "delay_ms")
+    options = {"run_after": duration(request, "delay_ms")} if request.delay_ms else {}
+    try:
+        context.call = task.prepare(request.args, request.kwargs, options)
+    except TypeError as error:
+        raise invalid_argument(str(error)) from error
+
+
+def _check_may_call(key: Key) -> None:
+    if not patterns_of(key.rights, "call"):
+        raise denied(key, "call", "any task")
+
+
+def _task_named(name: str, key: Key) -> KnownTask:
+    if not name:
+        raise invalid_argument("task is empty: send a dotted path such as 'shop.tasks.add'.")
+    tasks = _known_tasks()
+    if checked_text(name, "task") not in tasks:
+        hint = suggestion_sentence(name, [path for path in tasks if key.allows("call", path)])
+        advice = " Send the dotted path of a task that a task module defines or imports."
+        raise Refusal(404, "not_found", f"There is no task {name!r}.{hint or advice}")
+    return tasks[name]
+
+
+@cache
+def _known_tasks() -> dict[str, KnownTask]:
+    return get_known_tasks()
+
+
+@receiver(setting_changed)
+def _forget_tasks(**kwargs: Any) -> None:
+    _known_tasks.cache_clear()
+
+
+def _enqueue(context: Context, enqueue: Enqueue) -> Message:
+    message = enqueue(context.using, {ORIGIN: FROM_OUTSIDE})
+    if message.duplicate and _readable(message, context.key) is None:
+        raise Refusal(
+            409,
+            "already_exists",
+            "The task was not called, because another unfinished message has its unique key.",
+        )
+    return message
+
+
+def _once(request: CallTaskRequest, context: Context, enqueue: Callable[[], Message]) -> Message:
+    """Return the message of the first call of this task with this access and idempotency key."""
+    try:
+        stored = enqueue_once(
+            context.using,
+            _known_tasks()[request.task].queue,
+            enqueue,
+            key=_digest(context.key.name, request.task, request.idempotency_key),
+            data_sha256=_digest(request.args, request.kwargs, request.delay_ms),
+        )
+    except DuplicateConflict:
+        raise Refusal(
+            409,
+            "already_exists",
+            f"The idempotency_key {request.idempotency_key!r} was used with other arguments or "
+            "another delay. Use a new one for each call.",
+        ) from None
+    message = context.messages.filter(pk=stored).first() if isinstance(stored, int) else stored
+    if message is None:
+        raise _result_gone()
+    return message
+
+
+def _digest(*values: object) -> str:
+    return sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()
+
+
+def _result_gone() -> Refusal:
+    """Return the answer for a call that was accepted, and whose message has been deleted."""
+    return Refusal(
+        410,
+        "result_gone",
+        "The task was called, but its result is no longer stored: it has expired or was deleted.",
+    )
+
+
+class GetTaskResultRequest(Request):
+    """The id of a call."""
+
+    id: str = ""
+    wait_time_ms: Integer = 0
+
+
+@rpc(
+    OWN_SERVICE + "GetTaskResult",
+    "call",
+    names=(),
+    lane="read",
+    example={"id": "019b7a52-…"},
+)
+def get_task_result(request: GetTaskResultRequest, context: Context) -> TaskResult:
+    """Return the result of a task that the key may call, whoever has enqueued it.
+
+    The results of other tasks are not found. With `wait_time_ms`, the server answers when the task
+    has finished or the time is up.
+    """
+    _check_may_call(context.key)
+    result = _readable(context.messages.of_task(checked_text(request.id, "id")), context.key)
+    if result is None:
+        raise Refusal(
+            404,
+            "not_found",
+            f"There is no result {request.id!r} of a task that this key may call. It may have "
+            "expired.",
+        )
+    return result
+
+
+def is_unfinished(response: Response) -> TypeGuard[TaskResult]:
+    """Return whether the response is the result of a task that has not finished."""
+    return isinstance(response, TaskResult) and response.status in (Status.READY, Status.RUNNING)
+
+
+def result_after_wait(message: Message | None, key: Key) -> TaskResult:
+    """Return the result of a task that was waited for; raise Refusal if it has been deleted."""
+    if (result := _readable(message, key)) is None:
+        raise _result_gone()
+    return result
+
+
+def _readable(message: Message | None, key: Key) -> TaskResult | None:
+    """Return the result; None unless the message is a task that the key may call."""
+    if not (message and message.message_id and key.allows("call", message.subject or "")):
+        return None
+    try:
+        return _result_of(task_facts(message))
+    except NotATask:
+        return None
+
+
+def _result_of(facts: TaskFacts) -> TaskResult:
+    has_failed = facts.status == Status.FAILED
+    return TaskResult(
+        id=facts.id,
+        task=facts.path,
+        status=facts.status.value,
+        return_value=facts.return_value,
+        error_class=facts.errors[-1].exception_class_path if has_failed else "",
+        attempts=facts.attempts,
+        progress=facts.progress,
+        enqueued_at_ms=milliseconds_of(facts.enqueued_at),
+        finished_at_ms=milliseconds_of(facts.finished_at),
+    )

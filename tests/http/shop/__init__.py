@@ -1,0 +1,1 @@
+"""An app with the tasks that clients call by name."""

@@ -1,0 +1,29 @@
+"""The tasks that clients call by name."""
+
+from django_mqlite.task_backend import task_options
+from django_mqlite.task_backend.compat import task
+
+from .emails import send_receipt  # noqa: F401
+
+
+@task()
+def add(a, b):
+    return a + b
+
+
+@task(takes_context=True)
+def echo(context, /, *args, **kwargs):
+    context.set_progress(0.5, "half")
+    return {"args": args, "kwargs": kwargs}
+
+
+@task()
+@task_options(max_attempts=2, backoff=0)
+def fail(card):
+    raise PermissionError(f"card {card} was declined")
+
+
+@task(priority=3)
+@task_options(unique="order-{order}", ttl=3_600)
+def ship(order):
+    pass
