@@ -1,4 +1,4 @@
-"""Warn about old spellings and forward them; docs/upgrading.md lists all of them."""
+"""Warn about old spellings and forward them; CHANGELOG.md lists all of them."""
 
 import sys
 import warnings

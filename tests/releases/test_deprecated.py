@@ -55,8 +55,8 @@ def test_moved_name_is_the_new_object(old, new):
 
 
 @pytest.mark.parametrize(("old", "new"), MOVED.items())
-def test_moved_name_is_on_the_upgrading_page(old, new):
-    assert f"| `{old}` | `{new}` |" in (ROOT / "docs" / "upgrading.md").read_text(encoding="utf-8")
+def test_moved_name_is_in_the_changelog(old, new):
+    assert f"| `{old}` | `{new}` |" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
 
 
 def test_import_of_a_moved_name_warns_at_the_import():

@@ -6,6 +6,7 @@ import json
 import sys
 from dataclasses import dataclass
 from decimal import Decimal
+from fractions import Fraction
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -25,6 +26,7 @@ from django_mqlite.task_backend import Draft, InstanceDoesNotExist, register_typ
 from django_mqlite.task_backend.values import Conversion, Encoder, decoded
 from django_mqlite.task_facts import task_facts
 from django_mqlite.testing import assert_enqueued
+from tests.support.pages import python_block
 
 from . import calls
 
@@ -310,6 +312,12 @@ def test_registered_type_reaches_the_task_and_comes_back(finish):
     prices = {Money(Decimal("1.10"), "EUR")}
 
     assert finish(calls.echo, prices).return_value == prices
+
+
+def test_type_of_the_manual_reaches_the_task_and_comes_back(finish):
+    exec(python_block("tasks.md", "register_type("), {})
+
+    assert repr(finish(calls.echo, Fraction(1, 3)).return_value) == "Fraction(1, 3)"
 
 
 def test_call_waits_for_a_worker_that_knows_its_type(run_once, run_all, message_of, caplog):
