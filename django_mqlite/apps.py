@@ -26,7 +26,8 @@ class MqliteConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        from .checks import drift, middleware, postgresql, sqlite  # noqa: F401, PLC0415
+        # Importing the checks registers them.
+        from .checks import declarations, drift, middleware, postgresql, sqlite  # noqa: F401, PLC0415
         from .models import Message  # noqa: PLC0415
         from .signals import connect_logging  # noqa: PLC0415 - only when the apps are ready
         from .verbs.loaddata import keep_ids  # noqa: PLC0415

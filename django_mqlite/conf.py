@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from json import JSONEncoder
 from typing import Any, TypeGuard
 
@@ -76,8 +76,9 @@ def _improperly_configured(prefix: str = "") -> Iterator[None]:
 class Settings:
     """The validated MQLITE setting. `database` None means the routers' choice; -1 means no limit.
 
-    `handlers` None means the `handlers` module of each installed app. `tokens` are the root tokens
-    of the HTTP broker, and `cors` is the origin that it allows, None for its default.
+    `handlers` and `task_modules` None mean the `handlers` and the `tasks` module of each installed
+    app. `tokens` are the root tokens of the HTTP broker, and `cors` is the origin that it allows,
+    None for its default.
     """
 
     queues: Mapping[str, QueueConfig] = field(default_factory=dict)
@@ -87,6 +88,8 @@ class Settings:
     dlq_max_bytes: int = -1
     database: str | None = None
     handlers: tuple[str, ...] | None = None
+    task_modules: tuple[str, ...] | None = None
+    exclude_modules: tuple[str, ...] = ()
     middleware: tuple[str, ...] = ()
     schedules: Mapping[str, Schedule] = field(default_factory=dict)
     encoder: type[JSONEncoder] | None = None
@@ -154,15 +157,30 @@ def _alias(value: object, where: str) -> str | None:
     return value
 
 
-def _modules(value: Any, where: str) -> tuple[str, ...] | None:
+def _modules(default: str, value: Any, where: str) -> tuple[str, ...] | None:
     if value is None:
         return None
     if not _is_list_of(is_dotted_path, value):
         raise ImproperlyConfigured(
-            f"{where} must be a list of modules such as 'shop.handlers', or None for the "
-            f"`handlers` module of each installed app, not {safe_repr(value)}"
+            f"{where} must be a list of modules such as 'shop.{default}', or None for the "
+            f"`{default}` module of each installed app, not {safe_repr(value)}"
         )
     return tuple(value)
+
+
+def _module_patterns(value: Any, where: str) -> tuple[str, ...]:
+    if not _is_list_of(_is_module_pattern, value):
+        raise ImproperlyConfigured(
+            f"{where} must be a list of modules such as 'legacy.tasks', or of patterns such as "
+            f"'legacy.*', not {safe_repr(value)}"
+        )
+    return tuple(value)
+
+
+def _is_module_pattern(value: object) -> bool:
+    return isinstance(value, str) and all(
+        part.replace("*", "_").isidentifier() for part in value.split(".")
+    )
 
 
 def _middleware(value: Any, where: str) -> tuple[str, ...]:
@@ -376,7 +394,8 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "TOKENS": ("tokens", _tokens),
     "DATABASE": ("database", _alias),
     "ENCODER": ("encoder", _encoder),
-    "HANDLERS": ("handlers", _modules),
+    "EXCLUDE_MODULES": ("exclude_modules", _module_patterns),
+    "HANDLERS": ("handlers", partial(_modules, "handlers")),
     "LISTEN": ("listen", _listen),
     "MAX_BODY_BYTES": ("max_body_bytes", _count),
     "MIDDLEWARE": ("middleware", _middleware),
@@ -384,6 +403,7 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
     "SCHEDULES": ("schedules", _schedules),
+    "TASK_MODULES": ("task_modules", partial(_modules, "tasks")),
 }
 """The attribute of Settings and the reader of each entry of MQLITE."""
 

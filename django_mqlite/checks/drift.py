@@ -11,6 +11,7 @@ from django.db.utils import OperationalError
 from ..conf import get_settings
 from ..exceptions import MigrationRequired
 from ..handlers import queues_of_kinds
+from ..handlers.discovery import broken_modules
 from ..handlers.periodic import all_schedules
 from ..schema import needs_migration, schema_differences
 from ..store import VENDORS, for_connection
@@ -245,7 +246,10 @@ def _check_schedules(alias: str) -> Iterator[CheckMessage]:
     if not schedules_are_valid() or not any(worker.reaps for worker in live_workers(alias)):
         return
     current = {name: schedule.ticks.text for name, schedule in all_schedules().items()}
-    if differences := _schedule_differences(stored_definitions(alias), current):
+    stored = stored_definitions(alias)
+    if broken_modules():  # their schedules keep their records, and a restart would change nothing
+        stored = {name: text for name, text in stored.items() if name in current}
+    if differences := _schedule_differences(stored, current):
         yield Warning(
             f"The recurring schedules of the running workers differ from those in this code: "
             f"{', '.join(differences)}.",

@@ -1,6 +1,7 @@
 """System checks of the settings, the handlers and the schedules. They open no database."""
 
 from collections.abc import Iterator, Mapping
+from itertools import starmap
 from pathlib import Path
 from typing import Any
 
@@ -8,10 +9,12 @@ from django.apps import AppConfig, apps
 from django.core.checks import CheckMessage, Error, Warning, register
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import find_commands, get_commands
+from django.utils.module_loading import import_string
 
 from ..conf import InvalidSettings, get_settings
 from ..exceptions import HandlersNotImported
 from ..handlers import Handler, get_handlers, prepare_task
+from ..handlers.discovery import broken_modules
 from ..handlers.periodic import all_schedules
 from ..message import new_message
 from ..routers import queue_alias
@@ -99,28 +102,33 @@ def _shared_command(name: str, own: AppConfig, other: AppConfig) -> CheckMessage
 
 @register("mqlite")
 def check_handlers(**_: Any) -> list[CheckMessage]:
-    """Check that the handlers can be imported; a warning, because `migrate` does not need them."""
+    """Check that the modules can be imported; a warning, because `migrate` does not need them."""
     if not settings_are_valid():
         return []
     try:
-        get_handlers()
+        broken = broken_modules()
     except HandlersNotImported as error:
-        return [
-            Warning(
-                str(error),
-                hint="Correct the error; no worker can start until then. If the module serves "
-                "another purpose, list your handler modules in MQLITE['HANDLERS'], so that no "
-                "others are imported.",
-                id="mqlite.W013",
-            )
-        ]
-    return []
+        hint = (
+            "No worker can start until you correct the error. If workers do not need the module, "
+            "add it to MQLITE['EXCLUDE_MODULES']."
+        )
+        return [Warning(str(error), hint=hint, id="mqlite.W013")]
+    return [
+        Warning(
+            str(module),
+            hint="Workers run without the tasks, handlers and schedules of this module. Correct "
+            f"the error and restart them. If they do not need it, add {name!r} to "
+            "MQLITE['EXCLUDE_MODULES'].",
+            id="mqlite.W013",
+        )
+        for name, module in broken.items()
+    ]
 
 
 @register("mqlite")
 def check_schedules(**_: Any) -> list[CheckMessage]:
     """Check that schedules have unique names, and that their targets can be enqueued."""
-    if not settings_are_valid() or check_handlers():
+    if not handlers_can_be_read():
         return []
     try:
         schedules = all_schedules()
@@ -130,7 +138,38 @@ def check_schedules(**_: Any) -> list[CheckMessage]:
             "one queue."
         )
         return [Error(str(error), hint=hint, id="mqlite.E011")]
-    return [error for schedule in schedules.values() for error in _check_target(schedule)]
+    broken = tuple(f"{name}." for name in broken_modules())
+    messages: list[CheckMessage] = []
+    names_by_backend: dict[str, list[str]] = {}
+    for name, schedule in schedules.items():
+        if schedule.task and schedule.task.startswith(broken):
+            continue  # W013 reports the module; an error would stop the workers
+        if backend := _other_backend(schedule):
+            names_by_backend.setdefault(backend, []).append(name)
+        else:
+            messages += _check_target(schedule)
+    return [*messages, *starmap(_backend_warning, names_by_backend.items())]
+
+
+def _other_backend(schedule: Schedule) -> str | None:
+    """Return the backend of the schedule's task, unless it is the one of this package."""
+    try:
+        backend = import_string(schedule.task or "").get_backend()
+    except (Exception, SystemExit):  # noqa: BLE001 - not a task, which _check_target() reports
+        return None
+    return None if hasattr(backend, "prepare") else f"{type(backend).__name__} ({backend.alias!r})"
+
+
+def _backend_warning(backend: str, names: list[str]) -> CheckMessage:
+    """Return a warning: an error would abort `manage.py test` with the immediate backend."""
+    return Warning(
+        f"These schedules cannot run, because the backend of their tasks is {backend}, and not "
+        f"MqliteBackend: {', '.join(map(repr, names))}.",
+        hint="Set BACKEND in TASKS to 'django_mqlite.task_backend.MqliteBackend'. In settings that "
+        "use another backend on purpose, such as those of your tests, add 'mqlite.W036' to "
+        "SILENCED_SYSTEM_CHECKS.",
+        id="mqlite.W036",
+    )
 
 
 def _check_target(schedule: Schedule) -> Iterator[CheckMessage]:
@@ -172,11 +211,20 @@ def check_cron_expressions(**_: Any) -> list[CheckMessage]:
     ]
 
 
+def handlers_can_be_read() -> bool:
+    """Return whether get_handlers() succeeds. Other checks report why it does not."""
+    try:
+        broken_modules()
+    except (HandlersNotImported, ImproperlyConfigured):
+        return False
+    return True
+
+
 def imported_handlers() -> Mapping[str, Handler]:
-    """Return the handlers, or {} if check_handlers reports an error."""
-    return {} if check_handlers() else get_handlers()
+    """Return the handlers, or {} if they cannot be read."""
+    return get_handlers() if handlers_can_be_read() else {}
 
 
 def schedules_are_valid() -> bool:
-    """Return whether all_schedules() can be read, and each schedule can enqueue its target."""
-    return settings_are_valid() and not check_handlers() and not check_schedules()
+    """Return whether all_schedules() can be read, and no schedule has an error."""
+    return handlers_can_be_read() and not any(found.is_serious() for found in check_schedules())

@@ -1,20 +1,30 @@
 """The registry of handlers, by queue and by kind of message."""
 
 import inspect
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
+import sys
+import traceback
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Generator,
+    Iterable,
+    Mapping,
+)
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 
-from ..conf import get_settings
 from ..exceptions import NoHandler, NothingHasRun
 from ..message import TASK
 from ..schedules import Schedule
 from ..timing import Duration, milliseconds
 from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
-from .discovery import import_modules, modules_of_apps
+from .discovery import broken_modules
 from .known_tasks import Enqueue, KnownTask
 from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy
 
@@ -32,9 +42,19 @@ class SourceLocation(NamedTuple):
     file: str
     line: int
     execution: object
+    importers: tuple[str, ...] = ()
+    """The modules that were being imported, from the innermost to the outermost."""
+    in_setup: bool = False
+    """True if the line ran during django.setup(), and so runs in every process."""
 
     def __str__(self) -> str:
         return f"{self.file}, line {self.line}"
+
+    def is_broken(self, broken: Collection[str]) -> bool:
+        """Return whether the module failed after this line, so that its functions cannot run."""
+        if not any(name in broken for name in self.importers):
+            return False
+        return self.importers[0] in broken or self.importers[0] not in sys.modules
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -171,7 +191,14 @@ def registering_location() -> SourceLocation:
     if frame is None or not _is_imported(frame.f_globals):
         frame = caller
     execution = frame.f_globals.get("__spec__") or frame.f_globals
-    return SourceLocation(frame.f_code.co_filename, frame.f_lineno, execution)
+    importers = tuple(
+        outer.f_globals["__name__"]
+        for outer, _ in traceback.walk_stack(caller)
+        if outer.f_code.co_name == "<module>" and _is_imported(outer.f_globals)
+    )
+    return SourceLocation(
+        frame.f_code.co_filename, frame.f_lineno, execution, importers, not apps.ready
+    )
 
 
 def _is_imported(module: Mapping[str, object]) -> bool:
@@ -195,16 +222,16 @@ def is_reload(new: SourceLocation, old: SourceLocation) -> bool:
 
 
 def get_handlers() -> Mapping[str, Handler]:
-    """Return every handler by queue, after importing the modules of MQLITE['HANDLERS'].
+    """Return every handler by queue, after importing the modules that discovery.py finds.
 
-    The default is the `handlers` module of each installed app. The modules that the registered
-    message kinds need are imported too. Raises HandlersNotImported.
+    The handlers of a broken module are left out. Raises HandlersNotImported.
     """
-    modules = get_settings().handlers
-    import_modules(modules_of_apps("handlers") if modules is None else modules)
-    for kind in _kinds.values():
-        kind.discover()
-    return dict(_handlers)
+    broken = broken_modules()
+    return {
+        queue: handler
+        for queue, handler in dict(_handlers).items()
+        if not (broken and handler.location.is_broken(broken))
+    }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -218,7 +245,7 @@ class MessageKind:
     content_type: str
     handler_of: Callable[["Message"], Handler]
     queues: Callable[[], Iterable[str]]
-    discover: Callable[[], object]
+    discover: Callable[[], object] = tuple
     prepare_call: Callable[[Schedule], Enqueue]
     """Check the call that a schedule makes, and return the function that enqueues it."""
     known_tasks: Callable[[], Iterable[KnownTask]] = tuple

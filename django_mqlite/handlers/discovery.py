@@ -1,54 +1,179 @@
-"""Find and import the modules that define handlers and tasks."""
+"""Find and import the modules that define tasks, handlers and schedules.
+
+Every process imports the same modules: the handler modules, the task modules and the URLconf. The
+URLconf is among them because the web server and Django's system checks import it in any case.
+"""
 
 import traceback
-from collections.abc import Iterable
+from collections.abc import Mapping
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from functools import cache
 from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 from django.apps import apps
+from django.conf import settings
+from django.core.signals import setting_changed
 from django.utils.module_loading import module_has_submodule
 
+from ..conf import get_settings
 from ..exceptions import HandlersNotImported
+from ..utils.foreign_code import get_logger
+
+logger = get_logger("django_mqlite.worker")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ModuleNames:
+    """The modules that every process imports."""
+
+    handlers: tuple[str, ...]
+    tasks: tuple[str, ...]
+    urls: tuple[str, ...]
+
+    @property
+    def all(self) -> tuple[str, ...]:
+        return (*self.handlers, *self.tasks, *self.urls)
+
+
+@dataclass(kw_only=True)
+class BrokenModule:
+    """A module that raised an error when it was imported. It is not tried again."""
+
+    name: str
+    error: BaseException
+    is_logged: bool = False
+
+    def __str__(self) -> str:
+        app = apps.get_containing_app_config(self.name)
+        app_text = f" of app {app.label!r}" if app else ""
+        line = self._failing_line()
+        at = f" at {line}" if line else ""
+        kind = type(self.error).__name__
+        return f"Module {self.name!r}{app_text} cannot be imported: {kind}{at}: {self.error}"
+
+    def _failing_line(self) -> str | None:
+        """Return the line of the module that failed, or of its syntax error."""
+        for frame, line in traceback.walk_tb(self.error.__traceback__):
+            if frame.f_globals.get("__name__") == self.name:
+                return f"{frame.f_code.co_filename}, line {line}"
+        if isinstance(self.error, SyntaxError):
+            return f"{self.error.filename}, line {self.error.lineno}"
+        return None
+
+    @property
+    def files(self) -> set[Path]:
+        """The files in which the mistake can be. The autoreloader knows only imported modules."""
+        frames = traceback.walk_tb(self.error.__traceback__)
+        names = {frame.f_code.co_filename for frame, _ in frames}
+        if isinstance(self.error, SyntaxError) and self.error.filename:
+            names.add(self.error.filename)
+        return set(map(Path, names))
+
+
+_broken: dict[str, BrokenModule] = {}
+
+
+@cache
+def module_names() -> ModuleNames:
+    """Return the modules that the settings list, or those of the apps, without excluded ones."""
+    urls = getattr(settings, "ROOT_URLCONF", None)
+    return ModuleNames(
+        handlers=_selected(get_settings().handlers, "handlers"),
+        tasks=_selected(get_settings().task_modules, "tasks"),
+        urls=(urls,) if urls and isinstance(urls, str) and not is_excluded(urls) else (),
+    )
+
+
+def _selected(listed: tuple[str, ...] | None, default: str) -> tuple[str, ...]:
+    if listed is None:
+        listed = tuple(
+            f"{app.name}.{default}"
+            for app in apps.get_app_configs()
+            if app.module is not None and module_has_submodule(app.module, default)
+        )
+    return tuple(name for name in listed if not is_excluded(name))
+
+
+def is_excluded(module: str) -> bool:
+    """Return whether a pattern of MQLITE['EXCLUDE_MODULES'] matches the module."""
+    return any(fnmatchcase(module, pattern) for pattern in get_settings().exclude_modules)
 
 
 def task_modules() -> list[ModuleType]:
-    """Import and return the `tasks` module of each installed app."""
-    names = modules_of_apps("tasks")
-    import_modules(names)
-    return [import_module(name) for name in names]
+    """Import and return the task modules, without the broken ones. Only the first call is slow."""
+    return [module for name in module_names().tasks if (module := _imported(name))]
 
 
-def modules_of_apps(name: str) -> list[str]:
-    """Return the modules of this name in the installed apps."""
-    return [
-        f"{app.name}.{name}"
-        for app in apps.get_app_configs()
-        if app.module is not None and module_has_submodule(app.module, name)
-    ]
+def broken_modules() -> Mapping[str, BrokenModule]:
+    """Import the handler modules, the task modules and the URLconf; return the broken ones by name.
+
+    Raises HandlersNotImported for a handler module that is meant for this package: a worker would
+    otherwise appear healthy while it ignores the module's queues.
+    """
+    names = module_names()
+    for name in names.handlers:
+        if _imported(name) is None and _is_required(name):
+            broken = _broken[name]
+            raise HandlersNotImported(str(broken)) from broken.error
+    task_modules()
+    # Before the apps are ready, the URLconf would lack the admin pages of later apps.
+    for name in names.urls if apps.ready else ():
+        _imported(name)
+    return dict(_broken)
 
 
-def import_modules(modules: Iterable[str]) -> None:
-    """Import the modules; raise HandlersNotImported with the app, the file and the line."""
-    for module in modules:
-        try:
-            import_module(module)
-        except (Exception, SystemExit) as error:  # a script may exit
-            raise HandlersNotImported(_import_error_text(module, error)) from error
+def log_broken_modules() -> None:
+    """Log each broken module with its traceback, once in this process."""
+    for broken in broken_modules().values():
+        if not broken.is_logged:
+            broken.is_logged = True
+            logger.error(
+                "%s; its tasks, handlers and schedules do not run. Correct it and restart, or add "
+                "it to MQLITE['EXCLUDE_MODULES']",
+                broken,
+                exc_info=broken.error,
+            )
 
 
-def _import_error_text(module: str, error: BaseException) -> str:
-    app = apps.get_containing_app_config(module)
-    app_text = f" of app {app.label!r}" if app else ""
-    line = _failing_line(module, error)
-    at = f" at {line}" if line else ""
-    return f"Module {module!r}{app_text} cannot be imported: {type(error).__name__}{at}: {error}"
+def _imported(name: str) -> ModuleType | None:
+    if name in _broken:
+        return None
+    try:
+        return import_module(name)
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - a script may even exit
+        _broken[name] = BrokenModule(name=name, error=error)
+        return None
 
 
-def _failing_line(module: str, error: BaseException) -> str | None:
-    """Return the line of the module that failed, or of its syntax error."""
-    for frame, line in traceback.walk_tb(error.__traceback__):
-        if frame.f_globals.get("__name__") == module:
-            return f"{frame.f_code.co_filename}, line {line}"
-    if isinstance(error, SyntaxError):
-        return f"{error.filename}, line {error.lineno}"
-    return None
+@cache
+def _is_required(handler_module: str) -> bool:
+    """Return whether the module is listed in the settings, or its source names this package.
+
+    Many apps have a `handlers` module for another purpose, such as signal receivers.
+    """
+    if get_settings().handlers is not None:
+        return True
+    spec = find_spec(handler_module)
+    if spec is None or spec.origin is None:
+        return True
+    file = Path(spec.origin)
+    files = file.parent.rglob("*.py") if spec.submodule_search_locations else [file]
+    try:
+        return any(b"django_mqlite" in file.read_bytes() for file in files)
+    except OSError:
+        return True
+
+
+def _forget(*, setting: str, **_: Any) -> None:
+    if setting in ("INSTALLED_APPS", "MQLITE", "ROOT_URLCONF"):
+        module_names.cache_clear()
+        _is_required.cache_clear()
+        _broken.clear()
+
+
+setting_changed.connect(_forget, dispatch_uid="django_mqlite.discovery")

@@ -10,6 +10,7 @@ from django.utils.module_loading import import_string
 from ..conf import configured_schedule, get_settings
 from ..schedules import Schedule, ScheduleOptions
 from . import SourceLocation, get_handlers, is_reload, registering_location
+from .discovery import broken_modules
 
 T = TypeVar("T")
 
@@ -97,15 +98,27 @@ def periodic(*, name: str | None = None, **options: Unpack[ScheduleOptions]) -> 
     return declare
 
 
+def declared_schedules() -> list[Periodic]:
+    """Return the schedules of @periodic, without those of broken modules."""
+    broken = broken_modules()
+    return [
+        declared
+        for declared in list(_declared.values())
+        if not (broken and declared.location.is_broken(broken))
+    ]
+
+
 def all_schedules() -> dict[str, Schedule]:
     """Return every schedule by name, after importing the modules with handlers and tasks.
+
+    While there are broken_modules(), schedules may be missing: do not delete their records.
 
     Raises HandlersNotImported, and ImproperlyConfigured if two schedules have the same name or a
     decorated function is neither a task nor a handler.
     """
-    get_handlers()
     schedules = dict(get_settings().schedules)
-    for name, declared in _declared.items():
+    for declared in declared_schedules():
+        name = declared.name
         if name in schedules:
             raise ImproperlyConfigured(
                 f"Schedule {name!r} is declared twice: in MQLITE['SCHEDULES'] and at "

@@ -461,10 +461,10 @@ def test_check_reports_a_task_of_another_backend(settings):
     settings.TASKS = {"default": {"BACKEND": f"{package}.immediate.ImmediateBackend", "QUEUES": []}}
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 60, "task": REPORT, "args": [1]}}}
 
-    (error,) = check_schedules()
+    (warning,) = check_schedules()
 
-    assert error.id == "mqlite.E011"
-    assert "backend is ImmediateBackend ('default'), and not MqliteBackend" in error.msg
+    assert (warning.id, warning.is_serious()) == ("mqlite.W036", False)
+    assert "is ImmediateBackend ('default'), and not MqliteBackend: 's'." in warning.msg
 
 
 @pytest.mark.rule("12.8")

@@ -1,5 +1,6 @@
 """The code on the pages for readers who come from Celery or use third-party apps."""
 
+import json
 import sys
 from types import ModuleType
 
@@ -7,6 +8,7 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.conf import get_settings
+from django_mqlite.task_backend import MqliteBackend
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.pages import blocks_of
@@ -37,23 +39,30 @@ def run(monkeypatch):
     return run
 
 
-def test_standard_backend_refuses_the_tuple_of_wagtail(db, make_queue):
+class LenientBackend(MqliteBackend):
+    """The workaround that the manual of earlier releases gave for Wagtail."""
+
+    def enqueue(self, task, args, kwargs):
+        args, kwargs = json.loads(json.dumps([args, kwargs]))
+        return super().enqueue(task, args, kwargs)
+
+
+def test_copied_workaround_for_wagtail_keeps_working(db, make_queue):
     make_queue("default")
 
-    with pytest.raises(TypeError, match="tuple"):
-        delete_file.enqueue(STORAGE, "a.png")
-
-
-def test_lenient_backend_passes_tuples_as_lists(db, make_queue, run):
-    make_queue("default")
-    run("other-apps.md", "class LenientBackend")
-
-    with override_settings(TASKS=run("other-apps.md", "TASKS =").TASKS):
+    with override_settings(TASKS={"default": {"BACKEND": f"{__name__}.LenientBackend"}}):
         result = delete_file.enqueue(STORAGE, path="a.png")
         drain()
         result.refresh()
 
     assert result.return_value == [[STORAGE[0], [], {}], "a.png"]
+
+
+@pytest.mark.parametrize("name", ["TASK_MODULES", "EXCLUDE_MODULES"])
+def test_lists_of_modules_are_valid_settings(run, settings, name):
+    settings.MQLITE = run("other-apps.md", name).MQLITE
+
+    assert list(getattr(get_settings(), name.lower())) == settings.MQLITE[name]
 
 
 def test_task_ported_from_celery_runs(db, make_queue, run, settings):

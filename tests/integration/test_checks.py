@@ -317,7 +317,7 @@ def test_command_of_another_app_is_reported_with_the_winner(
 # Documentation
 
 
-CHECK_ID = re.compile(r"mqlite\.[EW]\d{3}")
+CHECK_ID = re.compile(r"mqlite\.[EWI]\d{3}")
 
 
 def check_calls() -> list[tuple[Path, str, dict[str | None, ast.expr]]]:

@@ -96,7 +96,7 @@ def test_declared_queue_that_is_missing_is_reported(declare, queue):
 
 def test_queue_of_tasks_that_is_missing_is_reported(declare, queue, monkeypatch):
     kind = MessageKind(
-        content_type="x", handler_of=None, queues=lambda: {"tasks"}, discover=list,
+        content_type="x", handler_of=None, queues=lambda: {"tasks"},
         prepare_call=None,
     )  # fmt: skip
     monkeypatch.setattr(handlers, "_kinds", {"x": kind})

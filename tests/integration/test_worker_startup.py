@@ -241,7 +241,7 @@ def run_broken(tmp_path, database):
         app = tmp_path / "broken_shop"
         app.mkdir()
         (app / "__init__.py").touch()
-        (app / f"{module}.py").write_text("import os\n\nimport no_such_module\n")
+        (app / f"{module}.py").write_text("import django_mqlite\n\nimport no_such_module\n")
         (tmp_path / "broken_settings.py").write_text(
             "from tests.support.worker_settings import *\n"
             "INSTALLED_APPS = [*INSTALLED_APPS, 'broken_shop']\n"
@@ -268,15 +268,29 @@ def test_migrate_warns_of_a_broken_module(run_broken, module):
     assert re.search(reason(module), migrate.output)
 
 
-@pytest.mark.parametrize(
-    ("module", "arguments"),
-    [("handlers", []), ("handlers", ["--processes=2"]), ("handlers", ["--reload"]), ("tasks", [])],
-    ids=str,
-)
-def test_worker_with_a_broken_module_is_refused(run_broken, module, arguments):
-    line = refusal_of(run_broken(module, "runworker", *arguments))
+@pytest.mark.parametrize("arguments", [[], ["--processes=2"], ["--reload"]], ids=str)
+def test_worker_with_a_broken_handler_module_is_refused(run_broken, arguments):
+    line = refusal_of(run_broken("handlers", "runworker", *arguments))
 
-    assert re.match(f"CommandError: {reason(module)}", line)
+    assert re.match(f"CommandError: {reason('handlers')}", line)
+
+
+def test_worker_logs_a_broken_task_module_once_and_serves_the_rest(run_broken, database):
+    message = database.enqueue("jobs")
+
+    worker = run_broken("tasks", "runworker", "--burst", "--skip-checks", "--no-reaper")
+
+    assert worker.exit_code() == 0, worker.output
+    assert database.handled() == [message.pk]
+    assert len(re.findall(f"ERROR {reason('tasks')}.*\nTraceback", worker.output)) == 1
+
+
+def test_reloading_worker_restarts_when_a_broken_module_changes(run_broken, tmp_path):
+    worker = run_broken("tasks", "runworker", "--reload", "--skip-checks").wait_ready()
+
+    (tmp_path / "broken_shop" / "tasks.py").write_text("")
+
+    assert worker.wait_ready(starts=2).output.count("cannot be imported") == 1
 
 
 @pytest.mark.parametrize(

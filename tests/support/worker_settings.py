@@ -36,7 +36,7 @@ INSTALLED_APPS = ["django_mqlite", "tests.support.worker_app"]
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
 SECRET_KEY = "not a secret"
-SILENCED_SYSTEM_CHECKS = ["mqlite.W001"]
+SILENCED_SYSTEM_CHECKS = ["mqlite.W001", "mqlite.W035"]  # single tests import further handlers
 if ENGINE == "postgresql":
     SILENCED_SYSTEM_CHECKS += ["mqlite.W008"]  # the tests' server runs with fsync=off
 USE_TZ = True

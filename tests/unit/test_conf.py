@@ -126,7 +126,7 @@ def test_invalid_setting_is_refused_at_every_read():
         ({"DATABASE": "Default"}, r"'Default', which is not an alias .* did you mean 'default'\?"),
         ({"DATABASE": "xyz"}, r"MQLITE\['DATABASE'\] is 'xyz', .*; known: default"),
         ({"MAX_BODY_SIZE": 1}, r"did you mean 'MAX_BODY_BYTES'\?"),
-        ({"XYZ": 1}, r"no option 'XYZ'; known: ADMIN_BODY, .*CORS, .*MAX_BODY_BYTES, QUEUES"),
+        ({"XYZ": 1}, r"no option 'XYZ'; known: ADMIN_BODY, .*CORS, .*MAX_BODY_BYTES, .*QUEUES"),
         (
             {"QUEUES": {"emails": {"lock_durations": 1}}},
             r"\['QUEUES'\]\['emails'\] has no option 'lock_durations'.* mean 'lock_duration'\?",

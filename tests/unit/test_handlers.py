@@ -253,19 +253,17 @@ def test_generator_function_is_refused(function):
 
 @pytest.fixture
 def kind(monkeypatch):
-    """Register a kind of message, text/x-letter in the queue `letters`; record discoveries."""
-    discovered = []
+    """Register a kind of message, text/x-letter in the queue `letters`."""
     letter = handlers.Handler(queue="letters", function=print)
     made = handlers.MessageKind(
         content_type="text/x-letter",
         handler_of=lambda message: letter,
         queues=lambda: ["letters"],
-        discover=lambda: discovered.append(True),
         prepare_call=lambda schedule: lambda using, properties: None,
     )
     monkeypatch.setattr(handlers, "_kinds", {})
     handlers.register_kind(made)
-    return SimpleNamespace(handler=letter, discovered=discovered)
+    return SimpleNamespace(handler=letter)
 
 
 def message(content_type, queue="orders"):
@@ -289,12 +287,6 @@ def test_message_without_a_handler_raises_no_handler(kind):
 
     with pytest.raises(NoHandler, match=r"'letters' has no handler.*application/json"):
         nothing.function(message("application/json", "letters"))
-
-
-def test_kind_is_discovered_with_the_handlers(kind):
-    handlers.get_handlers()
-
-    assert kind.discovered == [True]
 
 
 @pytest.mark.rule("3.9")
