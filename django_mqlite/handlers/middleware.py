@@ -124,5 +124,5 @@ def without_middleware(manager: ManagerT) -> ManagerT:
     their context, such as the active language, is not that of the message.
     """
     plain: Any = copy(manager)
-    plain.runs_middleware = False
+    plain._runs_middleware = False
     return plain  # type: ignore[no-any-return]

@@ -158,7 +158,7 @@ def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
 class EnqueueVerbs(Verbs[MessageT]):
     """Enqueue and publish messages."""
 
-    runs_middleware = True
+    _runs_middleware = True
     """False in the copy that without_middleware() returns."""
 
     @verb(sends=True)
@@ -178,7 +178,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, DuplicateConflict, or
         a ValueError or TypeError that names the argument, each before anything is written.
         """
-        new = _new_message(queue, data, options, current_trace(), self.runs_middleware)
+        new = _new_message(queue, data, options, current_trace(), self._runs_middleware)
         return self._store_one(new)
 
     aenqueue = async_twin(enqueue)
@@ -207,7 +207,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         result contains a DuplicateConflict in its place. Raises the errors of enqueue().
         """
         queue = checked_text(queue, "queue")
-        new_messages = new_messages_of(queue, items, common, middleware=self.runs_middleware)
+        new_messages = new_messages_of(queue, items, common, middleware=self._runs_middleware)
         stored = self._store_many(queue, new_messages)
         ring_after_commit(self.connection)
         using = self.database
@@ -229,7 +229,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         topic = checked_text(topic, "topic")
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
-        message = _new_message(topic, data, options, current_trace(), self.runs_middleware)
+        message = _new_message(topic, data, options, current_trace(), self._runs_middleware)
         (copies,) = self._store_copies(topic, [message], Publication([message]), _store)
         ring_after_commit(self.connection)
         return [self._instance(self.database, new, result) for new, result in copies]
@@ -248,7 +248,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         a DuplicateConflict in its place. Raises the errors of publish().
         """
         topic = checked_text(topic, "topic")
-        messages = new_messages_of(topic, items, common, middleware=self.runs_middleware)
+        messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
         copies = self._store_copies(topic, messages, publication, _store_copy)
         ring_after_commit(self.connection)

@@ -231,6 +231,23 @@ def test_task_started_is_sent_inside_and_the_result_survives_a_late_error(use, f
     assert (events, result.return_value) == (["enter inner", "started", "exit inner"], 42)
 
 
+@pytest.mark.parametrize("task", [calls.note, calls.note_async], ids=["thread", "coroutine"])
+def test_model_argument_is_loaded_inside_the_middleware(use, set_tasks, task):
+    set_tasks(OPTIONS={"TYPED_ARGUMENTS": True})
+    queries = []
+
+    def observe(execute, sql, *arguments):
+        queries.append(sql)
+        return execute(sql, *arguments)
+
+    use(lambda message: connection.execute_wrapper(observe))
+    task.enqueue(Group.objects.create(name="staff"))
+
+    steps.work()
+
+    assert sum('FROM "auth_group"' in sql for sql in queries) == 1
+
+
 def test_middleware_sees_the_error_of_a_refused_return_value(use, perform, caplog):
     events = []
     use(recording(events, "outer"))

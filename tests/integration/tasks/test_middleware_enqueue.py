@@ -225,7 +225,7 @@ MISTAKES = {
 }
 
 
-def test_check_reports_each_middleware_that_cannot_be_loaded(settings):
+def test_check_reports_each_middleware_that_cannot_be_loaded(settings, db):
     settings.MQLITE = {"MIDDLEWARE": ["django_mqlite.middleware.LocaleMiddleware", *MISTAKES]}
 
     errors = [error for error in checks.run_checks(tags=["mqlite"]) if error.id == "mqlite.E020"]
