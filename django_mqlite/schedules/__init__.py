@@ -1,6 +1,6 @@
 """Recurring schedules and their options, validated before anything uses them."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta, tzinfo
 from types import MappingProxyType
@@ -87,7 +87,8 @@ MESSAGE_OPTIONS = (
 class Schedule:
     """A recurring schedule: its ticks, and the task or message that each tick enqueues.
 
-    `options` are those of the message, or of the task's `using()`.
+    `options` are those of the message, or of the task's `using()`. `enqueue_call` enqueues the task
+    of a schedule created at run time, whose path must not be imported.
     """
 
     name: str
@@ -100,6 +101,7 @@ class Schedule:
     options: Mapping[str, Any] = field(default_factory=dict)
     catch_up: str = "latest"
     overlap: str = "allow"
+    enqueue_call: Callable[[str, Mapping[str, str]], Any] | None = None
 
     @property
     def target(self) -> str:

@@ -44,6 +44,13 @@ def explain_schedule(
     return Explanation(code=code, text=text, facts=facts)
 
 
+def explain_unreadable(name: str, error: str) -> Explanation:
+    """Return the explanation of a schedule created at run time whose options cannot be read."""
+    facts = {"schedule": name, "catch_up": None, "overlap": None, "next_run": None, "error": error}
+    text = _("its message cannot be enqueued: %(error)s") % facts
+    return Explanation(code="failing", text=text, facts=facts)
+
+
 def _not_started(record: ScheduleRecord | None) -> tuple[str, str]:
     if record is None:
         return "not_started", _(

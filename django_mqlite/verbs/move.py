@@ -10,6 +10,7 @@ from ..exceptions import MoveUnfinished
 from ..schema import check_schema, schema_differences
 from ..store import for_connection
 from ..store import move as store
+from ..store.common.schedules import RUNTIME_PREFIX
 from ..store.move import Row, Table
 from ..transactions import write_transaction
 from .database_file import NotPossible
@@ -76,7 +77,9 @@ class Move:
                 "databases has changed since. Two queues cannot be merged."
             )
         for table in self._tables if newest is None else ():
-            keys = set() if table.name == "mqlite_meta" else table.keys(self._target)
+            keys = table.keys(self._target)
+            if table.name == "mqlite_meta":  # its other rows are not the project's data
+                keys = {key for key in keys if key[0].startswith(RUNTIME_PREFIX)}
             if keys and (extra := keys - table.keys(self._source)):
                 raise NotPossible(
                     f"{refusal}: {min(extra)[0]!r} is in its table {table.name}, but not in "

@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, fields, replace
+from typing import Any
 
 from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -202,9 +203,16 @@ _FIELDS = {field.name: field.type for field in fields(ScheduleRecord)}
 def parse_record(text: str | None) -> ScheduleRecord | None:
     """Return the record; None if there is none, or another program has damaged it."""
     try:
-        document = json.loads(text or "null")
+        return record_of(json.loads(text or "null"))
+    except (ValueError, RecursionError):
+        return None
+
+
+def record_of(document: Any) -> ScheduleRecord | None:
+    """Return the record in a JSON value, or None if the value is not a valid record."""
+    try:
         record = ScheduleRecord(**{k: v for k, v in document.items() if k in _FIELDS})
-    except (AttributeError, TypeError, ValueError, RecursionError):
+    except (AttributeError, TypeError):
         return None
     is_valid = all(
         type(value := getattr(record, name)) is kind and (kind is str or 0 <= value <= MAX_INTEGER)

@@ -1,52 +1,45 @@
-"""Recurring schedules: dispatch due ticks, pause, resume, run now, and explain."""
+"""Recurring schedules: create, change, delete, list, pause, resume and run now."""
 
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
-from datetime import datetime
-from typing import TYPE_CHECKING
-from uuid import uuid4
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any
 
-from django.db import InterfaceError, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .. import timing
-from ..exceptions import ScheduleNotFound
-from ..handlers import prepare_task
-from ..handlers.middleware import without_middleware
+from ..doorbell import ring_after_commit
+from ..exceptions import ScheduleExists, ScheduleNotFound
+from ..handlers import get_known_tasks
 from ..handlers.periodic import all_schedules
-from ..schedules import Schedule, properties_of
+from ..schedules import Schedule
 from ..store import for_connection
-from ..timing import moment
 from ..transactions import write_transaction
-from ..types import ScheduleRecord, ScheduleStatus, WorkerRecord
-from ..utils.foreign_code import call_guarded, get_logger
-from ..utils.validation import checked_text
-from .explain import explain
-from .explain_schedule import ScheduleContext, explain_schedule
-from .schedule_records import (
-    AnotherProcessWasFaster,
-    ScheduleHeld,
-    StoredSchedules,
-    impatient_transaction,
-    parse_record,
-    read_record,
-    store_record,
-    stored_schedules,
+from ..types import ScheduleRecord, ScheduleStatus
+from ..utils.validation import checked_integer, checked_name, checked_text
+from .runtime_schedules import (
+    DAMAGED,
+    Entry,
+    checked_schedule,
+    merged,
+    prepared,
+    read_entry,
+    store_entry,
 )
-from .support.base import M, Verbs, get_model
+from .schedule_records import read_record, store_record, stored_schedules
+from .schedule_statuses import schedule_names, statuses_of
+from .schedule_ticks import enqueue_now
+from .support.base import M, Verbs, require_queue
 from .support.decorator import async_twin, verb
-from .workers import registered_workers
 
 if TYPE_CHECKING:
     from ..models import Message
 
-logger = get_logger("django_mqlite")
+Save = Callable[[ScheduleRecord], None]
 
-RETRY_AFTER_MS = 60_000
-"""Milliseconds until a tick that could not be enqueued is tried again."""
-
-MAX_ERROR = 500
+MAX_SUGGESTED = 100
+"""The most stored names that are compared with a misspelled one."""
 
 
 def stored_definitions(using: str) -> dict[str, str]:
@@ -61,127 +54,106 @@ def stored_definitions(using: str) -> dict[str, str]:
     }
 
 
-def dispatch_due(using: str, schedule: Schedule) -> int | None:
-    """Enqueue the due ticks of a schedule; return the time at which it is due next, None for never.
-
-    A tick's message and the schedule's new position are written in one transaction, so each tick is
-    enqueued once, however many processes dispatch. Reads only if another process was faster. Raises
-    ScheduleHeld instead of waiting for another transaction.
-    """
-    try:
-        return _dispatch(using, schedule)
-    except AnotherProcessWasFaster:
-        return timing.now_ms()
-    except (InterfaceError, OperationalError, ScheduleHeld):
-        raise  # the worker retries
-    except Exception as error:  # noqa: BLE001 - the project's code may raise anything
-        with suppress(AnotherProcessWasFaster):
-            _record_error(using, schedule, _error_text(error))
-        return timing.now_ms() + RETRY_AFTER_MS
-
-
-def _dispatch(using: str, schedule: Schedule) -> int | None:
-    store = for_connection(connections[using])
-    record = parse_record(store.schedules.record(schedule.name))
-    if record is None or record.definition != schedule.ticks.text:
-        return None  # removed or changed by a process that was started later
-    if record.paused:
-        return schedule.ticks.after(max(record.position, timing.now_ms()))
-    due = schedule.ticks.after(record.position)
-    if due is None or due > timing.now_ms():
-        return due
-    with impatient_transaction(using) as (connection, now):
-        before = store.schedules.record(schedule.name)
-        record = parse_record(before)
-        if record is None or record.definition != schedule.ticks.text or record.paused:
-            return now  # changed since it was read: read it again
-        ticks, missed = schedule.to_enqueue(after=record.position, until=now)
-        record = replace(record, position=max(record.position, now), error="")
-        for tick in ticks:
-            record = _enqueue_tick(connection, schedule, record, tick, now=now)
-        store_record(connection, schedule.name, before, record, now=now)
-    if missed:
-        logger.warning("schedule %s: missed ticks were not enqueued", schedule.name)
-    return schedule.ticks.after(record.position)
-
-
-def _enqueue_tick(
-    connection: BaseDatabaseWrapper,
-    schedule: Schedule,
-    record: ScheduleRecord,
-    tick: int,
-    *,
-    now: int,
-) -> ScheduleRecord:
-    """Enqueue the message of a tick, unless it would overlap; return the new record."""
-    if schedule.overlap == "skip" and _unfinished_state(connection, record) is not None:
-        return replace(record, skipped_tick=tick)
-    message = _enqueue(connection.alias, schedule, tick)
-    if message.duplicate:  # the call of a unique task that is unfinished
-        return replace(record, last_id=message.pk, skipped_tick=tick)
-    return replace(record, last_id=message.pk, last_tick=tick, last_at=now)
-
-
-def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> "Message":
-    properties = properties_of(schedule.name, tick)
-    if schedule.task is not None:
-        return prepare_task(schedule)(using, properties)
-    options = {
-        **schedule.options,
-        "properties": {**(schedule.options.get("properties") or {}), **properties},
-        # Without an id of its own, a queue with a dedup_window would take it for a duplicate.
-        "message_id": f"{schedule.name}@{properties['scheduled_for']}{id_suffix}",
-    }
-    messages = without_middleware(get_model("Message").objects.db_manager(using))
-    return messages.enqueue(schedule.target, schedule.data, **options)
-
-
-def _unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) -> str | None:
-    """Return the state of the previous message if it is unfinished."""
-    if not record.last_id:
-        return None
-    return for_connection(connection).schedules.unfinished_state(record.last_id)
-
-
-def _error_text(error: Exception) -> str:
-    name = type(error).__name__
-    return call_guarded(lambda: f"{name}: {error}"[:MAX_ERROR], lambda _error: name)
-
-
-def _record_error(using: str, schedule: Schedule, error: str) -> None:
-    with impatient_transaction(using) as (connection, now):
-        before = for_connection(connection).schedules.record(schedule.name)
-        record = parse_record(before)
-        if record is None or record.error == error:
-            return
-        store_record(connection, schedule.name, before, replace(record, error=error), now=now)
-    logger.error(
-        "schedule %s: a tick cannot be enqueued and will be tried again: %s", schedule.name, error
-    )
-
-
 class ScheduleVerbs(Verbs[M]):
-    """List, pause, resume and run the project's recurring schedules."""
+    """Create, change, list, pause, resume and run recurring schedules."""
 
     @verb
-    def statuses(self) -> list[ScheduleStatus]:
+    def create_schedule(self, name: str, **options: Any) -> ScheduleStatus:
+        """Store a schedule, in the caller's transaction if there is one, and return its status.
+
+        `options` are those of MQLITE['SCHEDULES']. `task` is a task of a task module, or its path.
+        The options are stored as JSON of at most 64 KiB, with the time zone of `cron`. The schedule
+        starts with its next tick; running workers need no restart.
+
+        Raises ScheduleExists, QueueNotFound, and a TypeError or ValueError that names the invalid
+        option or the argument that the task does not accept.
+        """
+        name = checked_name(name, "schedule")
+        if name in all_schedules():
+            raise ScheduleExists(name, is_declared=True)
+        schedule, stored, queue = checked_schedule(name, merged({}, options))
+        with write_transaction(self.database) as (connection, now):
+            require_queue(connection, queue)
+            if not for_connection(connection).schedules.reserve_name(name, now=now):
+                raise ScheduleExists(name)
+            record = ScheduleRecord(definition=schedule.ticks.text, position=now)
+            entry = Entry(name=name, options=stored, record=record)
+            store_entry(connection, entry, due=schedule.ticks.after(now), now=now)
+            ring_after_commit(connection)
+            return self.status(name)
+
+    acreate_schedule = async_twin(create_schedule)
+
+    @verb
+    def change_schedule(self, name: str, **options: Any) -> ScheduleStatus:
+        """Change options of a schedule created at run time, and return its status.
+
+        The other options and a pause remain, and None removes an option. `cron` and `every` replace
+        each other. After a change of its timing, the schedule waits for its next tick. Joins the
+        caller's transaction.
+
+        Raises ScheduleNotFound, ValueError for a declared schedule, and the errors of
+        create_schedule().
+        """
+        name = checked_text(name, "name")
+        _refuse_declared(name, "change")
+        with write_transaction(self.database) as (connection, now):
+            entry = self._locked_entry(connection, name)
+            schedule, stored, queue = checked_schedule(name, merged(entry.options, options))
+            require_queue(connection, queue)
+            record = replace(entry.record, definition=schedule.ticks.text, error="")
+            if record.definition != entry.record.definition:
+                record = replace(record, position=max(record.position, now))
+            _save(connection, replace(entry, options=stored), schedule, record, now=now)
+            return self.status(name)
+
+    achange_schedule = async_twin(change_schedule)
+
+    @verb
+    def delete_schedule(self, name: str) -> bool:
+        """Delete a schedule created at run time; return False if there is none with this name.
+
+        Messages that it has enqueued remain. Joins the caller's transaction. Raises ValueError for
+        a declared schedule.
+        """
+        name = checked_text(name, "name")
+        with write_transaction(self.database) as (connection, _now):
+            store = for_connection(connection)
+            text = store.schedules.lock_runtime_entry(name)
+            if text is not None:
+                entry = read_entry(name, text)
+                store.schedules.delete_index_rows(name, due=entry.due if entry else 0)
+                store.schedules.delete_runtime_entry(name)
+                return True
+        _refuse_declared(name, "delete")
+        return False
+
+    adelete_schedule = async_twin(delete_schedule)
+
+    @verb
+    def statuses(
+        self, *, search: str = "", after: str = "", limit: int | None = None
+    ) -> list[ScheduleStatus]:
         """Return the status of every schedule, sorted by name. Reads only.
 
-        Raises HandlersNotImported, and ImproperlyConfigured for an invalid schedule.
+        `search` selects the names that contain it, ignoring case. Each status costs a few queries,
+        so read many schedules in pages of `limit`, and pass the last name of a page as `after`.
+
+        Raises HandlersNotImported, and ImproperlyConfigured for an invalid declared schedule.
         """
-        schedules = all_schedules()
-        stored = stored_schedules(self.connection.alias)
-        workers = registered_workers(self.database) if schedules else []
-        return [self._status(schedules[name], stored, workers) for name in sorted(schedules)]
+        limit = None if limit is None else checked_integer(limit, "limit")
+        names = schedule_names(self.using(self.connection.alias), search=search, after=after)
+        return statuses_of(self.connection, list(islice(names, limit)))
 
     astatuses = async_twin(statuses)
 
     @verb
     def status(self, name: str) -> ScheduleStatus:
         """Return a schedule's status. Raises ScheduleNotFound, which suggests a similar name."""
-        schedule = self._named(name)
-        stored = stored_schedules(self.connection.alias)
-        return self._status(schedule, stored, registered_workers(self.database))
+        name = checked_text(name, "name")
+        for status in statuses_of(self.connection, [name]):
+            return status
+        raise self._not_found(name)
 
     astatus = async_twin(status)
 
@@ -203,14 +175,11 @@ class ScheduleVerbs(Verbs[M]):
     aresume = async_twin(resume)
 
     def _set_paused(self, name: str, paused: bool) -> bool:
-        schedule = self._named(name)
-        with write_transaction(self.database) as (connection, now):
-            before, record = read_record(connection, schedule, now=now)
+        with self._changing(name) as (_schedule, record, save, now):
             if record.paused == paused:
                 return False
             position = record.position if paused else max(record.position, now)
-            record = replace(record, paused=paused, position=position)
-            store_record(connection, name, before, record, now=now)
+            save(replace(record, paused=paused, position=position))
         return True
 
     @verb
@@ -221,51 +190,62 @@ class ScheduleVerbs(Verbs[M]):
         has `overlap` "skip", or if the task is unique and the same call is unfinished. Works even
         while the schedule is paused. Raises ScheduleNotFound, and the errors of enqueue().
         """
-        schedule = self._named(name)
-        with write_transaction(self.database) as (connection, now):
-            before, record = read_record(connection, schedule, now=now)
-            if schedule.overlap == "skip" and _unfinished_state(connection, record) is not None:
-                return None
-            # Not the id of a tick at this time, which would then be a duplicate.
-            message = _enqueue(self.database, schedule, now, id_suffix=f"+{uuid4()}")
-            record = replace(record, last_id=message.pk)
-            if not message.duplicate:
-                record = replace(record, last_tick=now, last_at=now)
-            store_record(connection, name, before, record, now=now)
-        return None if message.duplicate else message
+        with self._changing(name, to_run=True) as (schedule, before, save, now):
+            record, message = enqueue_now(self.connection, schedule, before, now=now)
+            if record != before:
+                save(record)
+        return message
 
     arun_now = async_twin(run_now)
 
-    def _named(self, name: str) -> Schedule:
-        schedules = all_schedules()
+    @contextmanager
+    def _changing(
+        self, name: str, *, to_run: bool = False
+    ) -> Iterator[tuple[Schedule, ScheduleRecord, Save, int]]:
+        """Open a transaction; yield the schedule, its record, a function to save it, and `now`."""
         name = checked_text(name, "name")
-        if name not in schedules:
-            raise ScheduleNotFound(name, schedules)
-        return schedules[name]
+        declared = all_schedules().get(name)
+        with write_transaction(self.database) as (connection, now):
+            if declared is not None:
+                before, record = read_record(connection, declared, now=now)
+                save = partial(store_record, connection, name, before, now=now)
+                yield declared, record, save, now
+            else:
+                entry = self._locked_entry(connection, name)
+                schedule = entry.schedule()
+                schedule = prepared(schedule, get_known_tasks) if to_run else schedule
+                save = partial(_save, connection, entry, schedule, now=now)
+                yield schedule, entry.record, save, now
 
-    def _status(
-        self, schedule: Schedule, stored: StoredSchedules, workers: Sequence[WorkerRecord]
-    ) -> ScheduleStatus:
-        connection = self.connection
-        record, latest = stored.records.get(schedule.name), stored.latest(schedule.name)
-        if latest and latest.paused and latest.definition == schedule.ticks.text:
-            record = latest
-        context = ScheduleContext(
-            now=timing.now_ms(),
-            workers=tuple(workers),
-            unfinished=None if record is None else _unfinished_state(connection, record),
-        )
-        explanation = explain_schedule(schedule, record, context)
-        next_run = explanation.facts["next_run"]
-        last = record.last_id if record else 0
-        return ScheduleStatus(
-            name=schedule.name,
-            definition=schedule.ticks.text,
-            target=schedule.target,
-            paused=record.paused if record else False,
-            next_run=None if next_run is None else datetime.fromisoformat(next_run),
-            last_run=moment(record.last_at) if record else None,
-            last_message=last or None,
-            last_outcome=explain(connection, last) if last else None,
-            explanation=explanation,
+    def _locked_entry(self, connection: BaseDatabaseWrapper, name: str) -> Entry:
+        text = for_connection(connection).schedules.lock_runtime_entry(name)
+        if text is None:
+            raise self._not_found(name)
+        if (entry := read_entry(name, text)) is None:
+            raise ValueError(f"Schedule {name!r} cannot be used: {DAMAGED}.")
+        return entry
+
+    def _not_found(self, name: str) -> ScheduleNotFound:
+        neighbors = schedule_names(self.using(self.database), after=name[: len(name) // 2])
+        return ScheduleNotFound(name, {*all_schedules(), *islice(neighbors, MAX_SUGGESTED)})
+
+
+def _save(
+    connection: BaseDatabaseWrapper,
+    entry: Entry,
+    schedule: Schedule,
+    record: ScheduleRecord,
+    *,
+    now: int,
+) -> None:
+    due = schedule.ticks.after(record.position)
+    store_entry(connection, replace(entry, record=record), due=due, now=now)
+    ring_after_commit(connection)
+
+
+def _refuse_declared(name: str, action: str) -> None:
+    if name in all_schedules():
+        raise ValueError(
+            f"Schedule {name!r} is declared in the project's code: {action} it in "
+            "MQLITE['SCHEDULES'] or at its @periodic."
         )

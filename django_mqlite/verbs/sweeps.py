@@ -215,8 +215,15 @@ def repair_lines(using: str, after: LinePosition) -> LinePosition:
 
 def next_event_in(using: str) -> float | None:
     """Return the seconds until the next sweep, or None if nothing is scheduled. Reads only."""
-    at = for_connection(connections[using]).sweeps.next_event()
-    return None if at is None else max(0.0, (at - timing.now_ms()) / 1000)
+    return next_events_in(using)[0]
+
+
+def next_events_in(using: str) -> tuple[float | None, float | None]:
+    """Return next_event_in(), and the seconds until a schedule created at run time is due."""
+    times = for_connection(connections[using]).sweeps.next_events(now=timing.now_ms())
+    now = timing.now_ms()
+    sweep, tick = (None if at is None else max(0.0, (at - now) / 1000) for at in times)
+    return sweep, tick
 
 
 def has_leftovers(using: str, *, due_at: int) -> bool:

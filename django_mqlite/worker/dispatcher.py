@@ -2,16 +2,22 @@
 
 import time
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache
 
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported
+from ..handlers import get_known_tasks
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
+from ..transactions import yield_to_other_writers
 from ..types import WorkerRecord
 from ..utils.foreign_code import get_logger
+from ..verbs.runtime_ticks import Project, dispatch_batch
 from ..verbs.schedule_records import ScheduleHeld, stored_schedules, sync_schedules, update_copies
-from ..verbs.schedules import dispatch_due
+from ..verbs.schedule_ticks import HELD, dispatch_due
+from ..verbs.sweeps import next_events_in
 from .identity import this_process
 from .registry import identity_of, running_workers
 
@@ -30,9 +36,10 @@ POSTPONE_FOR = 1.0
 class Dispatcher:
     """Dispatch schedules. Several processes may do so at once: each tick is enqueued once.
 
-    It keeps in memory when each schedule is due. If the processes have different schedules, the
-    live one that was started last decides. `complete` is False if schedules may be missing, so that
-    no record is deleted.
+    It keeps in memory when each declared schedule is due. If the processes have different
+    schedules, the live one that was started last decides. `complete` is False if schedules may be
+    missing, so that no record is deleted. It keeps nothing about schedules created at run time: the
+    reaper reads when the first of them is due.
     """
 
     def __init__(
@@ -47,6 +54,7 @@ class Dispatcher:
         self._postponed: dict[str, float] = {}
         self._logged_as_held: set[str] = set()
         self._polled_at = 0
+        self._project = Project(declared=schedules, known_tasks=cache(get_known_tasks))
 
     @classmethod
     def of_project(cls, using: str) -> "Dispatcher":
@@ -62,7 +70,7 @@ class Dispatcher:
             return cls(using, get_settings().schedules, complete=False)
 
     def poll(self) -> float | None:
-        """Dispatch what is due; return the seconds until the next tick, None if there is none.
+        """Dispatch the due declared schedules; return the seconds until their next tick, or None.
 
         The first call also starts new schedules, and deletes the records of removed ones.
         """
@@ -76,6 +84,21 @@ class Dispatcher:
         for name in [name for name in self._due if self._seconds_until(name) == 0]:
             self._dispatch(name)
         return min(map(self._seconds_until, self._due), default=None)
+
+    def dispatch_created(self, until: int) -> bool:
+        """Dispatch a batch of the schedules created at run time; return whether there was one."""
+        with suppress(ScheduleHeld):
+            return dispatch_batch(self._using, self._project, until=until) > 0
+        return False
+
+    def dispatch_all(self) -> None:
+        """Dispatch every schedule that is due now, including those created at run time."""
+        self.poll()
+        started = timing.now_ms()
+        while next_events_in(self._using)[1] == 0:
+            with yield_to_other_writers(self._using):
+                if not self.dispatch_created(started):
+                    return
 
     def _seconds_until(self, name: str) -> float:
         until_tick = (self._due[name] - timing.now_ms()) / 1000
@@ -98,11 +121,7 @@ class Dispatcher:
         """Log only the second attempt: the first may have met another dispatcher."""
         if name in self._postponed and name not in self._logged_as_held:
             self._logged_as_held.add(name)
-            logger.warning(
-                "schedule %s: a tick is postponed, because another transaction holds its group, "
-                "its key, its queue or the schedule",
-                name,
-            )
+            logger.warning(HELD, name)
         self._postponed[name] = max([time.monotonic(), *self._postponed.values()]) + POSTPONE_FOR
 
     def _start(self) -> None:

@@ -19,6 +19,7 @@ from ..verbs.sweeps import (
     expire,
     has_leftovers,
     next_event_in,
+    next_events_in,
     prune_completed,
     prune_dead_letters,
     prune_records,
@@ -108,6 +109,8 @@ class Reaper:
     """Run sweeps when they are due. Several reapers may run at once: each sweep is fenced."""
 
     def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
+        self.is_dispatching = False
+        """True if the last poll has dispatched a batch of schedules, so that more may be due."""
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()
@@ -126,16 +129,29 @@ class Reaper:
         Only reads while idle.
         """
         until_tick = self._dispatcher.poll() if self._dispatcher else None
-        wait = self._sweep()
-        return wait if until_tick is None else min(wait, until_tick)
-
-    def _sweep(self) -> float:
         if time.monotonic() >= self._check_workers_at:
             self._check_workers()
         if time.monotonic() >= self._repair_at:
             self._repair_at = time.monotonic() + MAX_POLL_INTERVAL
             self._repaired_to = repair_lines(self._using, self._repaired_to)
-        wait = next_event_in(self._using)
+        until_sweep, until_created = next_events_in(self._using)
+        waits = (self._sweep(until_sweep), until_tick, self._dispatch_created(until_created))
+        return min(wait for wait in waits if wait is not None)
+
+    def _dispatch_created(self, wait: float | None) -> float | None:
+        """Dispatch a batch of the schedules created at run time if `wait` is 0; return the next."""
+        self.is_dispatching = False
+        if self._dispatcher is None:
+            return None
+        if wait != 0:
+            return wait
+        started = time.monotonic()
+        self.is_dispatching = self._dispatcher.dispatch_created(timing.now_ms())
+        if not self.is_dispatching:
+            return IN_USE_PAUSE
+        return max(BATCH_PAUSE, min((time.monotonic() - started) / 2, IN_USE_PAUSE))
+
+    def _sweep(self, wait: float | None) -> float:
         if wait == 0:
             swept = self._run_batch(self._urgent)
             if swept >= BATCH:

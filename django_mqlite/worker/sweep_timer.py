@@ -40,6 +40,11 @@ class SweepTimer:
         """True if a claim may go first: claims delay a due sweep only for a short time."""
         return time.monotonic() < self.due_at + REAP_DELAY_LIMIT
 
+    @property
+    def has_ticks_left(self) -> bool:
+        """True while the reaper works through the batches of due schedules."""
+        return self.reaper is not None and self.reaper.is_dispatching
+
     def run_soon(self) -> None:
         """Bring the next sweep forward, because a commit may have added an earlier event."""
         self.due_at = min(self.due_at, max(time.monotonic() + REAP_AFTER_COMMIT, self._not_before))

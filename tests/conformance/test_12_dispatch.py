@@ -8,7 +8,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.schedules import read_schedule
-from django_mqlite.verbs import schedules as verbs
+from django_mqlite.verbs import schedule_ticks as verbs
 from django_mqlite.verbs.schedule_records import AnotherProcessWasFaster, parse_record, store_record
 from django_mqlite.worker.dispatcher import Dispatcher
 from django_mqlite.worker.reaper import Reaper

@@ -187,11 +187,12 @@ def test_standalone_reaper_keeps_no_queries_under_debug(reaper, queue, settings)
 def test_standalone_reaper_retries_when_the_database_fails(reaper, queue, monkeypatch):
     failures = [True, True, False]
 
-    def next_event_in(using):
+    def next_events_in(using):
         if failures.pop(0):
             raise OperationalError("database is locked")
+        return None, None
 
-    monkeypatch.setattr(reaper_module, "next_event_in", next_event_in)
+    monkeypatch.setattr(reaper_module, "next_events_in", next_events_in)
     shutdown = Waits(3)
 
     reaper.run(shutdown)

@@ -1,4 +1,4 @@
-"""The command for recurring schedules: list, show, run, pause and resume."""
+"""The command for recurring schedules: list, show, run, pause, resume and delete."""
 
 from argparse import ArgumentParser
 from collections.abc import Callable
@@ -7,11 +7,12 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from django_mqlite.formatting import printable, state_label
+from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
 from django_mqlite.types import Explanation, ScheduleStatus
 
-from .arguments import Options, Subcommand
+from .arguments import Options, Subcommand, count
 from .message_formats import explanation_document
 from .output import ERROR, WARNING, Marked, Output, age, ago, as_command_error, cell
 from .table import text_column
@@ -19,6 +20,7 @@ from .table import text_column
 NO_SCHEDULES = (
     "There are no recurring schedules. Declare them in MQLITE['SCHEDULES'] or with @periodic."
 )
+PAGE = 100
 COLUMNS = (
     "schedule", "status", "next run", "last run", text_column("last message"),
     text_column("ticks"), text_column("enqueues"),
@@ -35,6 +37,15 @@ LEVELS = {
 def _add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("name", nargs="?", metavar="NAME", help="default: all of them")
     parser.add_argument("action", nargs="?", choices=tuple(ACTIONS), help="default: show it")
+    add = parser.add_argument
+    add("--search", default="", metavar="TEXT", help="only names that contain this text")
+    add(
+        "--limit",
+        type=count,
+        metavar="N",
+        help=f"per page ({PAGE}, plus the declared ones)",
+    )
+    add("--after", default="", metavar="NAME", help="show the page after this name")
 
 
 def _schedules(options: Options, output: Output) -> None:
@@ -46,17 +57,23 @@ def _schedules(options: Options, output: Output) -> None:
         elif name:
             _show(schedules.status(name), output)
         else:
-            _list(schedules, output)
+            _list(schedules, options, output)
 
 
-def _list(schedules: ScheduleManager[Schedule], output: Output) -> None:
-    statuses = schedules.statuses()
+def _list(schedules: ScheduleManager[Schedule], options: Options, output: Output) -> None:
+    search, after = options["search"], options["after"]
+    limit = options["limit"] or PAGE + len(all_schedules())
+    statuses = schedules.statuses(search=search, after=after, limit=limit + 1)
+    page = statuses[:limit]
+    last = page[-1].name if len(statuses) > limit else None
     output.answer_table(
-        {"schedules": [document(status) for status in statuses]},
+        {"schedules": [document(status) for status in page], "next": last},
         COLUMNS,
-        [_row(status) for status in statuses],
-        empty=NO_SCHEDULES,
+        [_row(status) for status in page],
+        empty="There are no such schedules." if search or after else NO_SCHEDULES,
     )
+    if last is not None and not output.as_json:
+        output.note(f"For the next page, add --after {last}")
 
 
 def _row(status: ScheduleStatus) -> list[object]:
@@ -87,6 +104,7 @@ def document(status: ScheduleStatus) -> dict[str, Any]:
         "schedule": status.name,
         "definition": status.definition,
         "target": status.target,
+        "declared": status.options is None,
         "paused": status.paused,
         "next_run": status.next_run,
         "last_run": status.last_run,
@@ -139,6 +157,12 @@ def _resume(schedules: ScheduleManager[Schedule], name: str, output: Output) -> 
     _answer(name, output, changed, paused=False, text="resumed" if changed else "was not paused")
 
 
+def _delete(schedules: ScheduleManager[Schedule], name: str, output: Output) -> None:
+    if not schedules.delete_schedule(name):
+        raise CommandError(f"There is no schedule {name!r}. `mqlite schedules` lists the names.")
+    output.answer({"schedule": name, "deleted": True}, f"Schedule {name} deleted.")
+
+
 def _answer(name: str, output: Output, changed: bool, *, paused: bool, text: str) -> None:
     document = {"schedule": name, "paused": paused, "changed": changed}
     output.answer(document, f"Schedule {name} {text}.")
@@ -148,12 +172,13 @@ ACTIONS: dict[str, Callable[[ScheduleManager[Schedule], str, Output], None]] = {
     "run": _run,
     "pause": _pause,
     "resume": _resume,
+    "delete": _delete,
 }
 
 SUBCOMMANDS = (
     Subcommand(
         "schedules",
-        "List recurring schedules, show one, run it now, pause it or resume it.",
+        "List recurring schedules, or show, run, pause, resume or delete one.",
         _schedules,
         _add_arguments,
         "mqlite schedules nightly-report run",

@@ -44,7 +44,7 @@ class Command(ShellCommand):
                     self.check(databases=[using])
             dispatcher = Dispatcher.of_project(using)
             if options["once"]:
-                dispatcher.poll()
+                dispatcher.dispatch_all()
                 counts = run_all(using)
                 text = "\n".join(f"{name}: {count}" for name, count in counts.items())
                 self.output(options).answer(counts, text)

@@ -1,8 +1,17 @@
 """The records of recurring schedules: how far each one is, and its last message.
 
-A schedule is declared in the project's code. Its record is a row of mqlite_meta, so a schedule
-needs no table. A process that starts deletes the records of schedules that it does not have, so a
-second row holds a copy of each record, and outlives it.
+A schedule needs no table, because its record is a row of mqlite_meta. A process that starts deletes
+the records of schedules that its code does not declare, so a second row holds a copy of each
+record, and outlives it.
+
+A schedule created at run time has other keys, which no process deletes. The primary key serves as
+the index of these schedules:
+
+- `runtime-schedule:NAME` holds the options and the record;
+- `runtime-due:TIME:NAME` says when to look at the schedule next, with a time of 15 digits;
+- `runtime-paused:NAME` and `runtime-failing:NAME`, with the error, are for health checks.
+
+Only the first row decides what is enqueued. It is locked before the others are written.
 """
 
 from abc import abstractmethod
@@ -11,9 +20,31 @@ from typing import Protocol
 from ..statement import Statement
 from .meta import MetaRows
 
+RUNTIME_PREFIX = "runtime-schedule:"
+
+FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
+                     WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""
+"""The key of the schedule that is due first, from one seek."""
+
+
+def due_key(at: int, name: str) -> str:
+    return f"runtime-due:{at:015d}:{name}"
+
+
+def time_of(key: str, *, now: int) -> int | None:
+    """Return the time of a due key. A damaged key is due once it sorts before the present."""
+    return now if key < due_key(now + 1, "") else _written_time(key)
+
+
+def _written_time(key: str) -> int | None:
+    digits = key.split(":")[1]
+    return int(digits) if len(digits) == 15 and digits.isdecimal() else None
+
 
 class Schedules(MetaRows, Protocol):
     UNFINISHED_STATE: Statement
+    LOCK_ROW: Statement
+    TAKE_DUE: Statement
 
     # ':' sorts directly before ';', so each range is a prefix.
     SCHEDULE_ROWS: Statement = Statement("""
@@ -79,3 +110,84 @@ class Schedules(MetaRows, Protocol):
     def unfinished_state(self, id: int | None) -> str | None:
         """Return the state of the message, or None if it has finished or does not exist."""
         return self.UNFINISHED_STATE.text(self.connection, id=id)
+
+    def runtime_entry(self, name: str) -> str | None:
+        """Return a schedule created at run time as JSON text, or None if there is none."""
+        return self._read(RUNTIME_PREFIX + name)
+
+    def lock_runtime_entry(self, name: str) -> str | None:
+        """Return the same as runtime_entry(), and lock the schedule until the transaction ends."""
+        return self.LOCK_ROW.text(self.connection, key=RUNTIME_PREFIX + name)
+
+    RESERVE_NAME: Statement = Statement("""
+        INSERT INTO mqlite_meta (key, value, updated_at) VALUES (%(key)s, '', %(now)s)
+        ON CONFLICT (key) DO NOTHING
+    """)
+
+    def reserve_name(self, name: str, *, now: int) -> bool:
+        """Add the empty row of a new schedule; return False if the name is taken."""
+        return self.RESERVE_NAME.run(self.connection, key=RUNTIME_PREFIX + name, now=now) > 0
+
+    def write_runtime_entry(self, name: str, entry: str, *, now: int) -> None:
+        """Store a schedule that this transaction has locked."""
+        self._write(RUNTIME_PREFIX + name, entry, now=now)
+
+    def delete_runtime_entry(self, name: str) -> None:
+        """Delete a schedule, but not its index rows."""
+        self._take(RUNTIME_PREFIX + name)
+
+    DELETE_INDEX_ROWS: Statement = Statement("""
+        DELETE FROM mqlite_meta
+         WHERE key IN (%(due_key)s, 'runtime-paused:' || %(name)s, 'runtime-failing:' || %(name)s)
+    """)
+
+    def delete_index_rows(self, name: str, *, due: int) -> None:
+        """Delete what mark_due(), mark_paused() and mark_failing() have written."""
+        self.DELETE_INDEX_ROWS.run(self.connection, name=name, due_key=due_key(due, name))
+
+    def mark_due(self, name: str, at: int, *, now: int, was_held: bool = False) -> None:
+        """Make take_due() return the schedule from this time on."""
+        self._write(due_key(at, name), "held" if was_held else "", now=now)
+
+    def mark_paused(self, name: str, *, now: int) -> None:
+        """Make marked() return the schedule as paused."""
+        self._write(f"runtime-paused:{name}", "", now=now)
+
+    def mark_failing(self, name: str, error: str, *, now: int) -> None:
+        """Make marked() return the schedule as failing."""
+        self._write(f"runtime-failing:{name}", error, now=now)
+
+    def take_due(self, *, until: int, limit: int) -> list[tuple[str, int, bool]]:
+        """Delete the earliest due rows that nobody has locked; return name, time and `was_held`."""
+        rows = self.TAKE_DUE.all(self.connection, before=due_key(until + 1, ""), limit=limit)
+        return [
+            (key.rpartition(":")[2], _written_time(key) or until, bool(value))
+            for key, value in sorted(rows)
+        ]
+
+    # Index rows can outlive their schedule if another program deletes it.
+    MARKED: Statement = Statement("""
+        SELECT marked.key, marked.value
+          FROM (SELECT key, value, substr(key, 16) AS name FROM mqlite_meta
+                 WHERE key > 'runtime-paused:' AND key < 'runtime-paused;'
+                 UNION ALL
+                SELECT key, value, substr(key, 17) FROM mqlite_meta
+                 WHERE key > 'runtime-failing:' AND key < 'runtime-failing;'
+                 UNION ALL
+                SELECT key, value, substr(key, 29) FROM mqlite_meta
+                 WHERE key > 'runtime-due:' AND key < %(before)s) AS marked
+         WHERE (SELECT 1 FROM mqlite_meta WHERE key = 'runtime-schedule:' || marked.name) = 1
+    """)
+
+    def marked(self, *, due_before: int) -> tuple[list[str], dict[str, str], dict[str, int]]:
+        """Return the paused schedules, the errors of failing ones, and the times of due ones."""
+        paused, errors, due = [], {}, {}
+        for key, value in sorted(self.MARKED.all(self.connection, before=due_key(due_before, ""))):
+            name = key.rpartition(":")[2]
+            if key.startswith("runtime-paused:"):
+                paused.append(name)
+            elif key.startswith("runtime-failing:"):
+                errors[name] = value
+            elif (at := _written_time(key)) is not None:
+                due[name] = at
+        return paused, errors, due

@@ -7,6 +7,7 @@ from typing import Protocol
 from ..rows import Released
 from ..statement import Statement
 from .leases import released_rows
+from .schedules import time_of
 from .subject import Subject
 
 
@@ -43,6 +44,7 @@ class Sweeps(Subject, Protocol):
         """Make at most `limit` due scheduled messages active; return their number."""
         return self.ACTIVATE_DUE.run(self.connection, now=now, limit=limit)
 
-    def next_event(self) -> int | None:
-        """Return the next time at which a sweep has work, or None if nothing is scheduled."""
-        return self.NEXT_EVENT.integer(self.connection)
+    def next_events(self, *, now: int) -> tuple[int | None, int | None]:
+        """Return when a sweep has work next, and when a schedule created at run time is due."""
+        ((sweep_at, key),) = self.NEXT_EVENT.all(self.connection)
+        return sweep_at, None if key is None else time_of(key, now=now)

@@ -12,5 +12,15 @@ class Schedules(SQLite, common.Schedules):
          WHERE id = %(id)s AND state IN ('active', 'locked', 'scheduled', 'deferred')
     """)
 
+    LOCK_ROW = Statement("SELECT value FROM mqlite_meta WHERE key = %(key)s")
+
+    TAKE_DUE = Statement("""
+        DELETE FROM mqlite_meta
+         WHERE key IN (SELECT key FROM mqlite_meta
+                        WHERE key > 'runtime-due:' AND key < %(before)s
+                        ORDER BY key LIMIT %(limit)s)
+        RETURNING key, value
+    """)
+
     def limit_lock_waits(self) -> None:
         """Do nothing: a transaction that has the write lock waits for no other."""

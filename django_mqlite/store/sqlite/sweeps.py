@@ -1,6 +1,7 @@
 """Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
 
 from ..common import sweeps as common
+from ..common.schedules import FIRST_DUE_KEY
 from ..rules import BATCH_ROWS
 from ..statement import Statement
 from .base import SQLite
@@ -55,8 +56,9 @@ class Sweeps(SQLite, common.Sweeps):
     # Returns the time of the next lease expiry, due schedule or TTL expiry; NULL for none. Two
     # seeks per queue and one for the TTLs. A read, so an idle reaper takes no write lock. Messages
     # whose queue is missing are ignored, because no sweep can change them.
-    NEXT_EVENT = Statement("""
-        SELECT min(at) FROM (
+    # The second column spares an idle reaper a statement for the schedules created at run time.
+    NEXT_EVENT = Statement(f"""
+        SELECT min(at), {FIRST_DUE_KEY} FROM (
             SELECT (SELECT min(locked_until) FROM mqlite_messages
                      WHERE queue = name AND state = 'locked') AS at FROM mqlite_queues
             UNION ALL

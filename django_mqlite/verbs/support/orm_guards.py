@@ -15,7 +15,7 @@ M = TypeVar("M", bound=models.Model)
 CREATE_VERBS: Mapping[str, str] = {
     "AccessKey": "AccessKey.objects.create_key()",
     "Message": "Message.objects.enqueue() or enqueue_many()",
-    "MetaEntry": "MQLITE['SCHEDULES'] or @periodic for a recurring schedule",
+    "MetaEntry": "Schedule.objects.create_schedule(), MQLITE['SCHEDULES'] or @periodic",
     "Queue": "Queue.objects.create_queue()",
     "Subscription": "Subscription.objects.subscribe()",
 }
@@ -68,7 +68,7 @@ COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
         "queue": "DeadLetter.objects.redrive(ids, into=…)",
         "visible_at": "Message.objects.run_now() or cancel()",
     },
-    "MetaEntry": dict.fromkeys(("key", "value"), "pause(), resume() or run_now()"),
+    "MetaEntry": dict.fromkeys(("key", "value"), "change_schedule(), pause() or resume()"),
     "Queue": {
         **{field.name: "Queue.objects.configure()" for field in fields(QueueConfig)},
         **dict.fromkeys(("rate_tokens", "rate_updated_at"), CLAIM),

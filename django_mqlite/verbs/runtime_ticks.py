@@ -1,0 +1,127 @@
+"""Dispatch the schedules created at run time, in batches."""
+
+import time
+from collections.abc import Container
+from dataclasses import dataclass, replace
+from functools import partial
+
+from django.db import transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..store import for_connection
+from ..transactions import after_commit, can_commit, is_lock_conflict
+from ..utils.foreign_code import get_logger
+from .runtime_schedules import DAMAGED, Entry, KnownTasks, prepared, read_entry, store_entry
+from .schedule_records import impatient_transaction, parse_record
+from .schedule_ticks import FAILED, HELD, MISSED, RETRY_AFTER_MS, enqueue_ticks, error_text
+
+logger = get_logger("django_mqlite")
+
+BATCH = 20
+"""The most schedules of one transaction. PostgreSQL slows down beyond 64 savepoints."""
+
+BATCH_SECONDS = 0.05
+"""A batch ends early after this time, because claims and other writers wait for it."""
+
+POSTPONE_MS = 1_000
+"""Milliseconds until a tick is tried again that another transaction has held up."""
+
+DECLARED_TOO = (
+    "the project's code declares a schedule with the same name, which runs instead; delete the one "
+    "that was created at run time, or rename the declared one"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Project:
+    """The names of the schedules that the code of this process declares, and its tasks."""
+
+    declared: Container[str]
+    known_tasks: KnownTasks
+
+
+def dispatch_batch(using: str, project: Project, *, until: int) -> int:
+    """Enqueue the ticks of some schedules that are due at `until`; return the number of schedules.
+
+    A tick's message and the new position are written together while the schedule is locked, so each
+    tick is enqueued once. A schedule that fails or is held up is tried again later, behind those
+    that are due now. Raises ScheduleHeld if even that cannot be written.
+    """
+    with impatient_transaction(using) as (connection, now):
+        store, deadline = for_connection(connection), time.monotonic() + BATCH_SECONDS
+        due = store.schedules.take_due(until=min(until, now), limit=BATCH)
+        for number, (name, at, was_held) in enumerate(due):
+            if number and time.monotonic() > deadline:
+                store.schedules.mark_due(name, at, now=now, was_held=was_held)
+            elif not _dispatch_unless_held(connection, name, project, now=now):
+                store.schedules.mark_due(name, now + POSTPONE_MS, now=now, was_held=True)
+                if not was_held:
+                    after_commit(using, partial(logger.warning, HELD, name))
+    return len(due)
+
+
+def _dispatch_unless_held(
+    connection: BaseDatabaseWrapper, name: str, project: Project, *, now: int
+) -> bool:
+    """Dispatch one schedule or record its error; return False if another transaction holds it."""
+    try:
+        try:
+            with transaction.atomic(connection.alias):
+                if entry := _locked_entry(connection, name, now=now):
+                    _dispatch(connection, entry, project, now=now)
+        except Exception as error:  # the project's code may raise anything
+            if is_lock_conflict(error) or not can_commit(connection.alias):
+                raise
+            with transaction.atomic(connection.alias):
+                if entry := _locked_entry(connection, name, now=now):
+                    _fail(connection, entry, error_text(error), now + RETRY_AFTER_MS, now=now)
+    except Exception as error:
+        if not is_lock_conflict(error):
+            raise
+        return False
+    return True
+
+
+def _locked_entry(connection: BaseDatabaseWrapper, name: str, *, now: int) -> Entry | None:
+    """Return the entry; None if it is deleted, paused or damaged, and so needs no due row."""
+    store = for_connection(connection)
+    if (text := store.schedules.lock_runtime_entry(name)) is None:
+        return None
+    if (entry := read_entry(name, text)) is None:
+        store.schedules.mark_failing(name, DAMAGED, now=now)
+        after_commit(connection.alias, partial(logger.error, "schedule %s: %s", name, DAMAGED))
+        return None
+    return None if entry.record.paused else entry
+
+
+def _dispatch(connection: BaseDatabaseWrapper, entry: Entry, project: Project, *, now: int) -> None:
+    schedule, record = entry.schedule(), entry.record
+    if _is_declared(connection, entry.name, project):
+        # Drop the tick, or it would be caught up although the declared schedule has run.
+        record = replace(record, position=max(record.position, now))
+        due = schedule.ticks.after(record.position)
+        _fail(connection, replace(entry, record=record), DECLARED_TOO, due, now=now)
+        return
+    schedule = prepared(schedule, project.known_tasks)
+    record, missed = enqueue_ticks(connection, schedule, record, now=now)
+    due = schedule.ticks.after(record.position)
+    store_entry(connection, replace(entry, record=record), due=due, now=now)
+    if missed:
+        after_commit(connection.alias, partial(logger.warning, MISSED, entry.name))
+
+
+def _is_declared(connection: BaseDatabaseWrapper, name: str, project: Project) -> bool:
+    """Return whether this process declares the name, or one with other code dispatches it."""
+    if name in project.declared:
+        return True
+    record = parse_record(for_connection(connection).schedules.record(name))
+    return record is not None and not record.paused
+
+
+def _fail(
+    connection: BaseDatabaseWrapper, entry: Entry, error: str, retry_at: int | None, *, now: int
+) -> None:
+    failing = replace(entry, record=replace(entry.record, error=error))
+    store_entry(connection, failing, due=retry_at, now=now)
+    if error != entry.record.error:
+        after_commit(connection.alias, partial(logger.error, FAILED, entry.name, error))
