@@ -7,7 +7,7 @@ from django.contrib import messages
 from django.contrib.admin.models import CHANGE
 from django.contrib.admin.utils import quote
 from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied
-from django.db.models import Q, QuerySet
+from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.http import urlencode
 from django.utils.text import Truncator
@@ -20,14 +20,18 @@ from ..handlers.periodic import all_schedules
 from ..models import Schedule
 from ..transactions import write_transaction
 from ..types import Explanation, ScheduleStatus
-from ..verbs.schedule_statuses import RUNTIME_KEY, record_key, schedule_names, statuses_of
+from ..verbs.schedule_statuses import (
+    RUNTIME_KEY,
+    SCHEDULE_ROWS,
+    record_key,
+    schedule_names,
+    statuses_of,
+)
 from .formatting import printable
 from .message_content import has_masks
 from .message_forms import REFUSALS
 from .model_admin import log, nothing_changed
 from .schedule_forms import ScheduleFormsAdmin, is_for_one_of, shown_arguments
-
-RECORDS = Q(key__startswith="schedule:") | Q(key__startswith=RUNTIME_KEY)
 
 MAX_ARGUMENTS = 200
 """The most characters of a schedule's arguments in the list."""
@@ -41,10 +45,10 @@ class ScheduleAdmin(ScheduleFormsAdmin):
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[Schedule]:
         """Exclude the rows of the same table that are not records of schedules."""
-        return super().get_queryset(request).filter(RECORDS)
+        return super().get_queryset(request).filter(SCHEDULE_ROWS)
 
     def every_row(self) -> QuerySet[Schedule]:
-        return Schedule.objects.filter(RECORDS)
+        return Schedule.objects.filter(SCHEDULE_ROWS)
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None

@@ -7,8 +7,9 @@ from datetime import datetime
 from itertools import groupby
 from typing import Any
 
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import QuerySet
+from django.db.models import Q, QuerySet
 
 from .. import timing
 from ..handlers.periodic import all_schedules
@@ -29,6 +30,9 @@ NAMES_PER_QUERY = 500
 
 RUNTIME_KEY = RUNTIME_PREFIX
 """The beginning of the primary key of a schedule created at run time, for the admin."""
+
+SCHEDULE_ROWS = Q(key__startswith="schedule:") | Q(key__startswith=RUNTIME_PREFIX)
+"""The rows of mqlite_meta that are schedules."""
 
 
 def record_key(name: str) -> str:
@@ -141,13 +145,13 @@ def declared_statuses(connection: BaseDatabaseWrapper) -> list[ScheduleStatus]:
 
 
 def runtime_findings(
-    connection: BaseDatabaseWrapper, *, due_before: int
+    using: str, *, due_before: int
 ) -> tuple[list[str], dict[str, str], dict[str, int]]:
     """Return the paused, failing and overdue schedules that were created at run time.
 
     The result has the names, the errors by name, and the due times by name. Each schedule is in at
     most one of them, and the other schedules cost nothing.
     """
-    paused, errors, due = for_connection(connection).schedules.marked(due_before=due_before)
+    paused, errors, due = for_connection(connections[using]).schedules.marked(due_before=due_before)
     others = {*paused, *errors}
     return paused, errors, {name: at for name, at in due.items() if name not in others}
