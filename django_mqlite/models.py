@@ -599,9 +599,9 @@ class AccessKey(GuardedModel):
     def allows(self, right: Right, name: str | None = None) -> bool:
         """Return whether the key has this right on the queue or topic `name`.
 
-        `right` is "send", "listen", "manage", "tasks" or "monitor". Without a name, return whether
-        the key has the right on every queue, as operations on the whole broker require. Raises
-        ValueError for another right.
+        `right` is "send", "listen", "manage", "tasks", "monitor", or "call" with a task's path as
+        `name`. Without a name, return whether the key has the right on every queue, as operations
+        on the whole broker require. Raises ValueError for another right.
         """
         if right not in RIGHTS:
             raise ValueError(f"right must be one of {', '.join(RIGHTS)}, not {right!r}")

@@ -35,7 +35,7 @@ def pytest_report_header() -> str:
 
 
 ON_BOTH_DATABASES = (
-    *("conformance/", "store/", "model/", "migrations/", "http/", "releases/"),
+    *("conformance/", "store/", "model/", "migrations/", "http/", "releases/", "neighbors/"),
     *("integration/tasks/", "integration/admin/", "integration/mqlite_command/"),
     *("integration/testing/test_drain", "integration/test_wakeup", "integration/test_supervisor"),
     *("integration/test_referenced_dead_letters", "integration/test_unique_dead_letters"),

@@ -7,7 +7,6 @@ from typing import Any
 
 from ..apps import imported_backends
 from ..handlers import MessageKind, register_kind
-from ..handlers.discovery import task_modules
 from ..message import TASK
 from .backend import MqliteBackend, prepare_call
 from .bulk import aenqueue_tasks, enqueue_tasks
@@ -49,7 +48,6 @@ register_kind(
         content_type=TASK,
         handler_of=handler_of,
         queues=queues,
-        discover=task_modules,
         prepare_call=prepare_call,
         known_tasks=known_tasks,
     )

@@ -9,6 +9,7 @@ from .. import timing
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported
 from ..handlers import get_known_tasks
+from ..handlers.discovery import broken_modules, log_broken_modules
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..transactions import yield_to_other_writers
@@ -64,7 +65,8 @@ class Dispatcher:
         it dispatches only the schedules of the settings.
         """
         try:
-            return cls(using, all_schedules())
+            log_broken_modules()
+            return cls(using, all_schedules(), complete=not broken_modules())
         except HandlersNotImported as error:
             logger.error("schedules of @periodic are not dispatched: %s", error)
             return cls(using, get_settings().schedules, complete=False)

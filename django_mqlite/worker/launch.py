@@ -9,6 +9,7 @@ from threading import Thread
 from django.utils import autoreload
 
 from ..handlers import Handler
+from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import get_logger
 from .database_errors import advice
 from .options import WorkerOptions
@@ -64,6 +65,7 @@ def run_reloading(
     """
     changed, directory = Shutdown(), Path.cwd()
     reloader = autoreload.StatReloader()
+    reloader.extra_files.update(*(broken.files for broken in broken_modules().values()))
     # Taken before the worker logs that it has started, so that no later edit is missed.
     mtimes = dict(reloader.snapshot_files())
     Thread(

@@ -33,7 +33,7 @@ WITHOUT_PROMISE = {
 }
 """The members that only the worker, the admin and the commands use. They may change at any time."""
 
-MODELS_WITHOUT_PROMISE = {"Dedup", "MetaEntry", "ReceiveAttempt", "SettlementReceipt"}
+MODELS_WITHOUT_PROMISE = {"Dedup", "MetaEntry", "ReceiveAttempt", "SettlementReceipt", "Task"}
 """The models that exist only so that Django knows their tables."""
 
 PACKAGES = (django_mqlite, sqlite3, task_backend, testing)

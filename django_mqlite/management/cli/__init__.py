@@ -16,13 +16,14 @@ from . import (
     stats,
     subscriptions,
     tail,
+    tasks,
     worker,
     worker_list,
 )
 from .arguments import Subcommand
 
 MODULES = (
-    stats, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
+    stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
     empty_and_prune, queues, subscriptions, worker_list, schedules, keys, health, maintenance,
     worker,
 )  # fmt: skip
@@ -31,8 +32,8 @@ SUBCOMMANDS: dict[str, Subcommand] = {
 }
 GROUPS = {
     "Inspect": (
-        "stats", "queues", "workers", "subscriptions", "list", "errors", "show", "why", "peek",
-        "tail",
+        "stats", "tasks", "queues", "workers", "subscriptions", "list", "errors", "show", "why",
+        "peek", "tail",
     ),
     "Act on messages": (
         "enqueue", "publish", "redrive", "purge", "cancel", "release", "run-now", "discard",

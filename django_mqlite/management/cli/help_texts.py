@@ -119,11 +119,23 @@ DETAILS = {
 
         {ENCODING}
     """,
+    "tasks": """
+        A run is one attempt, and `failed` is the share of the runs that were retried or became dead
+        letters. `run` and `wait` are medians, accurate to about 9%; p95 is the 95th percentile.
+        Workers record their runs every 15 s. Attempts whose worker was killed are not counted.
+
+        A `jump` is a rise within the last day that chance does not explain: the median run time
+        has tripled and grown by 50 ms, or the failure rate has doubled and grown by 10 percentage
+        points. It takes at least 20 runs before the rise and 5 slow or failed ones after it.
+
+        With --json, each task also has its last 20 runs, and a `trend` by hour or by 5 minutes.
+    """,
     "health": f"""
         Some figures are informational and do not affect the exit code. `retrying` counts messages
         that wait for a retry, and `recent_dead_letters` the dead letters of the last hour.
         `busy_queues` have due messages but no free worker slot. `lost_workers` have been silent for
-        a minute, or are among the last 100 that died within the past hour.
+        a minute, or are among the last 100 that died within the past hour. `task_jumps` are tasks
+        that have become much slower or fail much more often; see `mqlite tasks --help`.
 
         `silent_subscriptions` may have an incorrect filter. A subscription is listed if its filter
         has matched nothing since it was set, or if it is at least an hour old and was idle for the

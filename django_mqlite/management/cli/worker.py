@@ -13,6 +13,7 @@ from django.db import connections
 from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import checking_threads
 from django_mqlite.handlers import get_handlers
+from django_mqlite.handlers.discovery import log_broken_modules
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.routers import queue_alias
@@ -110,6 +111,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
     with as_command_error(ArgumentTypeError), ExitStack() as signals:
         signals.enter_context(shutdown_on_signals(shutdown))
         handlers = get_handlers()
+        log_broken_modules()
         using = options["database"] or queue_alias()
         check_writable(using)
         if not options["skip_checks"]:

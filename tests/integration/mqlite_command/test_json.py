@@ -20,6 +20,7 @@ COMMANDS = (
     "schedules nightly-report", "schedules nightly-report pause", "list --limit 9999", "errors",
     "peek orders", "peek emails --dead", "health", "doctor --quick", "keys", "why nightly-report",
     "enqueue orders 1 --delay 60 --group a", "publish prices 1", "pause orders", "resume orders",
+    "tasks",
 )  # fmt: skip
 TIME = re.compile(r"_(at|until|since|tick|run)$")
 """The names of times."""
