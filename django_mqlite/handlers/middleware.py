@@ -6,6 +6,9 @@ A middleware has one or both of these methods:
 - `around_delivery(message)` gets the claimed Message, and returns a context manager. See
   worker/middleware.py.
 
+With `separates_unique_keys = True`, messages with different properties from that middleware never
+have the same unique key.
+
 Each class is instantiated once per process, and all threads share the instance.
 """
 
@@ -14,6 +17,7 @@ import json
 from collections.abc import Mapping
 from copy import copy
 from functools import cache
+from hashlib import sha256
 from typing import Any, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
@@ -24,6 +28,7 @@ from ..message import MAX_PROPERTIES, ORIGIN, encode_json
 from ..types import NewMessage
 from ..utils.error_text import text_of
 from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_text
 from . import is_generator_function
 
 ManagerT = TypeVar("ManagerT")
@@ -91,7 +96,14 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
     for middleware in middleware_with("on_enqueue"):
         if (added := middleware.on_enqueue(message)) is not None:
             message = _with_properties(message, added, f"{path_of(middleware)}.on_enqueue()")
+            if message.unique_key and getattr(middleware, "separates_unique_keys", False):
+                message = message._replace(unique_key=_separated(message.unique_key, added))
     return message
+
+
+def _separated(key: str, properties: Mapping[str, str]) -> str:
+    digest = sha256(json.dumps(dict(properties), sort_keys=True).encode()).hexdigest()
+    return checked_text(f"{key}@{digest[:16]}", "unique_key, with the suffix of its middleware,")
 
 
 def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessage:

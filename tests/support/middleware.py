@@ -15,7 +15,7 @@ def path_to(kind: object) -> str:
     return f"{__name__}.{name}"
 
 
-def middleware(*, async_safe: bool = False, **hooks: Callable[[Any], Any]) -> str:
-    """Return the path of a class `Custom` with these hooks, each of which takes the message."""
-    methods = {name: staticmethod(hook) for name, hook in hooks.items()}
-    return path_to(type("Custom", (), {"async_safe": async_safe, **methods}))
+def middleware(**members: Callable[[Any], Any] | bool) -> str:
+    """Return the path of a class `Custom` with these flags and hooks. Hooks take the message."""
+    methods = {name: staticmethod(hook) for name, hook in members.items() if callable(hook)}
+    return path_to(type("Custom", (), {**members, **methods}))

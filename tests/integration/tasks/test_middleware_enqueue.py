@@ -121,6 +121,18 @@ def test_duplicate_is_recognized_although_its_properties_differ(use, make_queue,
     assert stored_properties() == [{"request_id": "1"}]
 
 
+def test_middleware_can_separate_unique_keys(settings, make_queue):
+    make_queue("once")
+    tenants = iter("aba")
+    hooks = {"on_enqueue": lambda message: {"tenant": next(tenants)}}
+    settings.MQLITE = {"MIDDLEWARE": [middleware(**hooks, separates_unique_keys=True)]}
+
+    messages = [enqueue("once", 1, unique_key="report") for _ in range(3)]
+
+    assert [message.duplicate for message in messages] == [False, False, True]
+    assert messages[2].pk == messages[0].pk
+
+
 @pytest.mark.parametrize(
     ("returned", "error", "text"),
     [
