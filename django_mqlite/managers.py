@@ -19,6 +19,7 @@ from .verbs.enqueue import EnqueueVerbs
 from .verbs.find import FindVerbs
 from .verbs.keys import KeyT, KeyVerbs
 from .verbs.queues import QueueVerbs
+from .verbs.schedule_statuses import SCHEDULE_ROWS
 from .verbs.schedules import ScheduleVerbs
 from .verbs.support.base import M, MessageT
 from .verbs.topics import TopicVerbs
@@ -88,17 +89,18 @@ class SubscriptionManager(TopicVerbs[M]):
 
 
 class ScheduleManager(ScheduleVerbs[M]):
-    """List and control the project's recurring schedules: `Schedule.objects`.
+    """Create, list and control recurring schedules: `Schedule.objects`.
 
+    - Manage: create_schedule(), change_schedule(), delete_schedule()
     - Inspect: statuses(), status()
     - Control: pause(), resume(), run_now()
 
-    A schedule is declared in MQLITE['SCHEDULES'] or with @periodic.
+    A schedule is created at run time, or declared in MQLITE['SCHEDULES'] or with @periodic.
     """
 
     def get_queryset(self) -> models.QuerySet[M]:
         """Exclude the other rows of the table, such as those of the workers."""
-        return super().get_queryset().filter(key__startswith="schedule:")
+        return super().get_queryset().filter(SCHEDULE_ROWS)
 
 
 class AccessKeyManager(KeyVerbs[KeyT]):

@@ -34,6 +34,7 @@ from ..types import QueueStats, ScheduleStatus
 from ..utils.foreign_code import get_logger
 from ..verbs.completions import Completions
 from ..verbs.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
+from ..verbs.schedule_statuses import declared_statuses
 from ..verbs.storage import DatabaseFile, DatabaseServer, storage
 from ..verbs.task_stats import counted_runs, stats_by_task
 from ..verbs.workers import busy_slots, counted_deliveries, live_workers
@@ -211,7 +212,7 @@ class DatabaseCollector(Collector):
 
     def _schedules(self) -> Iterator[Metric]:
         try:
-            statuses = Schedule.objects.db_manager(self._using).statuses()
+            statuses = declared_statuses(Schedule.objects.db_manager(self._using).connection)
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
             logger.warning("the metrics have no schedules: %s", error)
             statuses = []

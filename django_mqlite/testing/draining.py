@@ -57,9 +57,9 @@ def drain(
     `rate`; without, the messages above the rate are left. Messages that wait because the caller
     holds `max_in_flight` leases are left.
 
-    With `schedules`, the due ticks of recurring schedules are enqueued as well. A schedule starts
-    with its next tick after the first such call, as it does with the first worker. Move a FakeClock
-    to reach the tick.
+    With `schedules`, the due ticks of recurring schedules are enqueued as well. A declared schedule
+    starts with its next tick after the first such call, as it does with the first worker. Move a
+    FakeClock to reach the tick.
 
     Raises TooManyDeliveries if messages are due after `limit` deliveries, QueueNotFound,
     TransactionRefused inside atomic(), and ValueError for a `limit` below 1. A handler may call
@@ -76,7 +76,8 @@ def drain(
     served_queues = queues or _served_queues(handlers, manager.database)
     deliveries: list[Message] = []
     with _fake_clock() as clock:
-        _dispatch(all_schedules() if schedules else {}, manager.database)
+        if schedules:
+            _dispatch(all_schedules(), manager.database)
         while (
             queue := _next_queue(served_queues, clock, manager.database, retries=retries)
         ) is not None:
@@ -108,8 +109,7 @@ def _served_queues(handlers: Mapping[str, Handler], using: str) -> tuple[str, ..
 
 @worker_connections()
 def _dispatch(schedules: Mapping[str, Schedule], using: str) -> None:
-    if schedules:
-        Dispatcher(using, schedules).poll()
+    Dispatcher(using, schedules).dispatch_all()
 
 
 @contextmanager

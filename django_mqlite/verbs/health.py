@@ -1,7 +1,8 @@
 """The health of the queues: what an operator has to act on, and what to keep an eye on."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -15,6 +16,7 @@ from ..timing import epoch_ms
 from ..types import QueueOverview, ScheduleRecord, State, WorkerRecord
 from .match_counts import match_counts
 from .schedule_records import stored_schedules
+from .schedule_statuses import runtime_findings
 from .storage import disk_free, oldest_transaction, wal_bytes
 from .support.base import get_model
 from .task_stats import TaskStats, task_stats
@@ -28,6 +30,9 @@ LOW_DISK = 100 * 1024 * 1024
 
 LONG_TRANSACTION = 600
 """Seconds: vacuum removes nothing that was deleted since the transaction began."""
+
+MAX_LISTED = 10
+"""The most schedules created at run time that are named for one kind of problem."""
 
 RESTART_MS = 15_000
 """The time for which due messages may have no worker, for example during a deployment."""
@@ -53,11 +58,15 @@ class QueueProblem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScheduleProblem:
-    """A problem of a recurring schedule. `code` is OVERDUE or FAILING; `text` is for people."""
+    """A problem of a recurring schedule. `code` is OVERDUE or FAILING; `text` is for people.
+
+    `count` is above 1 if further schedules have the same problem and are not listed.
+    """
 
     schedule: str
     code: str
     text: str
+    count: int = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,10 +162,11 @@ def health_of(
     active = [overview for overview in overviews if not overview.stats.paused]
     due_since = [at for overview in active if (at := overview.stats.due_since_ms) is not None]
     schedules, paused = _schedules(using, max_age_ms=max_age_ms, now=now)
+    created, paused_created = _created_schedules(using, max_age_ms=max_age_ms, now=now)
     polls = [now - worker.seen_at for worker in live if worker.queues]
     return Health(
         queue_problems=tuple(_problems(active, max_age_ms=max_age_ms, now=now)),
-        schedule_problems=tuple(schedules),
+        schedule_problems=(*schedules, *created),
         oldest_due_age=(now - min(due_since)) / 1000 if due_since else None,
         last_poll_age=min(polls) / 1000 if polls else None,
         live_workers=len(polls),
@@ -166,7 +176,7 @@ def health_of(
         retrying=sum(overview.stats.retrying for overview in overviews),
         recent_dead_letters=sum(overview.stats.recent_dead_letters for overview in overviews),
         busy_queues=tuple(overview.stats.queue for overview in active if overview.is_busy),
-        paused_schedules=tuple(paused),
+        paused_schedules=(*paused, *paused_created),
         lost_workers=tuple(worker.worker for worker in (*lost, *dead)),
         silent_subscriptions=tuple(_silent_subscriptions(overviews, using=using, now=now)),
     )
@@ -256,6 +266,30 @@ def _schedules(using: str, *, max_age_ms: int, now: int) -> tuple[list[ScheduleP
     return problems, paused
 
 
+def _created_schedules(
+    using: str, *, max_age_ms: int, now: int
+) -> tuple[list[ScheduleProblem], list[str]]:
+    """Return the same as _schedules() for the schedules created at run time."""
+    paused, errors, due = runtime_findings(using, due_before=now - min(max_age_ms, RESTART_MS))
+    failing = _summarized(FAILING, errors, lambda error: f"cannot enqueue its message: {error}")
+    return [*failing, *_summarized(OVERDUE, due, lambda at: _overdue_text(now - at))], paused
+
+
+def _summarized(
+    code: str, facts: Mapping[str, Any], describe: Callable[[Any], str]
+) -> Iterator[ScheduleProblem]:
+    """Yield a problem for each of the first schedules; the last one also counts the others."""
+    for number, (name, fact) in enumerate(islice(facts.items(), MAX_LISTED), 1):
+        others = len(facts) - number if number == MAX_LISTED else 0
+        subject = f"Schedule {name}, like {others:,} more," if others else f"Schedule {name}"
+        text = f"{subject} {describe(fact)}"
+        yield ScheduleProblem(schedule=name, code=code, text=text, count=1 + others)
+
+
+def _overdue_text(age_ms: int) -> str:
+    return f"has been due for {format_duration(age_ms)}, and no worker or reaper has dispatched it."
+
+
 def _schedule_problem(
     schedule: Schedule, record: ScheduleRecord | None, *, max_age_ms: int, now: int
 ) -> tuple[str, str] | None:
@@ -271,8 +305,7 @@ def _schedule_problem(
     due = schedule.ticks.after(record.position)
     if due is None or now - due <= min(max_age_ms, RESTART_MS):
         return None
-    age = format_duration(now - due)
-    return OVERDUE, f"has been due for {age}, and no worker or reaper has dispatched it."
+    return OVERDUE, _overdue_text(now - due)
 
 
 def wal_problems(size: int | None) -> Iterator[str]:

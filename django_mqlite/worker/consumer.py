@@ -147,7 +147,8 @@ class Consumer:
             return self._database_errors.failed(error)
         self._database_errors.cleared()
         is_busy = self._pool.is_busy or self._settles.postponed
-        self._idle = self._queues.is_exhausted and not (queues or is_busy)
+        has_work = queues or is_busy or self._sweeps.has_ticks_left
+        self._idle = self._queues.is_exhausted and not has_work
         return self._seconds_to_wait(can_claim=claim and self._free > 0)
 
     def _seconds_to_wait(self, *, can_claim: bool) -> float:

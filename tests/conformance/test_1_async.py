@@ -76,6 +76,9 @@ MESSAGE_VERBS = [
 
 
 SCHEDULE_VERBS = [
+    ("create_schedule", ("new",), {"every": 60, "queue": "jobs"}),
+    ("change_schedule", ("new",), {"every": 30}),
+    ("delete_schedule", ("new",), {}),
     ("statuses", (), {}),
     ("status", ("s",), {}),
     ("pause", ("s",), {}),

@@ -71,7 +71,9 @@ PUBLIC: dict[str, dict[str, str]] = {
         "QueueManager": """create_queue configure create_or_configure delete_queue sync named limits
             stats stats_of overview""",
         "SubscriptionManager": "subscribe unsubscribe",
-        "ScheduleManager": "statuses status pause resume run_now",
+        "ScheduleManager": """
+            create_schedule change_schedule delete_schedule statuses status pause resume run_now
+        """,
         "AccessKeyManager": "create_key authenticate find_key record_use revoke",
     },
     "django_mqlite.signals": without_members(

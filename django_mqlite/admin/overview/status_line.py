@@ -75,7 +75,9 @@ def _queue_alarms(health: Health) -> Iterator[Fact]:
 
 
 def _schedule_alarms(health: Health, urls: Urls) -> Iterator[Fact]:
-    schedules = Counter(problem.code for problem in health.schedule_problems)
+    schedules: Counter[str] = Counter()
+    for problem in health.schedule_problems:
+        schedules[problem.code] += problem.count
     if count := schedules[OVERDUE]:
         text = ngettext("%(count)s schedule is overdue", "%(count)s schedules are overdue", count)
         yield _counted(text, count, ALARM, urls.schedules)
