@@ -49,7 +49,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "ReturnValueRefused": "",
     },
     "django_mqlite.task_backend.results": {
-        "MqliteTaskResult": "",
+        "MqliteTaskResult": "wait await_finished discard",
         "MqliteTaskContext": "set_progress lease_lost",
     },
     "django_mqlite.models": {
