@@ -1,6 +1,8 @@
 """How long does an admin page take with 1,000,000 messages, and how many queries does it run?"""
 
 import os
+from collections.abc import Sequence
+from random import Random
 
 from django.contrib.auth.models import User
 from django.db import connection, transaction
@@ -9,12 +11,16 @@ from django.test.utils import CaptureQueriesContext
 
 from benchmarks.measure import Figure, figure, timed
 from django_mqlite import timing
+from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
+from django_mqlite.transactions import write_transaction
+from django_mqlite.verbs.task_tally import TaskTally
 
 ROWS = 1_000_000
 QUEUES = 5
 ROUNDS = 10
 BLOCKED = 20_000
+TASKS = 50
 
 # Messages in every state but locked, with all searchable columns, in groups of about 1,000. A tenth
 # of the scheduled ones wait for a retry.
@@ -71,6 +77,9 @@ PAGES = {
     "dead letters, of an unused reason": LETTERS + "?reason=Nothing",
     "dead letters, by subject": LETTERS + "?q=order.3",
     "message": MESSAGES + "500000/change/",
+    "tasks": "task/",
+    "task": "task/shop.tasks.task_1/change/",
+    "task, last run before all other messages": "task/shop.tasks.rare/change/",
 }
 
 
@@ -85,9 +94,12 @@ def fill(count: int) -> None:
     for number in range(QUEUES):
         Queue.objects.create_queue(f"queue-{number}", retain_completed=10**8)
     now = timing.now_ms()
+    count_runs("shop.tasks.rare", range(20 * 1_440, 1_440, -1_440), now)
     values = {"now": now, "far": now + 10**9, "count": count, "queues": QUEUES}
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute(FILL, values)
+    for number in range(TASKS):
+        count_runs(f"shop.tasks.task_{number}", sorted([*range(1_440)] * 5, reverse=True), now)
     Queue.objects.create_queue("fifo", ordering_mode="group_fifo")
     Message.objects.enqueue_many("fifo", [{}] * BLOCKED, group_id="one")
     with connection.cursor() as cursor:
@@ -95,6 +107,20 @@ def fill(count: int) -> None:
     os.sync()  # keep the writes of the setup out of the measurement
     if Message.objects.order_by("-pk").first().pk < count:
         raise RuntimeError("not every message was created")
+
+
+def count_runs(task: str, minutes_ago: Sequence[int], now: int) -> None:
+    """Count a run of the task at each of these times; the last 20 have a message."""
+    random, tally = Random(task), TaskTally()
+    options = {"content_type": TASK, "subject": task}
+    body = b'{"args": [17], "kwargs": {"size": "large"}}'
+    ids = [Message.objects.enqueue("queue-0", body, **options).pk for _ in range(20)]
+    for number, ago in enumerate(minutes_ago):
+        state = "completed" if number % 10 else "scheduled"
+        waited, ran = (round(random.lognormvariate(5, 1)) for _ in range(2))
+        tally.add(task, "queue-0", (now - ago * 60_000, ids[number % 20], state, waited, ran))
+    with write_transaction("default") as (database, _now):
+        tally.write(database, now=now, is_last=True)
 
 
 def measure(client: Client, name: str, url: str) -> dict[str, object]:

@@ -1,6 +1,7 @@
 """The figures, charts and jumps of a task, as text and HTML."""
 
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any
 
 from django.utils.timezone import localtime
@@ -26,21 +27,25 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
     total, failure = task.counts.total(window, now=now), task.counts.last_failure
     trend = task.counts.trend(window, now=now) if total.runs else []
     module, dot, function = printable(task.name).rpartition(".")
-    jumped = {jump.kind for jump in task.jumps}
-    rate = total.failure_rate
+    rate, run = total.failure_rate, total.run
+    # The figure of a whole day may not show a recent jump.
+    halfway = {jump.kind: (jump.before + jump.after) / 2 for jump in task.jumps}
+    is_failing = rate and rate > halfway.get("failure_rate", inf)
+    is_slow = run and run.median_ms > halfway.get("run_time", inf)
     return {
         "name": printable(task.name),
         "module": module + dot,
         "function": function,
         "queues": printable(", ".join(task.queues)),
-        "jumps": [_jump_with_time(jump) for jump in task.jumps],
+        "jumps": list(map(_jump_text, task.jumps)),
+        "dated_jumps": list(map(_jump_with_time, task.jumps)),
         "runs": total.runs and grouped(total.runs),
         "last_run": age(moment(task.last_run_ms)),
         "failed": total.failed and grouped(total.failed),
         "failure_rate": "" if rate is None else format_share(rate),
-        "failure_level": ALARM if "failure_rate" in jumped else PLAIN if rate else QUIET,
-        "run": _percentiles(total.run),
-        "run_level": ALARM if "run_time" in jumped else PLAIN,
+        "failure_level": ALARM if is_failing else PLAIN if rate else QUIET,
+        "run": _percentiles(run),
+        "run_level": ALARM if is_slow else PLAIN,
         "wait": _percentiles(total.wait),
         "last_failure": failure and age(moment(failure.ended_at)),
         "runs_trend": trend and sparkline(_tallies(trend)),

@@ -56,6 +56,19 @@ class TaskAdmin(BaseAdmin):
         """Return the URL of a task's page, or of another view of the task."""
         return self.url(name, quote(path))
 
+    def runnable_task(self, request: HttpRequest, path: str) -> KnownTask | None:
+        """Return the task if this process knows it, and the user may view and run it."""
+        known, queues = defined_tasks(), self.queue_names(request)
+        self._task_or_404(request, path, known, queues)
+        return known[path] if self._may_run(request, known.get(path), queues) else None
+
+    def _may_run(
+        self, request: HttpRequest, task: KnownTask | None, queues: Collection[str]
+    ) -> bool:
+        if task is None or task.queue not in queues:
+            return False
+        return self.has_run_permission(request, self.row(task.path))
+
     def _visible_tasks(
         self,
         request: HttpRequest,
@@ -104,7 +117,8 @@ class TaskAdmin(BaseAdmin):
         word, window = request.GET.get("q", "").strip(), _window(request)
         tasks = self._visible_tasks(request, queues, known=known.values())
         matches = [task for task in tasks if word.casefold() in task.name.casefold()]
-        errors = error_classes(request, self._viewable_admin(request, Message), matches)
+        shown = matches if request.GET.get("all") else matches[: self.list_per_page]
+        errors = error_classes(request, self._viewable_admin(request, Message), shown)
         query, now = "?period=hour" if window == HOUR else "", timing.now_ms()
         rows = [
             {
@@ -112,10 +126,11 @@ class TaskAdmin(BaseAdmin):
                 "url": self.task_url(task.name) + query,
                 "error_class": errors.get(task.name),
             }
-            for task in matches
+            for task in shown
         ]
         context: dict[str, Any] = {"rows": rows, "has_tasks": bool(tasks), "word": printable(word)}
-        context |= {"is_hour": window == HOUR, **(extra_context or {})}
+        context |= {"is_hour": window == HOUR, "more": len(matches) - len(shown)}
+        context |= extra_context or {}
         return self.render(request, "tasks", title=_("Tasks"), is_list=True, **context)
 
     def change_view(
@@ -132,6 +147,7 @@ class TaskAdmin(BaseAdmin):
         window, now = _window(request), timing.now_ms()
         context = {
             "task": figures_of(task, window, now=now),
+            "original": self.row(printable(name)),  # django-unfold shows this instead of the title
             "charts": charts_of(task, window, now=now),
             **runs_of(request, self._viewable_admin(request, Message), task),
             "messages_url": self._list_url(request, Message, name),

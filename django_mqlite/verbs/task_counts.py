@@ -192,7 +192,7 @@ def from_json(text: str | None) -> TaskCounts:
     """Return the stored counts; none if another program has damaged them."""
     try:
         document = json.loads(text or "{}")
-        wait_classes, run_classes = map(_unpacked, document["classes"])
+        wait_classes, run_classes = map(_unpacked, map(_numbers, document["classes"]))
         wait_ms, run_ms = _numbers(document["ms"])
         return TaskCounts(
             periods=list(map(_unpacked_period, document["periods"])),
@@ -214,13 +214,13 @@ def _packed(classes: Histogram) -> list[int]:
     return [first, *classes[first:]]
 
 
-def _unpacked(packed: Any) -> Histogram:
-    return [0] * min(packed[0], CLASSES) + _numbers(packed)[1 : CLASSES + 1]
+def _unpacked(packed: list[int]) -> Histogram:
+    return ([0] * min(packed[0], CLASSES) + packed[1:])[:CLASSES]
 
 
 def _unpacked_period(packed: Any) -> Period:
-    numbers, waits, runs = packed
-    minute, completed, failed = _numbers(numbers)
+    (minute, completed, failed), waits, runs = packed
+    _numbers([minute, completed, failed, *waits, *runs])
     return Period(minute, completed, failed, _unpacked(waits), _unpacked(runs))
 
 

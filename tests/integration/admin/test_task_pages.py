@@ -159,6 +159,17 @@ def test_list_is_filtered_by_name_and_period(reader):
     ]
 
 
+def test_long_list_is_cut_until_all_are_requested(reader, monkeypatch):
+    monkeypatch.setattr(TaskAdmin, "list_per_page", 4)
+    for task in SIX_TASKS:
+        record(task, [(0, 20, False)])
+
+    response = reader.get(TASKS + "?period=hour")
+
+    assert '2 more: <a href="?period=hour&amp;all=1">' in text_of(response)
+    assert (len(rows(response)), len(rows(reader.get(TASKS + "?all=1")))) == (4, 6)
+
+
 def test_defined_task_is_listed_before_its_first_run(reader, defined):
     assert f"{ECHO} default 0 not run yet – – – – – –" in rows(reader.get(TASKS))
     assert rows(reader.get(page_of(ECHO)))[0].startswith("No runs to show.")

@@ -41,6 +41,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
         "paused_schedules": [],
         "lost_workers": [],
         "silent_subscriptions": [],
+        "task_jumps": [],
     }
     assert mqlite("health").startswith("healthy\n")
 

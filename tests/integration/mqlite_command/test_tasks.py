@@ -22,7 +22,7 @@ SLOWER = "median run time rose from 21 ms to 790 ms"
 def failure(clock):
     """The failed message of a task that has jumped, beside a busier one that has not."""
     record_jump()
-    record("shop.tasks.mail", [(ago, 2, False) for ago in range(300)])
+    record("shop.tasks.mail", [(ago, 2, False) for ago in range(299, -1, -1)])
     entry = new_entry()
     enqueue_call(PLANTED)
     message = deliver(entry, clock, ms=800, error=TimeoutError("no\nanswer"))
