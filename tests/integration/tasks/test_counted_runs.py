@@ -3,11 +3,16 @@
 import pytest
 from django.test import override_settings
 
+from django_mqlite.models import Message
 from django_mqlite.verbs.task_stats import task_stats
 from django_mqlite.verbs.task_tally import TaskTally
+from tests.releases.releases import check_out, manage
 from tests.support.task_runs import write
 from tests.support.worker_app.tasks import double, double_async
 from tests.support.workers import ALIAS, WorkerRouter
+
+WITHOUT_TASK_COUNTS = "d6a9dbd"
+"""The last release before migration 0004."""
 
 
 def test_processes_add_up_their_runs(database):
@@ -36,3 +41,21 @@ def test_worker_keeps_its_runs_while_another_one_writes(database):
     write(tally, using=ALIAS, is_last=False)
 
     assert not tally
+
+
+@pytest.mark.exhaustive
+def test_counts_need_no_migration_and_survive_the_previous_release(database, tmp_path):
+    previous = {"code": check_out(WITHOUT_TASK_COUNTS, tmp_path)}
+    enqueue = "from tests.releases.project.tasks import add; add.enqueue(1, 2)"
+
+    def run_one_task(**code):
+        assert manage(database, "shell", "-c", enqueue, **code).ended_well()
+        assert manage(database, "runworker", "--burst", "--queues=default", **code).ended_well()
+        assert not Message.objects.using(ALIAS).filter(queue="default").exclude(state="completed")
+        return [task.counts.outcomes[0] for task in task_stats(ALIAS)]
+
+    assert manage(database, "migrate", "django_mqlite", "0003").ended_well()
+    assert run_one_task() == [1]
+    assert manage(database, "migrate").ended_well()
+    assert run_one_task(**previous) == [1]
+    assert run_one_task() == [2]
