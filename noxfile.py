@@ -27,6 +27,8 @@ CONDA = "micromamba|mamba|conda"
 NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_result_can_be_pickled"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 
+NEIGHBORS = ("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0")
+
 ENGINE_TESTS = [
     *("tests/conformance", "tests/engine", "tests/migrations", "tests/releases", "tests/store"),
     *("tests/model", "tests/concurrency", "tests/crash", "tests/integration/tasks"),
@@ -100,6 +102,17 @@ def litestream(session: nox.Session) -> None:
     session.conda_install("litestream=0.5.10", channel="conda-forge")
     install(session, NEWEST[1])
     pytest(session, LITESTREAM_TESTS, "--no-skips")
+
+
+@nox.session(tags=["all"])
+@nox.parametrize(("python", "django"), [OLDEST, NEWEST])
+def neighbors(session: nox.Session, django: str) -> None:
+    """Run Wagtail, django-tenants and Django Debug Toolbar with a real worker."""
+    install(session, django)
+    session.install("--no-compile", *NEIGHBORS, f"Django~={django}.0")
+    for engine in ({}, POSTGRESQL):
+        environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
+        pytest(session, "tests/neighbors", "--no-skips", env=environment)
 
 
 @nox.session(tags=["all"])

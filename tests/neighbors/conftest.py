@@ -1,0 +1,97 @@
+"""Projects from the templates of Django and Wagtail, with the settings that the manual adds."""
+
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.support import postgresql
+from tests.support.source import ROOT
+from tests.support.waiting import PATIENCE
+from tests.support.workers import IS_POSTGRESQL, Worker
+
+# Not collected without the variable: other environments lack the packages, and some forbid skips.
+collect_ignore_glob = [] if os.environ.get("MQLITE_TEST_NEIGHBORS") else ["test_*.py"]
+
+QUEUE_SETTINGS = """
+DATABASES = {{"default": {database!r}}}
+INSTALLED_APPS += ["django_mqlite"]
+TASKS = {{"default": {{"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}}}
+"""
+
+
+@dataclass(frozen=True)
+class Project:
+    """A project named mysite, with an empty database."""
+
+    directory: Path
+    database: dict[str, str]
+
+    def start(self, *arguments: str) -> Worker:
+        """Start Python with these arguments in the project's directory."""
+        log = self.directory.parent / f"{len(list(self.directory.parent.glob('*.log')))}.log"
+        environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+        del environment["DJANGO_SETTINGS_MODULE"]  # manage.py has the project's
+        with log.open("wb") as output:
+            popen = subprocess.Popen(
+                [sys.executable, *arguments],
+                cwd=self.directory,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+            )
+        return Worker(popen=popen, log=log)
+
+    def run(self, *arguments: str) -> str:
+        """Run Python with these arguments; return its output, or fail with it."""
+        process = self.start(*arguments)
+        try:
+            assert process.exit_code(seconds=5 * PATIENCE) == 0, process.output
+        finally:
+            process.kill()
+        return process.output
+
+    def append(self, file: str, text: str) -> None:
+        with (self.directory / file).open("a") as stream:
+            stream.write(text)
+
+    def install_queue(self, settings: str) -> None:
+        """Add the queue to the file with the settings."""
+        self.append(settings, QUEUE_SETTINGS.format(database=self.database))
+
+    def make_migrations(self, *apps: str) -> None:
+        """Write the migrations of these apps into the project, and not into the repository."""
+        modules = {app: f"mysite.{app}_migrations" for app in apps}
+        self.append("mysite/settings.py", f"MIGRATION_MODULES = {modules}\n")
+        self.run("manage.py", "makemigrations", *apps)
+
+    def visit(self, scenario: str, *worker_arguments: str) -> str:
+        """Run the module of scenarios/ beside a worker, and return the worker's log."""
+        worker = self.start("manage.py", "runworker", *worker_arguments)
+        try:
+            worker.wait_ready()
+            call = f"from tests.neighbors.scenarios.{scenario} import run; run()"
+            self.run("manage.py", "shell", "--no-imports", "--command", call)
+            worker.terminate()
+            assert worker.exit_code() == 0
+        finally:
+            worker.kill()
+            print(worker.output)
+        return worker.output
+
+
+@pytest.fixture
+def project(subprocesses, tmp_path):
+    directory = tmp_path / "project"
+    directory.mkdir()
+    if not IS_POSTGRESQL:
+        yield Project(directory, {"ENGINE": "django_mqlite.sqlite3", "NAME": str(tmp_path / "db")})
+        return
+    name = postgresql.create_database()
+    server = postgresql.database_settings(postgresql.socket_directory())
+    yield Project(directory, {**server, "NAME": name})
+    postgresql.drop_database(name)

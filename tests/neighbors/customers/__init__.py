@@ -1,0 +1,1 @@
+"""The app with the tenants of django-tenants."""

@@ -1,0 +1,66 @@
+"""Two tenants place orders with the same keys; each task must change its own tenant's order."""
+
+from django.db import connection
+from django.test import Client
+from django_tenants.utils import schema_context
+
+from django_mqlite.models import Message, Queue
+from tests.neighbors.customers.models import Customer, Domain
+from tests.neighbors.shop.models import Order
+from tests.neighbors.shop.tasks import current_schema, ship
+from tests.support.waiting import wait_until
+
+from .common import admin_pages, logged_in, wait_for_worker
+
+TASKS = ["ship", "ship_atomically", "ship_async", "ship_from_async_view"]
+ORDERS = {"north": TASKS * 5, "south": TASKS[::-1] * 4}
+
+
+def run():
+    for name in ("public", "north", "south", "gone"):
+        tenant = Customer.objects.create(schema_name=name)
+        Domain.objects.create(tenant=tenant, domain=f"{name}.localhost")
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT schemaname FROM pg_tables WHERE tablename = 'mqlite_messages'")
+        assert cursor.fetchall() == [("public",)]
+    place_orders()
+    check_schedule()
+    client = logged_in("north.localhost")
+    for url in admin_pages():
+        assert client.get(url, follow=True).status_code == 200, url
+    delete_tenant()
+
+
+def place_orders():
+    for name, tasks in ORDERS.items():
+        client = Client(headers={"host": f"{name}.localhost"})
+        client.post("/order/ship/", {"name": name, "cancel": "1"})
+        for task in tasks:
+            assert client.post(f"/order/{task}/", {"name": name}).status_code == 200
+    wait_for_worker()
+    for name, tasks in ORDERS.items():
+        with schema_context(name):
+            orders = list(Order.objects.order_by("pk").values_list("name", "shipped_by"))
+        assert orders == [(name, task) for task in tasks], orders
+    calls = Message.objects.filter(subject__contains=".ship")
+    assert calls.count() == sum(map(len, ORDERS.values()))
+
+
+def check_schedule():
+    """The threads that ran the tenants' tasks are back in the public schema."""
+    last = Message.objects.latest("pk").pk
+    ticks = Message.objects.filter(pk__gt=last, state="completed")
+    tick = wait_until(ticks.first, "a tick of the schedule")
+    assert current_schema.get_result(tick.message_id).return_value == "public"
+
+
+def delete_tenant():
+    connection.set_schema_to_public()
+    queue = Queue.objects.get(name="default")
+    queue.pause()
+    with schema_context("gone"):
+        result = ship.enqueue(1)
+    Customer.objects.get(schema_name="gone").delete(force_drop=True)
+    queue.resume()
+    rejected = Message.objects.filter(message_id=result.id, state="dead_lettered")
+    wait_until(rejected.exists, "the task of the deleted tenant to be rejected")

@@ -1,0 +1,1 @@
+"""An app with a view that enqueues tasks."""

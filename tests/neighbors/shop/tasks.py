@@ -1,0 +1,34 @@
+from django.db import connection
+
+from django_mqlite.task_backend import task_options
+from django_mqlite.task_backend.compat import task
+
+from .models import Order
+
+
+@task
+def ship(pk):
+    return Order.objects.filter(pk=pk).update(shipped_by="ship")
+
+
+@task
+@task_options(atomic=True)
+def ship_atomically(pk):
+    return Order.objects.filter(pk=pk).update(shipped_by="ship_atomically")
+
+
+@task
+async def ship_async(pk):
+    return await Order.objects.filter(pk=pk).aupdate(shipped_by="ship_async")
+
+
+@task
+def ship_from_async_view(pk):
+    return Order.objects.filter(pk=pk).update(shipped_by="ship_from_async_view")
+
+
+@task
+def current_schema():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT current_schema()")
+        return cursor.fetchone()[0]
