@@ -245,7 +245,6 @@ class MessageKind:
     content_type: str
     handler_of: Callable[["Message"], Handler]
     queues: Callable[[], Iterable[str]]
-    discover: Callable[[], object] = tuple
     prepare_call: Callable[[Schedule], Enqueue]
     """Check the call that a schedule makes, and return the function that enqueues it."""
     known_tasks: Callable[[], Iterable[KnownTask]] = tuple
