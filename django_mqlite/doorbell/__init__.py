@@ -74,7 +74,7 @@ def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
 
 
 def announce_waiting(using: str) -> None:
-    """Ask the workers to ring when a task ends. Call it before each read of the awaited tasks."""
+    """Ask the workers to ring when a task ends. Repeat it every few seconds while waiting."""
     if (connection := connections[using]).vendor == "postgresql":  # SQLite's file announces itself
         postgresql.announce_waiting(connection)  # type: ignore[arg-type]
 

@@ -50,21 +50,15 @@ def ring(connection: "DatabaseWrapper") -> None:
             notify(connection)
 
 
-ANNOUNCE_INTERVAL = 2.0
-"""Seconds between two announcements of a process that waits for results."""
-
 AWAITED_FOR = 10.0
 """Seconds that a worker rings for results after it has heard an announcement."""
 
-_announce_at: dict[str, float] = {}
 _awaited_until: dict[str, float] = {}
 
 
 def announce_waiting(connection: "DatabaseWrapper") -> None:
-    """Notify the workers that this process waits for results, unless it has just done so."""
-    now = time.monotonic()
-    if get_settings().listen and now >= _announce_at.get(connection.alias, 0):
-        _announce_at[connection.alias] = now + ANNOUNCE_INTERVAL
+    """Notify the workers that this process waits for results."""
+    if get_settings().listen:
         with contextlib.suppress(Error):
             notify_waiting(connection)
 

@@ -36,6 +36,7 @@ from .compat import (
     UnknownTask,
     send_signal,
 )
+from .eager import run_when_committed, when_committed
 from .options import (
     Call,
     Draft,
@@ -64,6 +65,11 @@ class MqliteBackend(BaseTaskBackend):
     enqueue() joins the caller's transaction on that database. OPTIONS: RESULT_TTL, a timedelta or
     seconds, how long the result of a successful task is kept (7 days); TYPED_ARGUMENTS,
     STRICT_ARGUMENTS and EAGER, which are off by default.
+
+    With EAGER, for tests and development, the process that enqueues a call also runs it, after the
+    commit, together with any messages ahead of it in its queue. Retries do not wait for their
+    backoff. A call stays in the queue if its run_after, a pause or a rate holds it back, and so
+    does the tick of a schedule.
     """
 
     task_class = MqliteTask
@@ -164,7 +170,10 @@ class MqliteBackend(BaseTaskBackend):
         new = self.drafter(task)(args, kwargs)
         manager = message_manager()
         check_dedup_window(manager, task)
-        return self.stored_results(manager, task, [manager.enqueue(new.queue, new)])[0]
+        results = self.stored_results(manager, task, [manager.enqueue(new.queue, new)])
+        if self.eager:
+            run_when_committed(manager.database, results)
+        return results[0]
 
     def prepare(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Enqueue:
         """Check one call, and return the function that enqueues it with additional properties."""
@@ -175,7 +184,9 @@ class MqliteBackend(BaseTaskBackend):
             manager = without_middleware(message_manager().db_manager(using))
             message = manager.enqueue(new.queue, new._replace(properties=merged))
             if not message.duplicate:
-                self.stored_results(manager, task, [message])  # sends task_enqueued
+                results = self.stored_results(manager, task, [message])  # sends task_enqueued
+                if self.eager and "schedule" not in properties:  # a tick would block its worker
+                    run_when_committed(using, results)
             return message
 
         return enqueue
@@ -192,7 +203,10 @@ class MqliteBackend(BaseTaskBackend):
             task.queue_name,
             [draft_of(draft.args, draft.kwargs) for draft in _checked_drafts(drafts)],
         )
-        return self.stored_results(manager, task, list(without_conflicts(stored)))
+        results = self.stored_results(manager, task, list(without_conflicts(stored)))
+        if self.eager:
+            run_when_committed(manager.database, results)
+        return results
 
     def get_result(self, result_id: str) -> MqliteTaskResult:
         """Return the TaskResult with this id. Raises TaskResultDoesNotExist.
@@ -214,6 +228,7 @@ class MqliteBackend(BaseTaskBackend):
         if drafter is None or task is not last:
             self.validate_task(task)
             _check_importable(task)
+            _ = self.eager  # an invalid value raises before anything is written
             options = options_of(task)
             template = self._template(task, options)
             drafter = partial(_message_of_call, task, options, self.conversion, template)
@@ -258,7 +273,8 @@ class MqliteBackend(BaseTaskBackend):
         """
         new = {m.id: new_result(m, task, self.alias) for m in messages if not m.duplicate}
         if new:
-            after_commit(str(messages[0]._state.db), partial(self._send_enqueued, new.values()))
+            later = when_committed if self.eager else after_commit
+            later(str(messages[0]._state.db), partial(self._send_enqueued, new.values()))
         return [self._first_result(manager, m) if m.duplicate else new[m.id] for m in messages]
 
     def _send_enqueued(self, results: Iterable[MqliteTaskResult]) -> None:

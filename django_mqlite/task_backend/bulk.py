@@ -18,6 +18,7 @@ from .backend import (
     message_manager,
     without_conflicts,
 )
+from .eager import run_when_committed
 from .options import Call
 
 if TYPE_CHECKING:
@@ -61,10 +62,13 @@ def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
             draft = with_middleware_properties(draft)
         drafts.setdefault(task.queue_name, {})[index] = draft
     messages = _store(without_middleware(manager), drafts)
-    return [
+    results = [
         _backend_of(call).stored_results(manager, call.task, [messages[index]])[0]
         for index, call in enumerate(calls)
     ]
+    if eager := [results[index] for index, call in enumerate(calls) if _backend_of(call).eager]:
+        run_when_committed(manager.database, eager)
+    return results
 
 
 @verb(retries=True)

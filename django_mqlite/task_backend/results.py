@@ -6,8 +6,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
+from asgiref.sync import sync_to_async
+from django.apps import apps
 from django.core.signals import setting_changed
 from django.dispatch import receiver
 from django.utils.module_loading import import_string
@@ -188,6 +190,45 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
     async def arefresh(self) -> None:
         """Call refresh() from async code."""
         self._copy(await self.task.get_backend().aget_result(self.id))
+
+    def wait(self, timeout: timing.Duration | None = None) -> Self:
+        """Wait until the task has succeeded or finally failed; update and return this result.
+
+        Raises TimeoutError after `timeout`, which does not stop the task; TransactionRefused inside
+        a transaction on the queue's database; and TaskResultDoesNotExist if the task was deleted or
+        pruned, or has succeeded with a RESULT_TTL of 0.
+
+        With EAGER, and in a test that has no worker, this runs the task and the messages ahead of
+        it in its queue. It skips backoff, and moves a FakeClock to a run_after within the timeout.
+        """
+        from .waiting import wait  # noqa: PLC0415 - only projects that wait need it
+
+        wait(self, timeout)
+        return self
+
+    async def await_finished(self, timeout: timing.Duration | None = None) -> Self:  # noqa: ASYNC109
+        """Call wait() from async code. Waiting needs no thread, and can be cancelled."""
+        from .waiting import await_finished  # noqa: PLC0415 - see wait()
+
+        await await_finished(self, timeout)
+        return self
+
+    def discard(self) -> bool:
+        """Cancel the task and update this result; return False if the task has already ended.
+
+        The task fails with the error Discarded, and can be redriven. If it is running, a coroutine
+        is cancelled; a function runs on, sees `context.lease_lost`, and its result is ignored.
+        """
+        model: type[Message] = apps.get_model("django_mqlite", "Message")
+        message = model.objects.of_task(self.id)
+        is_discarded = message is not None and model.objects.discard(message.pk)
+        if message := model.objects.of_task(self.id):
+            self._copy(readable_result(message))
+        return is_discarded
+
+    async def adiscard(self) -> bool:
+        """Call discard() from async code."""
+        return await sync_to_async(self.discard)()
 
     def _copy(self, current: object) -> None:
         for name in (*TASK_REFRESH_ATTRS, "progress"):

@@ -1,6 +1,8 @@
 """The private state of Django's transactions that the package uses; see tests/private_apis."""
 
+import sys
 from collections.abc import Callable
+from functools import partial
 from types import TracebackType
 
 from django.db import transaction
@@ -12,6 +14,47 @@ from .. import timing
 def is_only_in_test_case(connection: BaseDatabaseWrapper) -> bool:
     """Return whether each open atomic block is a TestCase's, as atomic(durable=True) checks."""
     return all(block._from_testcase for block in connection.atomic_blocks)  # type: ignore[attr-defined]  # noqa: SLF001
+
+
+def is_test_run() -> bool:
+    """Return whether a test runner has called setup_test_environment() in this process."""
+    state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
+    return hasattr(state, "saved_data")
+
+
+def is_in_test_case(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the outermost atomic block is a TestCase's, which never commits."""
+    return any(block._from_testcase for block in connection.atomic_blocks)  # type: ignore[attr-defined]  # noqa: SLF001
+
+
+def after_test_transaction(connection: BaseDatabaseWrapper, function: Callable[[], object]) -> None:
+    """In a TestCase, call `function` when the test's own atomic blocks have succeeded.
+
+    The call is made now if none of them has a savepoint, because their end cannot be noticed.
+    """
+    own = sum(not block._from_testcase for block in connection.atomic_blocks)  # type: ignore[attr-defined]  # noqa: SLF001
+    savepoints = connection.savepoint_ids[len(connection.savepoint_ids) - own :]
+    if (outermost := next(filter(None, savepoints), None)) is None:
+        function()
+        return
+    connection.on_commit(function)  # only so that a rollback removes it
+    pending = vars(connection).setdefault("mqlite_after_savepoint", {})
+    pending.setdefault(outermost, []).append(function)
+    vars(connection)["savepoint_commit"] = partial(_release_savepoint, connection, pending)
+
+
+def _release_savepoint(
+    connection: BaseDatabaseWrapper, pending: dict[str, list[Callable[[], object]]], savepoint: str
+) -> None:
+    functions = pending.pop(savepoint, [])
+    if not pending:
+        del vars(connection)["savepoint_commit"]
+    type(connection).savepoint_commit(connection, savepoint)
+    hooks, ours = connection.run_on_commit, set(map(id, functions))
+    connection.run_on_commit = [hook for hook in hooks if id(hook[1]) not in ours]
+    for _, function, _ in hooks:
+        if id(function) in ours:
+            function()
 
 
 def newest_commit_hooks(connection: BaseDatabaseWrapper, count: int) -> list[Callable[[], object]]:

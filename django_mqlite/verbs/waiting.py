@@ -30,6 +30,9 @@ FIRST_POLL = 0.01
 SLOW_POLL = 0.25
 """Seconds between two reads without a ring: a quarter of the time waited, within these bounds."""
 
+ANNOUNCE_INTERVAL = 2.0
+"""Seconds between two announcements to the workers."""
+
 LINGER = 2.0
 """Seconds that the thread outlives its last waiter. DROP DATABASE waits 5 s for a connection."""
 
@@ -37,6 +40,9 @@ GRACE = 2.0
 """Seconds that a waiter waits beyond its timeout for a database that is slow to answer."""
 
 BATCH = 500
+
+Key = tuple[str, str]
+"""The alias of a database and its name, which a test runner changes."""
 
 
 def wait_for_task(using: str, task_id: str, timeout: float | None) -> "Message | None":
@@ -86,8 +92,9 @@ class Waiter:
 class Watcher:
     """The thread that reads the awaited tasks of one database."""
 
-    def __init__(self, using: str) -> None:
-        self._using = using
+    def __init__(self, using: str, key: Key) -> None:
+        self._using, self._key = using, key
+        self._announce_at = 0.0
         self._waiters: list[Waiter] = []
         self._wakeup: Wakeup | None = None
         self._last_needed = time.monotonic()
@@ -102,6 +109,7 @@ class Watcher:
     def _run(self) -> None:
         try:
             with (
+                closing(connections[self._using]),
                 service_connection(self._using),
                 closing(Wakeup(self._using, results=True)) as wakeup,
             ):
@@ -110,12 +118,10 @@ class Watcher:
                     wakeup.wait(seconds)
         except Exception as error:  # noqa: BLE001 - the waiters raise it
             with _lock:
-                if _watchers.get(self._using) is self:
-                    del _watchers[self._using]
+                if _watchers.get(self._key) is self:
+                    del _watchers[self._key]
             for waiter in self._waiters:
                 waiter.end(error)
-        finally:
-            connections.close_all()
 
     def _poll(self) -> float | None:
         """Answer the waiters that are due; return the seconds to wait, or None to end."""
@@ -126,10 +132,12 @@ class Watcher:
             if not waiters:
                 if (left := self._last_needed + LINGER - started) > 0:
                     return left
-                del _watchers[self._using]
+                del _watchers[self._key]
                 return None
         try:
-            announce_waiting(self._using)
+            if started >= self._announce_at:
+                self._announce_at = started + ANNOUNCE_INTERVAL
+                announce_waiting(self._using)
             for first in range(0, len(waiters), BATCH):
                 self._answer(waiters[first : first + BATCH], now=started)
         except Error as error:
@@ -157,17 +165,18 @@ class Watcher:
                 waiter.message = message.pk
 
 
-_watchers: dict[str, Watcher] = {}
+_watchers: dict[Key, Watcher] = {}
 _lock = Lock()
 
 
 def _watch(using: str, task_id: str, timeout: float | None) -> "Future[Message | None]":
     now = time.monotonic()
     waiter = Waiter(task_id, now, math.inf if timeout is None else now + timeout)
+    key = using, str(connections.settings[using]["NAME"])
     with _lock:
-        if using not in _watchers:
-            _watchers[using] = Watcher(using)
-        _watchers[using].add(waiter)
+        if key not in _watchers:
+            _watchers[key] = Watcher(using, key)
+        _watchers[key].add(waiter)
     return waiter.future
 
 

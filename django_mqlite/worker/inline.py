@@ -5,16 +5,18 @@ from contextvars import copy_context
 from datetime import timedelta
 
 from ..exceptions import TransactionLeftOpen
-from ..handlers import Handler, handler_of
+from ..handlers import Handler, get_handlers, handler_of
 from ..logs import CurrentMessage, current_message
 from ..models import Message
 from ..timing import SystemClock, clock_in_use
 from ..tracing import delivery_span
+from ..types import State
 from .cleanup import sync_state_from_database
 from .delivery_result import DeliveryResult, delivery_result, failed
 from .handler_calls import run_handler
 from .inline_connections import worker_connections
 from .inline_timeouts import with_timeout
+from .reaper import URGENT, run_round
 from .timeouts import timeout_ms
 
 LEASE = timedelta(hours=1)
@@ -22,6 +24,55 @@ LEASE = timedelta(hours=1)
 
 LONG_LEASE = timedelta(days=365)
 """The same under a FakeClock, which the handler may move."""
+
+MAX_DELIVERIES = 10_000
+"""The deliveries after which an InlineWorker gives up: tasks may enqueue tasks forever."""
+
+
+class InlineWorker:
+    """Deliver the messages of a task's queue in their order, until that task has ended.
+
+    Retries do not wait for their backoff. Unlike drain(), this leaves the clock alone, which the
+    other threads of a development server share.
+    """
+
+    def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
+        self._messages = Message.objects.db_manager(using)
+        self._name = name
+        self.deliveries_left = MAX_DELIVERIES + tasks
+        self.completed: dict[str | None, Message] = {}
+        """The messages that were completed here, by task id. They may not have been kept."""
+
+    def finish(self, task_id: str) -> Message | None:
+        """Return the task's message when it has ended or nothing is due; None if it is gone."""
+        using, handlers = self._messages.database, get_handlers()
+        while (message := self._read(task_id)) and message.state == State.ACTIVE:
+            if self.deliveries_left == 0:
+                break
+            claimed = claim(message.queue, handlers.get(message.queue), using, worker=self._name)
+            if not claimed:
+                break
+            self.deliveries_left -= 1
+            deliver(claimed[0], handlers, using)
+            self._after_delivery(claimed[0])
+        return message
+
+    @worker_connections()
+    def _read(self, task_id: str) -> Message | None:
+        while any(run_round(URGENT, self._messages.database).values()):
+            pass  # more messages may be due
+        message = self._messages.of_task(task_id)
+        if message and message.state == State.SCHEDULED and message.delivery_count > 0:
+            self._messages.run_now(message.pk)
+            return self._messages.of_task(task_id)
+        return message
+
+    @worker_connections()
+    def _after_delivery(self, message: Message) -> None:
+        if message.state == State.SCHEDULED:
+            self._messages.run_now(message.pk)
+        elif message.state == State.COMPLETED:
+            self.completed[message.message_id] = message
 
 
 @worker_connections()

@@ -1,0 +1,149 @@
+"""wait() and await_finished() of a result: wait for a worker, or in tests take its place."""
+
+import asyncio
+import math
+import time
+from contextlib import suppress
+
+import psutil
+from asgiref.sync import sync_to_async
+from django.db import connections
+from django.utils.asyncio import async_unsafe
+
+from .. import timing
+from ..exceptions import TransactionRefused
+from ..models import Message
+from ..timing import Duration, epoch_ms, milliseconds
+from ..transactions import in_callers_transaction, is_in_transaction
+from ..transactions.django_internals import is_test_run
+from ..types import UNFINISHED, State
+from ..verbs.waiting import await_task, wait_for_task
+from ..verbs.workers import LIVE_WITHIN_MS, registered_workers
+from ..worker.inline import InlineWorker
+from .compat import TaskResultDoesNotExist, TaskResultStatus
+from .results import MqliteTaskResult, readable_result, shared_backend
+
+INLINE_PAUSE = 0.02
+"""Seconds between two attempts to run a task inline that cannot be delivered yet."""
+
+
+@async_unsafe("wait() would block the event loop: use `await result.await_finished()`.")
+def wait(result: MqliteTaskResult, timeout: Duration | None) -> None:
+    """Block until the task has ended, and update the result."""
+    waiting = Waiting(result, timeout)
+    if not waiting.begin():
+        return
+    if waiting.worker is None:
+        waiting.message = wait_for_task(waiting.using, result.id, waiting.timeout)
+    else:
+        while pause := waiting.run_inline(waiting.worker):
+            time.sleep(pause)
+    waiting.end()
+
+
+async def await_finished(result: MqliteTaskResult, timeout: Duration | None) -> None:  # noqa: ASYNC109
+    """Do the same in a coroutine. Its transaction is that of its synchronous thread."""
+    waiting = Waiting(result, timeout)
+    if not await sync_to_async(waiting.begin)():
+        return
+    if waiting.worker is None:
+        waiting.message = await await_task(waiting.using, result.id, waiting.timeout)
+    else:
+        while pause := await sync_to_async(waiting.run_inline)(waiting.worker):  # noqa: ASYNC110
+            await asyncio.sleep(pause)
+    await sync_to_async(waiting.end)()
+
+
+class Waiting:
+    """The steps of one wait, which a function and a coroutine share."""
+
+    def __init__(self, result: MqliteTaskResult, timeout: Duration | None) -> None:
+        self.result = result
+        self.timeout = None if timeout is None else milliseconds(timeout, "timeout") / 1000
+        self.using = Message.objects.database
+        self.worker: InlineWorker | None = None
+        self.message: Message | None = None
+        self._deadline = time.monotonic() + (math.inf if self.timeout is None else self.timeout)
+        self._is_in_test_case = False
+
+    def begin(self) -> bool:
+        """Refuse a transaction and decide who runs the task; return False if it has succeeded."""
+        connection = connections[self.using]
+        if connection.connection is not None and in_callers_transaction(self.using):
+            raise TransactionRefused(
+                "A task's result cannot be awaited inside a transaction: workers cannot see a task "
+                "before the commit, and may need the locks that the transaction holds. Wait after "
+                "the atomic() block. With ATOMIC_REQUESTS, decorate the view with "
+                "@transaction.non_atomic_requests; in an atomic task, enqueue a follow-up task."
+            )
+        if self.result.status == TaskResultStatus.SUCCESSFUL:  # a failed task may be redriven
+            return False
+        self._is_in_test_case = is_test_run() and is_in_transaction(connection)
+        if (
+            self._is_in_test_case
+            or getattr(shared_backend(self.result.backend), "eager", False)
+            or (is_test_run() and not _test_has_worker(self.using))
+        ):
+            self.worker = InlineWorker(self.using, name="wait()")
+        return True
+
+    def run_inline(self, worker: InlineWorker) -> float:
+        """Run what is due; return the seconds until the next attempt, or 0 if there is none."""
+        while (message := worker.finish(self.result.id)) and message.state in UNFINISHED:
+            left, due_in = self._deadline - time.monotonic(), _due_in(message)
+            is_due_in_time = due_in is not None and due_in <= left
+            advance = getattr(timing.clock_in_use(), "advance", None)  # of a FakeClock
+            if not (due_in and is_due_in_time and advance):
+                self.message = message
+                can_change = is_due_in_time or not self._is_in_test_case
+                return max(0, min(left, INLINE_PAUSE)) if can_change else 0
+            advance(due_in)
+            self._deadline -= due_in
+        self.message = message
+        return 0
+
+    def end(self) -> None:
+        """Update the result from the message; raise unless the task has ended."""
+        result = self.result
+        if self.message is None:
+            keeps_none = getattr(shared_backend(result.backend), "result_ttl_ms", None) == 0
+            raise TaskResultDoesNotExist(
+                f"Task {result.id} has no result: "
+                + (
+                    "RESULT_TTL is 0, so a task is deleted when it succeeds. Raise RESULT_TTL."
+                    if keeps_none
+                    else "it was pruned or deleted, or its transaction was rolled back."
+                )
+            )
+        result._copy(readable_result(self.message))  # noqa: SLF001
+        if self.message.state in UNFINISHED:
+            within = "" if self.timeout is None else f" within {self.timeout:g} s"
+            raise TimeoutError(
+                f"Task {result.id} has not finished{within}: it is {result.status}. "
+                f"`manage.py mqlite why {result.id}` shows what it is waiting for."
+            )
+
+
+def _due_in(message: Message) -> float | None:
+    """Return the seconds until the message's run_after or its queue's rate lets it run, if any."""
+    if message.state == State.SCHEDULED and message.visible_at:
+        due = epoch_ms(message.visible_at)
+    else:
+        limit = Message.objects.db_manager(message._state.db).claimable_limits().get(message.queue)
+        due = limit.opens_at if limit and limit.free_leases > 0 else 0
+    return (due - now) / 1000 if due > (now := timing.now_ms()) else None
+
+
+def _test_has_worker(using: str) -> bool:
+    """Return whether a worker is registered, or the test has started one that is not ready yet."""
+    now = time.time() * 1000  # a worker in another process does not follow a FakeClock
+    for worker in registered_workers(using):
+        ages = (abs(clock - worker.seen_at) for clock in (now, timing.now_ms()))
+        if worker.queues and min(ages) <= LIVE_WITHIN_MS:
+            return True
+    for child in psutil.Process().children(recursive=True):
+        with suppress(psutil.Error):
+            arguments = set(child.cmdline())
+            if "runworker" in arguments or {"mqlite", "worker"} <= arguments:
+                return True
+    return False
