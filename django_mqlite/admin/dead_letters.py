@@ -20,6 +20,7 @@ from .filters import (
     GroupFilter,
     QueueFilter,
     ReasonFilter,
+    TaskFilter,
 )
 from .formatting import shortened
 from .messages import BaseMessageAdmin
@@ -33,9 +34,10 @@ class DeadLetterAdmin(BaseMessageAdmin):
 
     fixed_state = State.DEAD_LETTERED
     list_filter = (
-        QueueFilter, ErrorClassFilter, ReasonFilter, DiedSinceFilter, DiedUntilFilter, GroupFilter,
+        QueueFilter, TaskFilter, ErrorClassFilter, ReasonFilter, DiedSinceFilter, DiedUntilFilter,
+        GroupFilter,
     )  # fmt: skip
-    filters_of_query_set = ("reason", "error_class", "since", "until")
+    filters_of_query_set = ("task", "reason", "error_class", "since", "until")
     ordering = ("-finished_at", "-id")
 
     def changelist_view(

@@ -1,4 +1,4 @@
-"""Filters of the lists of messages: by queue, state, group, error, time, worker and contents."""
+"""Filters of the lists of messages: by queue, state, task, error, time, contents and so on."""
 
 import re
 from collections.abc import Iterator
@@ -22,6 +22,7 @@ from ..task_facts import STATUSES
 from ..timing import moment
 from ..types import State
 from ..verbs.find import BLOCKED, PARTS, RETRYING
+from ..verbs.support.task_names import of_task
 from .bulk_actions import selects_all
 from .formatting import LazyText
 from .model_admin import BaseAdmin
@@ -112,6 +113,17 @@ class GroupFilter(TextFilter):
     title = _("group")
     parameter_name = "group"
     column = "group_id"
+
+
+class TaskFilter(TextFilter):
+    """Filter by the path of a task. The list redirects a short name to its path."""
+
+    title = _("task")
+    parameter_name = "task"
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        path = self.value()
+        return queryset.filter(of_task(path)) if path else queryset
 
 
 class ReasonFilter(TextFilter):

@@ -11,18 +11,21 @@ from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
 from django.db.models import Model, Q, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
+from django.shortcuts import redirect
 from django.urls import URLPattern, path, register_converter
 from django.urls.converters import IntConverter
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import QueueNotFound
+from ..message import TASK
 from ..models import Message
 from ..types import Page
 from ..utils.validation import MAX_INTEGER, clamped
 from ..verbs.find import PARTS, RETRYING
+from ..verbs.support.task_names import is_path
 from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
-from .bulk_actions import act_on_many
+from .bulk_actions import act_on_many, selects_all
 from .filters import (
     CONTAINS,
     ContentsFilter,
@@ -32,6 +35,7 @@ from .filters import (
     GroupFilter,
     QueueFilter,
     StateFilter,
+    TaskFilter,
     WorkerFilter,
     read_time,
 )
@@ -40,6 +44,7 @@ from .message_columns import MessageColumns
 from .message_content import content_of, has_masks
 from .message_forms import enqueue, may_enqueue, redrive_edited
 from .message_page import sequence_number
+from .search_by_task import searched_tasks_of, task_choices
 from .single_actions import act_on_message
 
 LAST_CHARACTER = "\U0010ffff"
@@ -74,7 +79,9 @@ class BaseMessageAdmin(MessageColumns):
 
     # Enables the search; get_search_results() decides which columns are searched.
     search_fields = ["id"]
-    search_help_text = _("Sequence number, message id, correlation id or beginning of the subject")
+    search_help_text = _(
+        "Sequence number, message id, correlation id, task name or beginning of the subject"
+    )
     list_display = ("id",)  # and the columns of get_list_display()
     change_list_template = "admin/django_mqlite/messages.html"
 
@@ -123,6 +130,16 @@ class BaseMessageAdmin(MessageColumns):
         }
         response: Any = super().changelist_view(request, {**context, **(extra_context or {})})
         changelist = getattr(response, "context_data", {}).get("cl")
+        if changelist is not None:
+            choices = task_choices(self, request, changelist)
+            if len(choices) == 1 and request.GET.get("task"):
+                return redirect(request.path + choices[0].query)
+            searched = searched_tasks_of(request)
+            response.context_data |= {
+                "task_choices": choices,
+                "may_omit_tasks": searched.may_omit_tasks,
+                "searches_several_tasks": len(searched.paths) > 1,
+            }
         is_search_alone = [name for name, value in request.GET.items() if value] == [SEARCH_VAR]
         if is_search_alone and changelist is not None and not changelist.result_list:
             response.context_data["gone"] = self._absence_of_searched(request)
@@ -199,6 +216,9 @@ class BaseMessageAdmin(MessageColumns):
         has_other_filters = any(map(request.GET.get, self.filters_of_query_set))
         if has_other_filters and self.fixed_state and not values[CONTAINS]:
             return super().find(request, queryset, position)
+        task = request.GET.get("task") or None
+        if task and not is_path(task):
+            return Page(ids=(), next=None)
         is_partial = has_other_filters or self.is_restricted(request)
         if state in PARTS and (values["group"] or text):
             state, is_partial = PARTS[state].state, True
@@ -207,6 +227,7 @@ class BaseMessageAdmin(MessageColumns):
                 queue=values["queue"],
                 state=state or None,
                 group=values["group"],
+                task=task,
                 text=text,
                 containing=values[CONTAINS],
                 among=queryset if is_partial else None,
@@ -227,11 +248,18 @@ class BaseMessageAdmin(MessageColumns):
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[Message], search_term: str
     ) -> tuple[QuerySet[Message], bool]:
-        """Apply the search of find(), for actions on all matching messages."""
+        """Apply the search of find(), for actions on all matching messages.
+
+        They get no rows for a name that several tasks have, because the page may show only one.
+        """
         term = search_term.strip()
         if not term:
             return queryset, False
+        paths = searched_tasks_of(request).paths
+        if len(paths) > 1 and selects_all(request):
+            return queryset.none(), False
         matches = Q(message_id=term) | Q(correlation_id=term)
+        matches |= Q(subject__in=paths, content_type=TASK)
         matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)
         digits = term.removeprefix("#")
         if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):
@@ -244,8 +272,8 @@ class MessageAdmin(BaseMessageAdmin):
 
     ordering = ("-id",)
     list_filter = (
-        QueueFilter, StateFilter, EnqueuedSinceFilter, EnqueuedUntilFilter, GroupFilter,
-        WorkerFilter, ErrorClassFilter,
+        QueueFilter, StateFilter, TaskFilter, EnqueuedSinceFilter, EnqueuedUntilFilter,
+        GroupFilter, WorkerFilter, ErrorClassFilter,
     )  # fmt: skip
     filters_of_query_set = ("worker", "error_class")
 

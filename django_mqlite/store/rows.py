@@ -157,7 +157,8 @@ class Criteria(NamedTuple):
     """Criteria for messages; None matches all. `text` is an id or the beginning of a subject.
 
     `state` is a state, or a part of one: "retrying" or "blocked", without a group and a text.
-    The ids are from `first` up to but not including `end`.
+    The ids are from `first` up to but not including `end`. `tasks` are paths: with a text, of
+    the tasks that it names, and without one, of the only tasks that match.
     """
 
     queue: str | None = None
@@ -166,6 +167,7 @@ class Criteria(NamedTuple):
     text: str | None = None
     first: int = -MAX_INTEGER - 1
     end: int = MAX_INTEGER
+    tasks: tuple[str, ...] = ()
 
 
 class Position(NamedTuple):

@@ -5,30 +5,29 @@ from collections.abc import Iterable, Sequence
 from ..doorbell import ring_after_commit
 from ..store import for_connection
 from ..transactions import write_transaction
-from ..types import State
-from ..utils.validation import (
-    checked_id,
-    checked_ids,
-    optional_text,
-)
+from ..types import UNFINISHED, State
+from ..utils.validation import optional_text
 from .discard import change_unfinished
 from .support.base import M, Verbs
 from .support.batches import Progress, change_ids
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_number, sequence_numbers
 
 
 class ActivateVerbs(Verbs[M]):
     """Run scheduled messages now, and activate deferred ones."""
 
     @verb(retries=True)
-    def run_now(self, id: int) -> bool:
+    def run_now(self, id: int | str) -> bool:
         """Make a scheduled message due now; return False if the message is not scheduled.
 
         This includes messages that wait for a retry. The message keeps its place in its group and
         its expiry time.
         """
+        if (number := sequence_number(self.connection, id, UNFINISHED)) is None:
+            return False
         with write_transaction(self.database) as (connection, now):
-            activated = for_connection(connection).activate.run_now(checked_id(id), now=now)
+            activated = for_connection(connection).activate.run_now(number, now=now)
             if activated:
                 ring_after_commit(self.connection)
         return activated
@@ -36,24 +35,27 @@ class ActivateVerbs(Verbs[M]):
     arun_now = async_twin(run_now)
 
     @verb
-    def activate(self, id: int, *, queue: str | None = None) -> bool:
+    def activate(self, id: int | str, *, queue: str | None = None) -> bool:
         """Make a deferred message active again; return False if it is not deferred.
 
         It keeps its place in its group, its delivery count and its expiry time. At its delivery
         limit it is delivered once more. With `queue`, a message of another queue is not activated
         either.
         """
-        return self._activate([checked_id(id)], optional_text(queue, "queue")) > 0
+        queue = optional_text(queue, "queue")
+        number = sequence_number(self.connection, id, UNFINISHED, queue)
+        return number is not None and self._activate([number], queue) > 0
 
     aactivate = async_twin(activate)
 
     @verb
-    def activate_many(self, ids: Iterable[int]) -> int:
+    def activate_many(self, ids: Iterable[int | str]) -> int:
         """Activate the deferred messages with these ids; return their number.
 
         Each batch of 1,000 is one transaction.
         """
-        return int(change_ids(self.database, checked_ids(ids), self._activate))
+        numbers = sequence_numbers(self.connection, ids, UNFINISHED)
+        return int(change_ids(self.database, numbers, self._activate))
 
     aactivate_many = async_twin(activate_many)
 

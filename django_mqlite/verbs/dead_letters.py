@@ -19,11 +19,9 @@ from ..store import for_connection
 from ..store.rows import Finish, Redelivery
 from ..timing import Duration, milliseconds, moment
 from ..transactions import write_transaction
-from ..types import BulkCount, ErrorCount
+from ..types import BulkCount, ErrorCount, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import (
-    checked_id,
-    checked_ids,
     checked_integer,
     checked_text,
     optional_error_class,
@@ -32,7 +30,9 @@ from ..utils.validation import (
 from .support.base import MessageT, Verbs, from_rows, get_model, require_queue
 from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_number, sequence_numbers
 from .support.references import referenced, require_unreferenced
+from .support.task_names import AnyTask, of_task, task_path
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -46,8 +46,11 @@ class Selection:
     older_than: Duration | None = None
     reason: str | None = None
     error_class: str | None = None
+    task: AnyTask | str | None = None
     progress: Progress | None = None
 
+
+DEAD = (State.DEAD_LETTERED,)
 
 MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
@@ -60,10 +63,11 @@ class DeadLetterVerbs(Verbs[MessageT]):
         self,
         queue: str,
         *,
-        ids: Iterable[int] | None = None,
+        ids: Iterable[int | str] | None = None,
         older_than: Duration | None = None,
         reason: str | None = None,
         error_class: str | None = None,
+        task: AnyTask | str | None = None,
     ) -> models.QuerySet[MessageT]:
         """Return the dead letters of `queue`, those with `ids` if given, to count or show them.
 
@@ -75,13 +79,15 @@ class DeadLetterVerbs(Verbs[MessageT]):
         require_queue(self.connection, queue)
         letters = self.using(self.database).filter(queue=queue)
         if ids is not None:
-            letters = letters.filter(pk__in=checked_ids(ids))
+            letters = letters.filter(pk__in=sequence_numbers(self.connection, ids, DEAD, queue))
         if older_than is not None:
             letters = letters.filter(finished_at__lte=moment(_finished_before(older_than)))
         if reason is not None:
             letters = letters.filter(dead_letter_reason=reason)
         if error_class is not None:
             letters = letters.filter(error_class=error_class)
+        if path := task_path(self.connection, task):
+            letters = letters.filter(of_task(path))
         return letters
 
     @verb
@@ -102,7 +108,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
     @verb
     def redrive(
         self,
-        ids: Iterable[int],
+        ids: Iterable[int | str],
         *,
         into: str | None = None,
         rate: float | str | None = None,
@@ -123,7 +129,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         """
         redrive = self._redrive_action(into, rate, milliseconds(delay, "delay"))
         # Without repeated ids, which would be copied twice.
-        return change_ids(self.database, checked_ids(ids), redrive)
+        return change_ids(self.database, sequence_numbers(self.connection, ids, DEAD), redrive)
 
     aredrive = async_twin(redrive)
 
@@ -136,6 +142,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         older_than: Duration | None = None,
         reason: str | None = None,
         error_class: str | None = None,
+        task: AnyTask | str | None = None,
         into: str | None = None,
         rate: float | str | None = None,
         progress: Progress | None = None,
@@ -149,6 +156,9 @@ class DeadLetterVerbs(Verbs[MessageT]):
         letters during the call are not redriven. `progress` is called after each batch with the
         number so far.
 
+        `task` selects the messages of a Task, given as such, by its path or by its short name. A
+        short name raises ValueError unless exactly one task has it, in the code or in messages.
+
         Raises QueueNotFound, also for the queue `into`, and GroupRequired for that queue.
         """
         selection = Selection(
@@ -156,6 +166,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             older_than=older_than,
             reason=reason,
             error_class=error_class,
+            task=task,
             progress=progress,
         )
         return self._in_queue(queue, selection, self._redrive_action(into, rate))
@@ -163,7 +174,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
     aredrive_queue = async_twin(redrive_queue)
 
     @verb
-    def redrive_with(self, id: int, data: Any) -> "Message | None":
+    def redrive_with(self, id: int | str, data: Any) -> "Message | None":
         """Redrive a dead letter with `data` as its body; return the new message.
 
         Returns None if there is no dead letter `id`, so repeating the call stores nothing twice.
@@ -177,11 +188,12 @@ class DeadLetterVerbs(Verbs[MessageT]):
         unfinished message of the queue has its `unique_key`, and MessageReferenced if a foreign key
         of the project refers to the dead letter.
         """
-        id, settings, letters = checked_id(id), get_settings(), self.using(self.database)
-        types = letters.filter(pk=id).values_list("content_type", flat=True)
+        number = sequence_number(self.connection, id, DEAD)
+        settings, letters = get_settings(), self.using(self.database)
+        types = letters.filter(pk=number).values_list("content_type", flat=True)
         body, content_type = encode_again(data, types.first(), settings.encoder)
         check_body_size(body, settings.max_body_bytes)
-        return self._redrive_with(id, body, content_type)
+        return None if number is None else self._redrive_with(number, body, content_type)
 
     aredrive_with = async_twin(redrive_with)
 
@@ -208,18 +220,20 @@ class DeadLetterVerbs(Verbs[MessageT]):
             return get_model("Message").objects.db_manager(self.database).get(pk=new_id)
 
     @verb
-    def purge(self, ids: Iterable[int]) -> BulkCount:
+    def purge(self, ids: Iterable[int | str]) -> BulkCount:
         """Delete these dead letters; return their number. Other messages are ignored.
 
         Dead letters that a foreign key of the project refers to are kept, and the result's
         `referenced` lists them.
         """
-        return change_ids(self.database, checked_ids(ids), self._purge_batch)
+        return change_ids(
+            self.database, sequence_numbers(self.connection, ids, DEAD), self._purge_batch
+        )
 
     apurge = async_twin(purge)
 
     @verb
-    def purge_queue(
+    def purge_queue(  # noqa: PLR0913 - keywords that select
         self,
         queue: str,
         *,
@@ -227,25 +241,28 @@ class DeadLetterVerbs(Verbs[MessageT]):
         older_than: Duration | None = None,
         reason: str | None = None,
         error_class: str | None = None,
+        task: AnyTask | str | None = None,
         everything: bool = False,
         progress: Progress | None = None,
     ) -> BulkCount:
         """Delete dead letters of `queue`, oldest first; return their number.
 
-        Requires `limit`, `older_than`, `reason`, `error_class` or `everything=True`. The arguments
-        are those of redrive_queue(), and the result is that of purge(). Raises QueueNotFound.
+        Requires `limit`, `older_than`, `reason`, `error_class`, `task` or `everything=True`. The
+        arguments are those of redrive_queue(), and the result is that of purge(). Raises
+        QueueNotFound.
         """
         selection = Selection(
             limit=limit,
             older_than=older_than,
             reason=reason,
             error_class=error_class,
+            task=task,
             progress=progress,
         )
         if not everything and replace(selection, progress=None) == Selection():
             raise ValueError(
-                "purge_queue() deletes messages: pass limit, older_than, reason, error_class or "
-                "everything=True."
+                "purge_queue() deletes messages: pass limit, older_than, reason, error_class, "
+                "task or everything=True."
             )
         return self._in_queue(queue, selection, self._purge_batch)
 
@@ -270,6 +287,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         error_class = optional_error_class(selection.error_class)
         limit = optional_limit(selection.limit)
         finished_before = self._last_finished_at(queue, selection.older_than)
+        task = task_path(self.connection, selection.task)
         last = Finish(at=-1, id=0)
 
         def step(size: int, done: BulkCount) -> tuple[int, int]:
@@ -280,6 +298,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
                 finished_before=finished_before,
                 reason=reason,
                 error_class=error_class,
+                task=task,
                 limit=size,
             )
             if not batch:

@@ -12,11 +12,12 @@ from ..store import for_connection
 from ..store.rows import Finish
 from ..timing import Duration, milliseconds
 from ..transactions import write_transaction, yield_to_other_writers
-from ..types import BulkCount
-from ..utils.validation import checked_ids, checked_text, optional_text
+from ..types import UNFINISHED, BulkCount, State
+from ..utils.validation import checked_text, optional_text
 from .support.base import M, Verbs, require_queue
 from .support.batches import BATCH, Progress, optional_limit, repeat_step
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_numbers
 from .support.references import referenced
 
 
@@ -55,25 +56,26 @@ class DeletionVerbs(Verbs[M]):
     aempty_queue = async_twin(empty_queue)
 
     @verb
-    def delete_waiting(self, ids: Iterable[int]) -> BulkCount:
+    def delete_waiting(self, ids: Iterable[int | str]) -> BulkCount:
         """Delete the waiting messages and dead letters with these ids; return their number.
 
         All are deleted in one transaction, so pass at most a few thousand.
         """
-        ids = checked_ids(ids)
+        numbers = sequence_numbers(self.connection, ids, (*UNFINISHED, State.DEAD_LETTERED))
         with write_transaction(self.database) as (connection, _):
-            return self._delete_waiting(connection, ids)
+            return self._delete_waiting(connection, numbers)
 
     adelete_waiting = async_twin(delete_waiting)
 
     @verb
-    def prune(self, ids: Iterable[int]) -> BulkCount:
+    def prune(self, ids: Iterable[int | str]) -> BulkCount:
         """Delete the completed messages with these ids; return their number.
 
         All are deleted in one transaction, so pass at most a few thousand.
         """
+        numbers = sequence_numbers(self.connection, ids, [State.COMPLETED])
         with yield_to_other_writers(self.database):
-            return self._prune_batch(checked_ids(ids))
+            return self._prune_batch(numbers)
 
     aprune = async_twin(prune)
 

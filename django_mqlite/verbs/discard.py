@@ -12,35 +12,33 @@ from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import (
-    checked_error_class,
-    checked_id,
-    checked_ids,
-    checked_text,
-    optional_text,
-)
+from ..utils.validation import checked_text, optional_error_class, optional_text
 from .support.base import M, Verbs, require_queue
 from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_number, sequence_numbers
+from .support.task_names import AnyTask, task_path
 
 
 class DiscardVerbs(Verbs[M]):
     """Cancel and discard messages."""
 
     @verb(retries=True, deletes=True)
-    def cancel(self, id: int, *, queue: str | None = None) -> bool:
+    def cancel(self, id: int | str, *, queue: str | None = None) -> bool:
         """Delete a scheduled message that was never delivered; return False for any other.
 
         With `queue`, messages of other queues are not deleted either.
         """
-        id, queue = checked_id(id), optional_text(queue, "queue")
+        queue = optional_text(queue, "queue")
+        if (number := sequence_number(self.connection, id, UNFINISHED, queue)) is None:
+            return False
         with write_transaction(self.database) as (connection, _):
-            return for_connection(connection).discard.cancel(id, queue=queue)
+            return for_connection(connection).discard.cancel(number, queue=queue)
 
     acancel = async_twin(cancel)
 
     @verb
-    def discard(self, id: int, *, queue: str | None = None) -> bool:
+    def discard(self, id: int | str, *, queue: str | None = None) -> bool:
         """Dead-letter an unfinished message and end any lease; return False if it has ended.
 
         With `queue`, a message of another queue is not discarded either.
@@ -50,19 +48,21 @@ class DiscardVerbs(Verbs[M]):
         worker notices within 0.1 s: it cancels a coroutine, and sets `message.lease.lost` for a
         handler in a thread.
         """
-        id, queue = checked_id(id), optional_text(queue, "queue")
-        return self._discard([id], UNFINISHED, queue=queue) > 0
+        queue = optional_text(queue, "queue")
+        number = sequence_number(self.connection, id, UNFINISHED, queue)
+        return number is not None and self._discard([number], UNFINISHED, queue=queue) > 0
 
     adiscard = async_twin(discard)
 
     @verb
-    def discard_many(self, ids: Iterable[int]) -> int:
+    def discard_many(self, ids: Iterable[int | str]) -> int:
         """Discard the unfinished messages with these ids; return their number.
 
         Each batch of 1,000 is one transaction. Repeating the call discards nothing twice.
         """
         discard = partial(self._discard, states=UNFINISHED)
-        return int(change_ids(self.database, checked_ids(ids), discard))
+        numbers = sequence_numbers(self.connection, ids, UNFINISHED)
+        return int(change_ids(self.database, numbers, discard))
 
     adiscard_many = async_twin(discard_many)
 
@@ -73,6 +73,7 @@ class DiscardVerbs(Verbs[M]):
         *,
         state: str | None = None,
         error_class: str | None = None,
+        task: AnyTask | str | None = None,
         limit: int | None = None,
         progress: Progress | None = None,
     ) -> int:
@@ -80,33 +81,40 @@ class DiscardVerbs(Verbs[M]):
 
         `state` selects those in this state, and `error_class` those whose last error was of this
         class, without its module, such as "ConnectionRefusedError": messages that are retried.
-        `limit` is the maximum number to discard. Messages that are enqueued during the call are not
-        discarded. `progress` is called after each batch with the number so far. Raises
-        QueueNotFound, and ValueError for a state of finished messages.
+        `task` is as in redrive_queue(). `limit` is the maximum number to discard. Messages that are
+        enqueued during the call are not discarded. `progress` is called after each batch with the
+        number so far. Raises QueueNotFound, and ValueError for a state of finished messages.
         """
         states = (_unfinished_state(state),) if state is not None else UNFINISHED
         discard = partial(self._discard, states=states, last_error=error_class)
-        if error_class is None:
+        if error_class is None and task is None:
             return change_unfinished(
                 self.connection, queue, state, discard, limit=limit, progress=progress
             )
-        ids = self.unfinished_ids_of_class(queue, error_class, state=state)
+        ids = self.unfinished_ids_of_class(queue, error_class, state=state, task=task)
         ids = ids[: optional_limit(limit)]
         return int(change_ids(self.database, ids, discard, progress=progress))
 
     adiscard_queue = async_twin(discard_queue)
 
     def unfinished_ids_of_class(
-        self, queue: str, error_class: str, *, state: str | None = None
+        self,
+        queue: str,
+        error_class: str | None = None,
+        *,
+        state: str | None = None,
+        task: AnyTask | str | None = None,
     ) -> list[int]:
         """Return the ids of the messages that discard_queue() with these arguments discards."""
         queue = checked_text(queue, "queue")
-        error_class = checked_error_class(error_class)
+        error_class = optional_error_class(error_class)
         if state is not None:
             state = _unfinished_state(state)
         connection = self.connection
         require_queue(connection, queue)
-        return self._store.discard.unfinished_ids_of_class(queue, state, error_class)
+        return self._store.discard.unfinished_ids_of_class(
+            queue, state, error_class=error_class, task=task_path(connection, task)
+        )
 
     @verb(retries=True)
     def _discard(

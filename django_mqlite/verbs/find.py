@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, NamedTuple
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import F, Func
+from django.utils.translation import gettext
 
 from ..store import for_connection
 from ..store.rows import Criteria, Position
@@ -26,6 +28,8 @@ from ..utils.validation import (
 from .explain import explain
 from .support.base import M, Verbs, from_rows, parsed, require_queue
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_number
+from .support.task_names import AnyTask, of_task, searched_tasks, task_path
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -137,13 +141,17 @@ class FindVerbs(Verbs[M]):
 
     # Overrides Django's explain() of a query, which every query set still has.
     @verb
-    def explain(self, id: int, *, quote_errors: bool = True) -> Explanation:  # type: ignore[override]
+    def explain(self, id: int | str, *, quote_errors: bool = True) -> Explanation:  # type: ignore[override]
         """Explain why the message is waiting, who is handling it, or how it ended.
 
         The cost does not depend on the number of messages. The message may have been deleted. With
         `quote_errors` False, the classes of errors are named but not their texts, which can quote
         the body.
         """
+        number = sequence_number(self.connection, id)
+        if number is None:
+            return _explain_unknown()
+        id = number if isinstance(id, str) else id  # the explanation names any number unchanged
         return explain(self.connection, id, quote_errors=quote_errors)
 
     aexplain = async_twin(explain)  # type: ignore[arg-type]
@@ -155,6 +163,7 @@ class FindVerbs(Verbs[M]):
         queue: str | None = None,
         state: str | None = None,
         group: str | None = None,
+        task: AnyTask | str | None = None,
         text: str | None = None,
         containing: str | None = None,
         since: datetime | None = None,
@@ -167,23 +176,23 @@ class FindVerbs(Verbs[M]):
 
         `state` may also be "retrying" (scheduled after a failed delivery) or "blocked" (active, but
         behind another message of its group), without a group and a text.
-        `text` is a sequence number, a message id, a correlation id or the beginning of a subject
-        (case-sensitive). `since` and `until` are aware datetimes: the messages enqueued from one up
-        to the other, in the order of their ids. `after` is the `next` of the previous page. The
-        order is:
+        `task` is a Task, its path or its short name. `text` is a sequence number, a message id, a
+        correlation id, a task's short name or the beginning of a subject (case-sensitive). `since`
+        and `until` are aware datetimes: the messages enqueued from one up to the other, in the
+        order of their ids. `after` is the `next` of the previous page. The order is:
 
-        - all messages, and those of a group: newest first
+        - all messages, and those of a group or a task: newest first
         - messages of a queue: by state
         - messages of a state: by queue, except dead letters, which are newest first
         - within a state: in delivery order; finished messages newest first
 
-        The cost of a page does not depend on the number of messages. `containing` is a text in the
-        body or the errors (case-sensitive), and `among` a query set that the messages must be in.
-        These two are checked for at most 10,000 messages per page, and until 32 MiB of bodies have
-        been read. The page's `searched` says that the search stopped there; it continues with
-        `after`.
+        The cost of a page does not depend on the number of messages, except that a search for a
+        task may read that task's. `containing` is a text in the body or the errors
+        (case-sensitive), and `among` a query set that the messages must be in. These two are
+        checked for at most 10,000 messages per page, and until 32 MiB of bodies have been read.
+        The page's `searched` says that the search stopped there; it continues with `after`.
 
-        Raises QueueNotFound, and ValueError for an invalid state or position.
+        Raises QueueNotFound, and ValueError for an invalid state, task or position.
         """
         limit = checked_integer(limit, "limit")
         if isinstance(state, str) and state in PARTS:
@@ -193,23 +202,27 @@ class FindVerbs(Verbs[M]):
             state = _optional_state(state)
         queue = optional_text(queue, "queue")
         group = optional_text(group, "group")
-        for name, value in (("text", text), ("containing", containing)):
-            if value is not None and not isinstance(value, str):
-                raise TypeError(f"{name} must be a str, not {safe_repr(value)}")
-            encode_text(value or "", name)
+        _check_search_text(text, "text")
+        _check_search_text(containing, "containing")
         if among is not None and not isinstance(among, models.QuerySet):
             raise TypeError(f"among must be a QuerySet of messages, not {safe_repr(among)}")
         connection = self.connection
         if queue is not None:
             require_queue(connection, queue)
         first, end = self.ids_enqueued(since, until)
-        criteria = Criteria(queue=queue, state=state, group=group, text=text, first=first, end=end)
+        path, named = task_path(connection, task), searched_tasks(connection, text)
+        if path and text:
+            among = (self.all() if among is None else among).filter(of_task(path))
+        tasks = (path,) if path and not text else named.paths
+        criteria = Criteria(queue, state, group, text or None, first, end, tasks)
         limit = min(limit, MAX_INTEGER - 1)  # one more is read, for the next page
         position = _parse_position(after)
         if containing or among is not None:
-            return self._search(criteria, containing or "", among, limit=limit, position=position)
-        ids, following = self._store.find.find(criteria, limit=limit, position=position)
-        return Page(ids=tuple(ids), next=_format_position(following))
+            page = self._search(criteria, containing or "", among, limit=limit, position=position)
+        else:
+            ids, following = self._store.find.find(criteria, limit=limit, position=position)
+            page = Page(ids=tuple(ids), next=_format_position(following))
+        return replace(page, may_omit_tasks=True) if named.may_omit_tasks else page
 
     afind = async_twin(find)
 
@@ -308,6 +321,19 @@ class FindVerbs(Verbs[M]):
         connection.ensure_connection()
         with connection.wrap_database_errors:
             return self._store.storage.data_version()
+
+
+def _explain_unknown() -> Explanation:
+    """Explain a message id that no message has; nothing records whether one ever had it."""
+    text = gettext("is not stored: it was deleted, or no message has had this message id")
+    facts = dict.fromkeys(("id", "queue", "state", "enqueued_after", "enqueued_before"))
+    return Explanation(code="gone", text=text, facts=facts)
+
+
+def _check_search_text(value: object, name: str) -> None:
+    if value is not None and not isinstance(value, str):
+        raise TypeError(f"{name} must be a str, not {safe_repr(value)}")
+    encode_text(value or "", name)
 
 
 def _parse_position(text: str | None) -> Position:

@@ -16,12 +16,13 @@ from ..transactions import (
     would_hold_rows,
     write_transaction,
 )
-from ..types import Lease, fingerprint
+from ..types import UNFINISHED, Lease, fingerprint
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import checked_id, checked_integer, checked_text
+from ..utils.validation import checked_integer, checked_text
 from .progress import set_progress
 from .support.base import MessageT, Verbs, lock_ms
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_number
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -119,7 +120,7 @@ class LeaseVerbs(Verbs[MessageT]):
         return until | renew(others) if others else until
 
     @verb(retries=True)
-    def release(self, id: int, *, seen: str, reason: str = "released manually") -> bool:
+    def release(self, id: int | str, *, seen: str, reason: str = "released manually") -> bool:
         """End a lease, so that the message can be delivered again at once.
 
         `seen` is the `lease_fingerprint` that the operator saw. If the message has no lease or
@@ -128,16 +129,18 @@ class LeaseVerbs(Verbs[MessageT]):
         The delivery counts: at its delivery limit the message becomes a dead letter. `reason` is
         recorded in `errors`. The previous holder gets LockLost when it settles the message.
         """
-        id, using = checked_id(id), self.database
+        number, using = sequence_number(self.connection, id, UNFINISHED), self.database
         reason = checked_text(reason, "reason")
         if not isinstance(seen, str):
             raise TypeError(f"seen must be a str, not {safe_repr(seen)}")
+        if number is None:
+            return False
         with write_transaction(using) as (connection, now):
             store = for_connection(connection)
-            token = store.leases.held_token(id)
+            token = store.leases.held_token(number)
             if token is None or fingerprint(token) != seen:
                 return False
-            released = store.leases.release_lease(id, token, reason=reason, now=now)
+            released = store.leases.release_lease(number, token, reason=reason, now=now)
             send_released_after_commit(using, released, sender=self.model, now=now, reason=reason)
         return bool(released)
 

@@ -12,12 +12,15 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
+from django_mqlite.formatting import printable
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
 from django_mqlite.types import UNFINISHED, State
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
 from django_mqlite.verbs.dead_letters import per_second
+from django_mqlite.verbs.support import message_ids
+from django_mqlite.verbs.support.task_names import task_path
 
 from .output import Output
 
@@ -162,6 +165,9 @@ def add_yes(parser: ArgumentParser) -> None:
 IDS = "sequence numbers, or message ids such as the id of a task's result"
 
 
+TASK = "only of this task: its path, or its short name if no other task has it"
+
+
 def add_ids(parser: ArgumentParser) -> None:
     """Add ID …, which may be message ids."""
     parser.add_argument("ids", nargs="+", metavar="ID", help=IDS)
@@ -176,6 +182,7 @@ def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
         add("--state", type=unfinished_state, metavar="STATE", help="in this state, with --queue")
         text = "only if the last error is of this class, with --queue"
         add("--error-class", metavar="CLASS", help=text)
+        add("--task", metavar="NAME", help=f"{TASK}; with --queue")
     add("--limit", type=count, metavar="N", help="at most N, with --queue")
 
 
@@ -185,7 +192,7 @@ def check_ids_or_queue(options: Options) -> None:
         raise CommandError("Pass either sequence numbers or --queue, not both.")
     if not (options["ids"] or options["queue"]):
         raise CommandError("Nothing is selected: pass sequence numbers, or --queue.")
-    for name in ("state", "error_class", "limit"):
+    for name in ("state", "error_class", "task", "limit"):
         if options["ids"] and options.get(name):
             option = "--" + name.replace("_", "-")
             raise CommandError(f"{option} selects messages of a queue: pass --queue with it.")
@@ -210,40 +217,41 @@ def add_selection(parser: ArgumentParser) -> None:
     )
     add("--reason", metavar="NAME", help="only with this reason")
     add("--error-class", metavar="CLASS", help="only if the last error is of this class")
+    add("--task", metavar="NAME", help=TASK)
 
 
 def check_selection(options: Options, *others: str) -> None:
     """Raise CommandError if --id is combined with another selection."""
-    for name in ("limit", "older_than", "reason", "error_class", *others):
+    for name in ("limit", "older_than", "reason", "error_class", "task", *others):
         if options["ids"] and options[name]:
             option = "--" + name.replace("_", "-")
             raise CommandError(f"--id and {option} cannot be combined: pass only one of them.")
 
 
-MAX_LISTED = 10
+def with_task_path(options: Options) -> Options:
+    """Return the options with the path of --task, so that the confirmed task is the one changed."""
+    connection = Message.objects.db_manager(options["database"]).connection
+    return {**options, "task": task_path(connection, options.get("task"))}
+
+
+def of_task(options: Options) -> str:
+    """Return the words that name the selected task in a question; "" without --task."""
+    return f" of task {printable(options['task'])}" if options["task"] else ""
 
 
 def sequence_number(messages: MessageManager[Message], given: str, *, other_names: str = "") -> int:
     """Return the sequence number: `given` itself if it is a number, otherwise a message id.
 
     `#17` is 17, as the commands print it, unless a message has that message id. Raises CommandError
-    if no message has the message id, or several have it.
+    if no message has the message id, and ValueError if several have it.
     """
     if given.isascii() and given.isdecimal():
         try:
             return count(given)
         except ArgumentTypeError as error:
             raise CommandError(str(error)) from error
-    candidates = messages.using(messages.database).filter(message_id=given)
-    matching = candidates.only("queue")[: MAX_LISTED + 1]
-    if len(matching) == 1:
-        return int(matching[0].pk)
-    if matching:
-        more = ", …" if len(matching) > MAX_LISTED else ""
-        listed = ", ".join(map(str, matching[:MAX_LISTED])) + more
-        raise CommandError(
-            f"Several messages have the message id {given!r}: {listed}. Pass a sequence number."
-        )
+    if (number := message_ids.sequence_number(messages.connection, given)) is not None:
+        return number
     if re.fullmatch(r"#[0-9]+", given):
         return sequence_number(messages, given[1:])
     raise CommandError(

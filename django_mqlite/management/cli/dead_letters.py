@@ -17,12 +17,14 @@ from .arguments import (
     add_selection,
     add_yes,
     check_selection,
+    of_task,
     rate,
     sequence_numbers,
+    with_task_path,
 )
 from .output import Output, plural, require_terminal
 
-SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class")
+SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 
 
 def _add_redrive_arguments(parser: ArgumentParser) -> None:
@@ -34,6 +36,7 @@ def _add_redrive_arguments(parser: ArgumentParser) -> None:
 
 def _redrive(options: Options, output: Output) -> None:
     check_selection(options)
+    options = with_task_path(options)
     queue, into = options["queue"], options["into"]
     letters = DeadLetter.objects.db_manager(options["database"])
     destination = {"into": into, "rate": options["rate"]}
@@ -83,14 +86,15 @@ def _add_purge_arguments(parser: ArgumentParser) -> None:
 def _purge(options: Options, output: Output) -> None:
     _check_purge_selection(options)
     require_terminal(options)
+    options = with_task_path(options)
     queue = options["queue"]
     letters = DeadLetter.objects.db_manager(options["database"])
     ids = checked_ids(letters, queue, options["ids"]) if options["ids"] else None
     count = _count(letters, options) if ids is None else len(ids)
     purged = BulkCount()
     if count:
-        question = f"Delete {plural(count, 'dead letter')} of queue {queue}? This is permanent."
-        output.confirm(question, options)
+        selected = plural(count, "dead letter") + of_task(options)
+        output.confirm(f"Delete {selected} of queue {queue}? This is permanent.", options)
         with output.progress("dead letters", count) as progress:
             if ids is not None:
                 purged = letters.purge(ids)
@@ -107,8 +111,8 @@ def _check_purge_selection(options: Options) -> None:
     selected = [name for name in (*SELECTIONS, "all") if options[name]]
     if not selected:
         raise CommandError(
-            "Nothing is selected: pass --id, --limit, --older-than, --reason, --error-class or "
-            "--all."
+            "Nothing is selected: pass --id, --limit, --older-than, --reason, --error-class, "
+            "--task or --all."
         )
     if options["all"] and len(selected) > 1:
         raise CommandError(
@@ -118,7 +122,7 @@ def _check_purge_selection(options: Options) -> None:
 
 def filters(options: Options) -> dict[str, Any]:
     """Return the options that select dead letters by their facts."""
-    return {name: options[name] for name in ("older_than", "reason", "error_class")}
+    return {name: options[name] for name in ("older_than", "reason", "error_class", "task")}
 
 
 def _count(letters: DeadLetterManager[DeadLetter], options: Options) -> int:
@@ -160,7 +164,7 @@ def kept_lines(count: BulkCount) -> str:
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("redrive",
-        "Put dead letters of a queue back to work: all, or by age, reason, error or id.",
+        "Put dead letters of a queue back to work: all, or by age, reason, error, task or id.",
         _redrive, _add_redrive_arguments,
         "mqlite redrive orders --reason MaxDeliveryCountExceeded --rate 10"),
     Subcommand("purge", "Delete dead letters of a queue permanently.",

@@ -16,7 +16,9 @@ from .arguments import (
     add_ids_or_queue,
     add_yes,
     check_ids_or_queue,
+    of_task,
     sequence_numbers,
+    with_task_path,
 )
 from .output import Output, plural, require_terminal
 
@@ -97,25 +99,26 @@ class InQueue:
     """A verb for the messages of a queue in some states. `confirm` is the question."""
 
     verb: Callable[..., int]
-    """The method of the manager. With several states, it takes `state` and `error_class`."""
+    """The manager's method. With several states, it takes `state`, `error_class` and `task`."""
     states: Sequence[State]
     confirm: str
 
     def run(self, options: Options, output: Output, *, done: str) -> None:
         """Act on no more messages than were confirmed, even if there are more by then."""
         require_terminal(options)
+        options = with_task_path(options)
         name = options["queue"]
         messages = Message.objects.db_manager(options["database"])
         selection = {
             option: options[option]
-            for option in ("state", "error_class")
+            for option in ("state", "error_class", "task")
             if options.get(option) is not None
         }
         count = self._count(messages, options, **selection)
         changed = 0
         if count:
-            question = self.confirm.format(count=plural(count, "message"), queue=name)
-            output.confirm(question, options)
+            selected = plural(count, "message") + of_task(options)
+            output.confirm(self.confirm.format(count=selected, queue=name), options)
             with output.progress("messages", count) as progress:
                 changed = self.verb(messages, name, limit=count, progress=progress, **selection)
         text = f"{plural(changed, 'message')} of queue {name} {done}."
@@ -128,10 +131,13 @@ class InQueue:
         *,
         state: State | None = None,
         error_class: str | None = None,
+        task: str | None = None,
     ) -> int:
         queue, limit = options["queue"], options["limit"]
-        if error_class is not None:
-            total = len(messages.unfinished_ids_of_class(queue, error_class, state=state))
+        if error_class is not None or task is not None:
+            total = len(
+                messages.unfinished_ids_of_class(queue, error_class, state=state, task=task)
+            )
         else:
             counts = counts_of_queue(queue, options)
             total = sum(counts[each] for each in self.states if state in (None, each))

@@ -6,7 +6,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.utils.validation import optional_error_class
 from django_mqlite.verbs.find import PARTS
 
-from .arguments import Options, Subcommand, count, state
+from .arguments import TASK, Options, Subcommand, count, state
 from .message_formats import SUMMARY, columns, document, row
 from .output import Output, shortened
 from .table import text_column
@@ -31,11 +31,12 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
         help="only in this state, such as dead-lettered",
     )
     add("--group", metavar="ID", help="only of this group")
+    add("--task", metavar="NAME", help=TASK)
     add("--error-class", metavar="CLASS", help="only if the last error is of this class")
     add(
         "--search",
         metavar="TEXT",
-        help="sequence number, message id, correlation id or beginning of the subject",
+        help="sequence number, message id, correlation id, task name or beginning of the subject",
     )
     add("--limit", type=count, default=50, metavar="N", help="messages per page (50)")
     add(
@@ -53,6 +54,7 @@ def _list(options: Options, output: Output) -> None:
         queue=options["queue"],
         state=options["state"],
         group=options["group"],
+        task=options["task"],
         text=options["search"],
         among=stored.filter(error_class=error_class) if error_class else None,
         limit=options["limit"],
@@ -70,6 +72,11 @@ def _list(options: Options, output: Output) -> None:
         [row(message, names) for message in rows],
         empty=f"There are no such messages{searched}.",
     )
+    if page.may_omit_tasks:
+        output.note(
+            "There are too many different subjects to search them all for a short name, so tasks "
+            "outside the task modules may be missing. Use --task, or search for the path."
+        )
     if page.next is not None and not output.as_json:
         output.note(f"For the next page, add --after {page.next}")
 
@@ -118,7 +125,7 @@ def _peek(options: Options, output: Output) -> None:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("list", "List messages by queue, state or group, or search for one.",
+    Subcommand("list", "List messages by queue, state, group or task, or search for one.",
         _list, _add_list_arguments, "mqlite list orders --state dead-lettered"),
     Subcommand("errors", "Count dead letters by the class of their last error.",
         _errors_by_class, _add_errors_arguments, "mqlite errors orders"),

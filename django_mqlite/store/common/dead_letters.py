@@ -4,6 +4,7 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
+from ...message import TASK
 from ...types import ErrorCount
 from ..rows import Finish, Redelivery
 from ..rules import TEXT_VALUES, TEXTS
@@ -100,6 +101,7 @@ class DeadLetters(Subject, Protocol):
         finished_before: int,
         reason: str | None,
         error_class: str | None,
+        task: str | None,
         limit: int,
     ) -> list[Finish]:
         """Return the oldest `limit` dead letters after `after` that match; None matches any."""
@@ -111,6 +113,8 @@ class DeadLetters(Subject, Protocol):
             after_id=after.id,
             reason=reason,
             error_class=error_class,
+            task=task,
+            content_type=TASK,
             limit=limit,
         )
         return list(map(Finish._make, rows))

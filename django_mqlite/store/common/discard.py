@@ -3,6 +3,7 @@
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
+from ...message import TASK
 from ..rows import Released
 from ..statement import Statement
 from .subject import Subject
@@ -60,9 +61,16 @@ class Discard(Subject, Protocol):
         )
         return [id for (id,) in rows]
 
-    def unfinished_ids_of_class(self, queue: str, state: str | None, error_class: str) -> list[int]:
-        """Return the ids of the queue's unfinished messages whose last error is of this class."""
+    def unfinished_ids_of_class(
+        self, queue: str, state: str | None, *, error_class: str | None, task: str | None
+    ) -> list[int]:
+        """Return the ids of the queue's unfinished messages with this last error and this task."""
         rows = self.UNFINISHED_IDS_OF_CLASS.all(
-            self.connection, queue=queue, state=state, error_class=error_class
+            self.connection,
+            queue=queue,
+            state=state,
+            error_class=error_class,
+            task=task,
+            content_type=TASK,
         )
         return [id for (id,) in rows]

@@ -1,14 +1,20 @@
 """List and peek at messages without changing them."""
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from ...message import TASK
 from ..rows import Criteria, MessageRow, Position
 from ..statement import Statement
-from .lists import Lists
+from .lists import LOWEST_CHARACTER, Lists
 from .subject import Subject
+
+MAX_CANDIDATES = 20_000
+"""The longest list of a queue, a state or a group in which a task's messages are looked up."""
+
+SAMPLE = 1_000
+"""The number of a subject's messages that decide whether it is the path of a task."""
 
 
 class Find(Subject, Protocol):
@@ -20,6 +26,10 @@ class Find(Subject, Protocol):
     GROUP_IDS: Statement
     IDENTIFIER_IDS: Statement
     SUBJECT_IDS: Statement
+    TASK_PATHS: Statement
+    TASK_IDS: Statement
+    TASK_IDS_AMONG: Statement
+    WITH_MESSAGE_IDS: Statement
     FIRST_ID_SINCE: Statement
     TOTAL_BYTES: Statement
     PEEK: Statement
@@ -81,6 +91,65 @@ class Find(Subject, Protocol):
         row = self.NEWEST_TASK.one(self.connection, task_id=task_id, content_type=TASK)
         return (MessageRow._make(row[1:]), row[0]) if row else None
 
+    def with_message_ids(
+        self, message_ids: Sequence[str], states: Collection[str], queue: str | None
+    ) -> list[tuple[int, str, str]]:
+        """Return id, message id and queue of the messages with these message ids, sorted."""
+        rows = self.WITH_MESSAGE_IDS.all(
+            self.connection,
+            message_ids=self.array(message_ids),
+            states=self.array(states),
+            queue=queue,
+        )
+        return sorted((id, message_id, name) for id, message_id, name in rows)
+
+    def task_paths(self, name: str, *, lowest: str, limit: int) -> tuple[set[str], str | None]:
+        """Return the paths of tasks that end with the name, among `limit` different subjects.
+
+        The subjects begin at `lowest`. The second value is the next `lowest`, or None at the end.
+        """
+        rows = self.TASK_PATHS.all(
+            self.connection,
+            suffix=f".{name}",
+            lowest=lowest,
+            limit=limit,
+            content_type=TASK,
+            sample=SAMPLE,
+        )
+        last = next((subject for subject, is_last, _ in rows if is_last), None)
+        paths = {subject for subject, _, is_task in rows if is_task}
+        return paths, None if last is None else last + LOWEST_CHARACTER
+
+    def task_ids(self, criteria: Criteria, limit: int) -> list[int]:
+        """Return the ids of the newest messages of the criteria's tasks.
+
+        A task may have a million results and three dead letters, so a short list of the queue, the
+        state or the group is read instead of the task's messages.
+        """
+        if criteria.tasks and (criteria.queue or criteria.state or criteria.group):
+            others = criteria._replace(text=None, tasks=())
+            ids, following = self.find(others, limit=MAX_CANDIDATES, position=Position())
+            if following is None:
+                return self.task_ids_among(ids, criteria, limit)
+        return self.task_ids_by_subject(criteria, limit)
+
+    def task_ids_among(self, ids: Sequence[int], criteria: Criteria, limit: int) -> list[int]:
+        """Return what task_ids() returns, among these ids."""
+        arrays = {"ids": self.array(ids), "tasks": self.array(criteria.tasks)}
+        values = criteria._asdict() | arrays | {"content_type": TASK}
+        rows = self.TASK_IDS_AMONG.all(self.connection, **values)
+        return sorted((id for (id,) in rows), reverse=True)[:limit]
+
+    def task_ids_by_subject(self, criteria: Criteria, limit: int) -> list[int]:
+        """Return what task_ids() returns, from the index of the subjects."""
+        values = criteria._asdict() | {"content_type": TASK, "limit": limit, "tasks": None}
+        ids = [
+            id
+            for path in criteria.tasks
+            for (id,) in self.TASK_IDS.all(self.connection, **values, path=path)
+        ]
+        return sorted(ids, reverse=True)[:limit]
+
     def find(
         self, criteria: Criteria, *, limit: int, position: Position
     ) -> tuple[list[int], Position | None]:
@@ -94,5 +163,7 @@ class Find(Subject, Protocol):
             by_identifier=self.IDENTIFIER_IDS,
             by_subject=self.SUBJECT_IDS,
             parts=parts,
+            of_tasks=self.task_ids,
+            array=self.array,
         )
         return lists.find(self.connection, criteria, limit=limit, position=position)

@@ -1,9 +1,10 @@
 """Pages of message ids, from the statements that a store has for each kind of list."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from ...message import TASK
 from ...types import State
 from ...utils.validation import MAX_INTEGER
 from ..rows import Criteria, Position
@@ -13,10 +14,14 @@ from ..statement import Connection, Statement
 class Section(NamedTuple):
     """A part of the list with its own order. With `by_id`, a position is an id, not an offset."""
 
-    statement: Statement
+    statement: Statement | None
+    """None for the messages of the tasks."""
     values: dict[str, Any]
     by_id: bool = False
 
+
+LOWEST_CHARACTER = "\x01"
+"""Appended to a text, it gives the next text that can be stored."""
 
 NEWEST_FIRST = (4, 5)
 """The sections of finished messages in a list by state."""
@@ -38,6 +43,9 @@ class Lists:
     by_subject: Statement
     parts: Mapping[str, Statement]
     """The messages of a state with a property, such as retrying, in the order of their state."""
+    of_tasks: Callable[[Criteria, int], list[int]]
+    """Returns at most this many ids of the messages of the criteria's tasks, newest first."""
+    array: Callable[[tuple[str, ...]], object]
 
     def find(
         self, connection: Connection, criteria: Criteria, *, limit: int, position: Position
@@ -51,7 +59,7 @@ class Lists:
             section = sections[number]
             offset = position.offset if number == position.section else -1
             left = limit - len(page)
-            ids = _section_ids(connection, section, offset, limit=left + 1)
+            ids = self._section_ids(connection, section, offset, limit=left + 1)
             page += ids[:left]
             if len(ids) > left:
                 if left == 0:
@@ -86,6 +94,8 @@ class Lists:
 
     def _sections(self, criteria: Criteria) -> list[Section]:
         """Return the sections of the list; [] for messages of a queue or a state."""
+        if criteria.tasks and not criteria.text:
+            return [Section(None, criteria._asdict(), by_id=True)]
         if part := self.parts.get(criteria.state or ""):
             return [Section(part, criteria._asdict())]
         if criteria.text:
@@ -104,10 +114,20 @@ class Lists:
         number = int(digits) if digits.isascii() and digits.isdecimal() and len(digits) < 19 else 0
         values = criteria._asdict()
         identifiers = Section(self.by_identifier, values | {"number": number})
-        return [identifiers, Section(self.by_subject, values)]
+        # A task's own path is left to the section of the tasks, so that it is not read twice.
+        lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
+        others = {"lowest": lowest, "content_type": TASK}
+        tasks = Section(None, values, by_id=True)
+        return [identifiers, tasks, Section(self.by_subject, values | others)]
 
-
-def _section_ids(connection: Connection, section: Section, offset: int, *, limit: int) -> list[int]:
-    beginning = MAX_INTEGER if section.by_id else 0
-    values = section.values | {"limit": limit, "position": beginning if offset < 0 else offset}
-    return [id for (id,) in section.statement.all(connection, **values)]
+    def _section_ids(
+        self, connection: Connection, section: Section, offset: int, *, limit: int
+    ) -> list[int]:
+        beginning = MAX_INTEGER if section.by_id else 0
+        position = beginning if offset < 0 else offset
+        if section.statement is None:
+            criteria = Criteria(**section.values)
+            return self.of_tasks(criteria._replace(end=min(criteria.end, position)), limit)
+        tasks = self.array(section.values.get("tasks", ()))
+        values = section.values | {"limit": limit, "position": position, "tasks": tasks}
+        return [id for (id,) in section.statement.all(connection, **values)]

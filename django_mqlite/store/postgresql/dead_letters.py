@@ -214,6 +214,8 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
            AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
            AND (%(reason)s::text IS NULL OR dead_letter_reason = %(reason)s::text)
            AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
+           AND (%(task)s::text IS NULL
+                OR subject || '' = %(task)s::text AND content_type = %(content_type)s)
          ORDER BY finished_at, id
          LIMIT %(limit)s
     """)

@@ -56,11 +56,13 @@ class Discard(PostgreSQL, common.Discard):
          LIMIT %(limit)s
     """)
 
-    # Served by the same indexes. The class of the last error is read from each row.
+    # Served by the same indexes. The class of the last error and the task are read from each row.
     UNFINISHED_IDS_OF_CLASS = Statement(f"""
         SELECT id FROM mqlite_messages
          WHERE queue = %(queue)s AND {UNFINISHED}
-           AND error_class = %(error_class)s
+           AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
+           AND (%(task)s::text IS NULL
+                OR subject = %(task)s::text AND content_type = %(content_type)s)
            AND (%(state)s::text IS NULL OR state = %(state)s::text)
          ORDER BY id
     """)

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Sequence
 
+from ...message import TASK
 from ..common import find as common
 from ..rows import Criteria, MessageRow, Position
 from ..statement import Statement
@@ -12,6 +13,18 @@ from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 IS_LATER = """coalesce((SELECT enqueued_at >= %(at)s FROM mqlite_messages
                           WHERE id >= (low + high) / 2
                           ORDER BY id LIMIT 1), true)"""
+
+# A plain message matches only if its subject is the text of the search.
+MATCHES_AS_TASK = """(content_type = %(content_type)s OR subject = %(text)s::text)
+           AND (%(queue)s::text IS NULL OR queue = %(queue)s)
+           AND (%(group)s::text IS NULL OR group_id = %(group)s)
+           AND (%(state)s::text IS NULL OR state = %(state)s
+                OR %(state)s = 'retrying' AND state = 'scheduled' AND delivery_count > 0
+                OR %(state)s = 'blocked' AND state = 'active' AND blocked)"""
+
+MANY = 2_000
+"""The number of messages from which a task's are first looked up among the RECENT newest of all."""
+RECENT = 20_000
 
 HELD_BACK_MS = 10_000
 """How long arrivals() waits for older transactions: the others are more useful than the order."""
@@ -155,7 +168,7 @@ class Find(PostgreSQL, common.Find):
     """)
 
     # A sequence number, a message id or a correlation id. Each matches few rows, through its own
-    # index.
+    # index. The additions keep the planner from reading the range of ids.
     IDENTIFIER_IDS = Statement("""
         SELECT m.id
           FROM (SELECT id FROM mqlite_messages WHERE id = %(number)s
@@ -167,7 +180,7 @@ class Find(PostgreSQL, common.Find):
          WHERE (%(queue)s::text IS NULL OR m.queue = %(queue)s)
            AND (%(state)s::text IS NULL OR m.state = %(state)s)
            AND (%(group)s::text IS NULL OR m.group_id = %(group)s)
-           AND m.id >= CAST(%(first)s AS bigint) AND m.id < CAST(%(end)s AS bigint)
+           AND m.id + 0 >= %(first)s AND m.id + 0 < %(end)s
          ORDER BY m.id DESC
          LIMIT %(limit)s OFFSET %(position)s
     """)
@@ -176,13 +189,97 @@ class Find(PostgreSQL, common.Find):
     # greatest code point ends the range.
     SUBJECT_IDS = Statement("""
         SELECT id FROM mqlite_messages
-         WHERE subject >= %(text)s AND subject < %(text)s || chr(1114111)
+         WHERE subject >= %(lowest)s AND subject < %(text)s || chr(1114111)
+           AND (subject <> ALL(%(tasks)s::text[]) OR content_type IS DISTINCT FROM %(content_type)s)
            AND (%(queue)s::text IS NULL OR queue = %(queue)s)
            AND (%(state)s::text IS NULL OR state = %(state)s)
            AND (%(group)s::text IS NULL OR group_id = %(group)s)
-           AND id >= CAST(%(first)s AS bigint) AND id < CAST(%(end)s AS bigint)
+           AND id + 0 >= %(first)s AND id + 0 < %(end)s
          ORDER BY subject, id
          LIMIT %(limit)s OFFSET %(position)s
+    """)
+
+    # Served by mqlite_messages_subject, with one search for each different subject. The open range
+    # of the sample keeps the planner from scanning the table, or sorting all rows of the subject.
+    TASK_PATHS = Statement("""
+        WITH RECURSIVE subjects(name, number) AS (
+            SELECT (SELECT subject FROM mqlite_messages WHERE subject >= %(lowest)s
+                     ORDER BY subject LIMIT 1), 1
+             UNION ALL
+            SELECT (SELECT subject FROM mqlite_messages WHERE subject > name
+                     ORDER BY subject LIMIT 1), number + 1
+              FROM subjects
+             WHERE name IS NOT NULL AND number < %(limit)s)
+        SELECT name, number = %(limit)s,
+               has_name AND EXISTS (SELECT 1
+                                      FROM (SELECT subject, content_type FROM mqlite_messages
+                                             WHERE subject >= name
+                                             ORDER BY subject LIMIT %(sample)s) AS sample
+                                     WHERE subject = name AND content_type = %(content_type)s)
+          FROM (SELECT name, number,
+                       right('.' || name, length(%(suffix)s::text)) = %(suffix)s AS has_name
+                  FROM subjects) AS compared
+         WHERE has_name OR number = %(limit)s
+    """)
+
+    # Served by mqlite_messages_subject, which lacks the ids, so all messages of the task are read.
+    # The additions keep the planner from walking the ids, which would read those of all tasks.
+    TASK_IDS = Statement(f"""
+        SELECT id FROM mqlite_messages
+         WHERE subject = %(path)s AND id + 0 >= %(first)s AND id + 0 < %(end)s
+           AND {MATCHES_AS_TASK}
+         ORDER BY id + 0 DESC
+         LIMIT %(limit)s
+    """)
+
+    # Served by the primary key; the OFFSET keeps the other conditions from choosing an index.
+    TASK_IDS_AMONG = Statement(f"""
+        SELECT id
+          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked
+                  FROM mqlite_messages
+                 WHERE id = ANY(%(ids)s::bigint[])
+                OFFSET 0) AS listed
+         WHERE subject = ANY(%(tasks)s::text[])
+           AND {MATCHES_AS_TASK}
+    """)
+
+    # Served by mqlite_messages_subject.
+    HAS_MANY = Statement("""
+        SELECT EXISTS (SELECT 1 FROM unnest(%(tasks)s::text[]) AS path
+                        WHERE path = (SELECT subject FROM mqlite_messages WHERE subject >= path
+                                       ORDER BY subject LIMIT 1 OFFSET %(many)s))
+    """)
+
+    # Walks the primary key backwards until the page is full. Without statistics, the planner would
+    # take a range with two ends for a short one, and sort all of it.
+    RECENT_TASK_IDS = Statement(f"""
+        SELECT id
+          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked
+                  FROM mqlite_messages
+                 WHERE id < CAST(%(end)s AS bigint)
+                 ORDER BY id DESC
+                 LIMIT %(recent)s) AS recent
+         WHERE subject = ANY(%(tasks)s::text[]) AND id >= %(first)s
+           AND {MATCHES_AS_TASK}
+         ORDER BY id DESC
+         LIMIT %(limit)s
+    """)
+
+    def task_ids_by_subject(self, criteria: Criteria, limit: int) -> list[int]:
+        """Try the newest messages first: a task that has many usually fills the page there."""
+        tasks = self.array(criteria.tasks)
+        if tasks and self.HAS_MANY.value(self.connection, tasks=tasks, many=MANY):
+            values = criteria._asdict() | {"tasks": tasks, "content_type": TASK, "limit": limit}
+            rows = self.RECENT_TASK_IDS.all(self.connection, **values, recent=RECENT)
+            if len(rows) == limit:
+                return [id for (id,) in rows]
+        return super().task_ids_by_subject(criteria, limit)
+
+    # Served by mqlite_messages_message_id (message_id).
+    WITH_MESSAGE_IDS = Statement("""
+        SELECT id, message_id, queue FROM mqlite_messages
+         WHERE message_id = ANY(%(message_ids)s::text[]) AND state || '' = ANY(%(states)s::text[])
+           AND (%(queue)s::text IS NULL OR queue = %(queue)s)
     """)
 
     # Bisects the ids, which ascend with the times at which messages are enqueued, so that no index

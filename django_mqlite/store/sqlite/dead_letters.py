@@ -154,6 +154,7 @@ class DeadLetters(SQLite, common.DeadLetters):
            AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
            AND (%(reason)s IS NULL OR dead_letter_reason = %(reason)s)
            AND (%(error_class)s IS NULL OR error_class = %(error_class)s)
+           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type = %(content_type)s)
          ORDER BY finished_at, id
          LIMIT %(limit)s
     """)

@@ -7,6 +7,9 @@ from ..statement import Statement
 from .base import SQLite
 from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
 
+SELECTED = """(%(error_class)s IS NULL OR error_class = %(error_class)s)
+           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type = %(content_type)s)"""
+
 
 class Discard(SQLite, common.Discard):
     # A message that waits for a retry or after a redrive is scheduled too, but has been delivered
@@ -56,21 +59,21 @@ class Discard(SQLite, common.Discard):
          LIMIT %(limit)s
     """)
 
-    # Served by the same indexes. The class of the last error is read from each row.
-    UNFINISHED_IDS_OF_CLASS = Statement("""
+    # Served by the same indexes. The class of the last error and the task are read from each row.
+    UNFINISHED_IDS_OF_CLASS = Statement(f"""
         SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'locked' AND error_class = %(error_class)s
+         WHERE queue = %(queue)s AND state = 'locked' AND {SELECTED}
            AND (%(state)s IS NULL OR %(state)s = 'locked')
          UNION ALL
         SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active' AND error_class = %(error_class)s
+         WHERE queue = %(queue)s AND state = 'active' AND {SELECTED}
            AND (%(state)s IS NULL OR %(state)s = 'active')
          UNION ALL
         SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'scheduled' AND error_class = %(error_class)s
+         WHERE queue = %(queue)s AND state = 'scheduled' AND {SELECTED}
            AND (%(state)s IS NULL OR %(state)s = 'scheduled')
          UNION ALL
         SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'deferred' AND error_class = %(error_class)s
+         WHERE queue = %(queue)s AND state = 'deferred' AND {SELECTED}
            AND (%(state)s IS NULL OR %(state)s = 'deferred')
     """)

@@ -13,6 +13,14 @@ IS_LATER = """coalesce((SELECT enqueued_at FROM mqlite_messages
                                     WHERE id >= (low + high) / 2
                                     ORDER BY id LIMIT 1) >= %(at)s, 1)"""
 
+# A plain message matches only if its subject is the text of the search.
+MATCHES_AS_TASK = """(content_type = %(content_type)s OR subject = %(text)s)
+           AND (%(queue)s IS NULL OR queue = %(queue)s)
+           AND (%(group)s IS NULL OR group_id = %(group)s)
+           AND (%(state)s IS NULL OR state = %(state)s
+                OR %(state)s = 'retrying' AND state = 'scheduled' AND delivery_count > 0
+                OR %(state)s = 'blocked' AND state = 'active' AND blocked = 1)"""
+
 
 class Find(SQLite, common.Find):
     # Sections in the order of a list: locked, active, scheduled, deferred, dead-lettered,
@@ -166,13 +174,61 @@ class Find(SQLite, common.Find):
     # greatest code point ends the range.
     SUBJECT_IDS = Statement("""
         SELECT id FROM mqlite_messages
-         WHERE subject >= %(text)s AND subject < %(text)s || char(1114111)
+         WHERE subject >= %(lowest)s AND subject < %(text)s || char(1114111)
+           AND (subject NOT IN (SELECT value FROM json_each(%(tasks)s))
+                OR content_type IS NOT %(content_type)s)
            AND (%(queue)s IS NULL OR queue = %(queue)s)
            AND (%(state)s IS NULL OR state = %(state)s)
            AND (%(group)s IS NULL OR group_id = %(group)s)
            AND +id >= %(first)s AND +id < %(end)s
          ORDER BY subject, id
          LIMIT %(limit)s OFFSET %(position)s
+    """)
+
+    # Served by mqlite_messages_subject, with one search for each different subject.
+    TASK_PATHS = Statement("""
+        WITH RECURSIVE subjects(name, number) AS (
+            SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject >= %(lowest)s), 1
+             UNION ALL
+            SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject > name), number + 1
+              FROM subjects
+             WHERE name IS NOT NULL AND number < %(limit)s)
+        SELECT name, number = %(limit)s,
+               has_name AND EXISTS (SELECT 1
+                                      FROM (SELECT content_type FROM mqlite_messages
+                                             WHERE subject = name
+                                             ORDER BY id DESC LIMIT %(sample)s)
+                                     WHERE content_type = %(content_type)s)
+          FROM (SELECT name, number,
+                       substr('.' || name, -length(%(suffix)s)) = %(suffix)s AS has_name
+                  FROM subjects)
+         WHERE has_name OR number = %(limit)s
+    """)
+
+    # The index has the messages of a subject in the order of their ids.
+    TASK_IDS = Statement(f"""
+        SELECT id FROM mqlite_messages INDEXED BY mqlite_messages_subject
+         WHERE subject = %(path)s AND id >= %(first)s AND id < %(end)s
+           AND {MATCHES_AS_TASK}
+         ORDER BY id DESC
+         LIMIT %(limit)s
+    """)
+
+    TASK_IDS_AMONG = Statement(f"""
+        SELECT m.id
+          FROM json_each(%(ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
+         WHERE subject IN (SELECT value FROM json_each(%(tasks)s))
+           AND {MATCHES_AS_TASK}
+    """)
+
+    WITH_MESSAGE_IDS = Statement("""
+        SELECT m.id, m.message_id, m.queue
+          FROM json_each(%(message_ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_message_id
+            ON m.message_id = listed.value
+         WHERE m.state IN (SELECT value FROM json_each(%(states)s))
+           AND (%(queue)s IS NULL OR m.queue = %(queue)s)
     """)
 
     # Bisects the ids, which ascend with the times at which messages are enqueued, so that no index

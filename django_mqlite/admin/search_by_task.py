@@ -1,0 +1,60 @@
+"""The tasks that a short name stands for, in the search or the filter of a list of messages."""
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
+from django.http import HttpRequest
+
+from ..message import TASK
+from ..models import Message
+from ..verbs.support.task_names import NamedTasks, searched_tasks, tasks_named
+
+if TYPE_CHECKING:
+    from .messages import BaseMessageAdmin
+
+
+class TaskChoice(NamedTuple):
+    """A task, and the query string of the list that is filtered by it."""
+
+    path: str
+    query: str
+
+
+def searched_tasks_of(request: HttpRequest) -> NamedTasks:
+    """Return the tasks that the request's search finds; with a filter by task, that one at most."""
+    if not hasattr(request, "mqlite_tasks"):
+        text = request.GET.get(SEARCH_VAR, "").strip()
+        named = searched_tasks(Message.objects.connection, text)
+        if chosen := request.GET.get("task"):
+            named = named._replace(paths=(chosen,) if chosen in named.paths else ())
+        vars(request)["mqlite_tasks"] = named
+    tasks: NamedTasks = vars(request)["mqlite_tasks"]
+    return tasks
+
+
+def task_choices(
+    model_admin: "BaseMessageAdmin", request: HttpRequest, changelist: ChangeList
+) -> list[TaskChoice]:
+    """Return the tasks with the short name in the filter, or with a searched name if it is shared.
+
+    Tasks are left out if all their messages are hidden from the user.
+    """
+    name, removed = request.GET.get("task", "").strip(), {PAGE_VAR: None}
+    if name.isidentifier():
+        paths = tasks_named(Message.objects.connection, name)
+    elif len(paths := list(searched_tasks_of(request).paths)) > 1:
+        removed[SEARCH_VAR] = None
+    else:
+        return []
+    return [
+        TaskChoice(path, changelist.get_query_string({"task": path, **removed}))
+        for path in paths
+        if path != name and _is_visible(model_admin, request, path)
+    ]
+
+
+def _is_visible(model_admin: "BaseMessageAdmin", request: HttpRequest, path: str) -> bool:
+    if not model_admin.hides_rows(request):
+        return True
+    messages = model_admin.get_queryset(request).filter(subject=path, content_type=TASK)
+    return model_admin.viewable(request, messages).exists()

@@ -1,0 +1,226 @@
+"""Find, redrive, purge and discard messages by their task."""
+
+from datetime import timedelta
+
+import pytest
+from django.db import connection
+
+from django_mqlite.message import TASK
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.store.common import find as common_find
+from django_mqlite.store.postgresql import find as postgresql_find
+from django_mqlite.verbs.support import batches, task_names
+from tests.support.engines import execute
+
+from . import calls
+
+pytestmark = pytest.mark.usefixtures("tasks_queue")
+
+MAIL, OTHER_MAIL = "shop.tasks.send_mail", "blog.tasks.send_mail"
+LOOKALIKES = (
+    "shop.tasks.resend_mail",
+    "shop.tasks.send_mails",
+    "shop.tasks.sendXmail",
+    "shop.tasks.Send_mail",
+    "shop.send_mail.other",
+)
+
+
+def stored(path, queue="default", **options):
+    """Store a call of a task that is not in the code; return its sequence number."""
+    call = {"content_type": TASK, "subject": path, **options}
+    return Message.objects.enqueue(queue, b'{"args": [], "kwargs": {}}', **call).pk
+
+
+def store_lookalikes():
+    for path in LOOKALIKES:
+        stored(path)
+    return stored(MAIL, content_type=None), stored("plain.send_mail", content_type=None)
+
+
+def found(**criteria):
+    """Return the ids of all pages, which have two each."""
+    ids, position = [], None
+    while True:
+        page = Message.objects.find(after=position, limit=2, **criteria)
+        ids, position = [*ids, *page.ids], page.next
+        if position is None:
+            return ids
+
+
+@pytest.fixture
+def known(monkeypatch):
+    """The paths of the tasks in the code."""
+    paths = []
+    monkeypatch.setattr(task_names, "get_known_tasks", lambda: paths)
+    return paths
+
+
+@pytest.fixture(params=["short lists", "long lists"])
+def _any_length(request, monkeypatch):
+    if request.param == "long lists":
+        monkeypatch.setattr(common_find, "MAX_CANDIDATES", 1)
+        monkeypatch.setattr(postgresql_find, "MANY", 0)
+        monkeypatch.setattr(postgresql_find, "RECENT", 4)
+
+
+@pytest.mark.usefixtures("_any_length")
+def test_search_finds_tasks_by_name_newest_first():
+    ids = [stored(path) for path in (MAIL, OTHER_MAIL) * 3]
+    plain, _ = store_lookalikes()
+    longer = Message.objects.get(subject="shop.tasks.send_mails").pk
+    prefix = stored("send_mail now", content_type=None)
+    repeats_its_name = stored("send_mail.tasks.send_mail")
+
+    assert found(text="send_mail") == [repeats_its_name, *ids[::-1], prefix]
+    assert found(text=MAIL) == [plain, *ids[-2::-2], longer]
+    assert found(text="send_mail", task=OTHER_MAIL) == ids[::-2]
+    assert found(text="send%") == found(text="mail") == []
+
+
+@pytest.mark.usefixtures("_any_length")
+def test_task_combines_with_the_other_criteria(make_queue, clock):
+    make_queue("mail")
+    retrying, dead = stored(MAIL), stored(MAIL)
+    first, second = Message.objects.claim("default", limit=2)
+    first.abandon(delay=600)
+    second.reject("Refused")
+    clock.advance(60)
+    head, blocked = (stored(MAIL, "mail", group_id="g") for _ in range(2))
+    scheduled = stored(MAIL, delay=60)
+    store_lookalikes()
+    cases = [
+        ({}, [scheduled, blocked, head, dead, retrying]),
+        ({"queue": "default"}, [scheduled, dead, retrying]),
+        ({"group": "g"}, [blocked, head]),
+        ({"state": "dead_lettered"}, [dead]),
+        ({"state": "scheduled"}, [scheduled, retrying]),
+        ({"state": "retrying"}, [retrying]),
+        ({"state": "blocked"}, [blocked]),
+        ({"since": clock.now}, [scheduled, blocked, head]),
+        ({"until": clock.now - timedelta(seconds=1), "queue": "default"}, [dead, retrying]),
+        ({"containing": "kwargs", "queue": "mail"}, [blocked, head]),
+    ]
+
+    for criteria, expected in cases:
+        assert found(task="send_mail", **criteria) == expected, criteria
+    assert found(text="send_mail", state="dead_lettered") == [dead]
+
+
+def test_search_reports_that_it_may_omit_tasks(monkeypatch, known):
+    monkeypatch.setattr(task_names, "MAX_SUBJECTS", 3)
+    removed, current = stored("zoo.tasks.send_mail"), stored(MAIL)
+    known.append(MAIL)
+    assert not Message.objects.find(text="send_mail").may_omit_tasks
+    for number in range(7):
+        stored(f"order.{number}", content_type=None)
+
+    page = Message.objects.find(text="send_mail")
+
+    assert (page.ids, page.may_omit_tasks) == ((current,), True)
+    assert found(text="zoo.tasks.send_mail") == [removed]
+    with pytest.raises(ValueError, match="Several tasks"):  # a selection reads all subjects
+        Message.objects.discard_queue("default", task="send_mail")
+
+
+VERBS = {
+    "discard": lambda **selection: Message.objects.discard_queue("default", **selection),
+    "redrive": lambda **selection: DeadLetter.objects.redrive_queue("default", **selection),
+    "purge": lambda **selection: DeadLetter.objects.purge_queue("default", **selection),
+}
+
+
+def states(verb):
+    """Put all messages in the state that the verb needs; return a function for those changed."""
+    if verb != "discard":
+        Message.objects.discard_many(Message.objects.values_list("pk", flat=True))
+    before = set(Message.objects.values_list("pk", "state"))
+    return lambda: sorted(id for id, _ in before - set(Message.objects.values_list("pk", "state")))
+
+
+@pytest.mark.parametrize("verb", VERBS)
+def test_verb_changes_only_the_messages_of_the_task(verb, make_queue, monkeypatch):
+    monkeypatch.setattr(batches, "BATCH", 2)
+    store_lookalikes()
+    stored(MAIL, make_queue("mail").name)
+    ids = [stored(MAIL) for _ in range(4)]
+    calls.bare.enqueue()
+    changed, progress = states(verb), []
+
+    assert VERBS[verb](task=MAIL, limit=1) == 1
+    assert VERBS[verb](task="send_mail", progress=progress.append) == 3
+    assert (changed(), progress) == (ids, [2, 3])
+    assert VERBS[verb](task=calls.bare.using(priority=5)) == 1
+    assert VERBS[verb](task="tasks.resend_mail") == 0
+
+
+@pytest.mark.parametrize("verb", VERBS)
+def test_unclear_task_changes_nothing(verb, known):
+    for path in (MAIL, OTHER_MAIL, "old.tasks.report"):
+        stored(path)
+    stored("order.placed", content_type=None)
+    known.append("shop.tasks.report")
+    changed = states(verb)
+    cases = [
+        ("send_mail", ValueError, f"Several tasks are named 'send_mail': {OTHER_MAIL}, {MAIL}"),
+        ("report", ValueError, "old.tasks.report, shop.tasks.report. Pass one of these paths"),
+        ("reprot", ValueError, "No task is named 'reprot'.* Did you mean 'report'"),
+        ("placed", ValueError, "No task is named"),
+        ("shop.tasks.*", ValueError, "without wildcards"),
+        ("send%", ValueError, "without wildcards"),
+        ("", ValueError, "task must have 1 to"),
+        (calls.bare.func, TypeError, "task must be a Task"),
+    ]
+
+    for task, error, text in cases:
+        with pytest.raises(error, match=text):
+            VERBS[verb](task=task)
+    assert changed() == []
+
+
+ROWS_READ = """
+    SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
+     WHERE relname LIKE 'mqlite_messages%'
+"""
+
+
+def work_of(function):
+    """Return the rows that PostgreSQL reads, or SQLite's instructions divided by ten."""
+    if connection.vendor == "postgresql":
+        ((before,),) = execute(connection, ROWS_READ)
+        function()
+        return execute(connection, ROWS_READ)[0][0] - before
+    steps = []
+    connection.connection.set_progress_handler(lambda: steps.append(1), 10)
+    try:
+        function()
+    finally:
+        connection.connection.set_progress_handler(None, 0)
+    return len(steps)
+
+
+@pytest.mark.parametrize("is_analyzed", [False, True])
+def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
+    monkeypatch.setattr(postgresql_find, "MANY", 100)
+    monkeypatch.setattr(postgresql_find, "RECENT", 200)
+    stored("shop.tasks.rare")
+    Message.objects.discard(stored(MAIL))
+    for subject, content_type in (("order.placed", None), (MAIL, TASK)):
+        Message.objects.enqueue_many(
+            "default", [b"{}"] * 5_000, subject=subject, content_type=content_type
+        )
+    if is_analyzed:
+        execute(connection, "ANALYZE")
+    searches = [
+        lambda: Message.objects.find(text="send_mail"),
+        lambda: Message.objects.find(text="rare"),
+        lambda: Message.objects.find(text="placed"),
+        lambda: Message.objects.find(text=MAIL, state="dead_lettered"),
+        lambda: Message.objects.find(task=MAIL, state="locked"),
+        lambda: DeadLetter.objects.matching("default", task=MAIL).count(),
+        lambda: DeadLetter.objects.purge_queue("default", task=MAIL),
+    ]
+    searches[0]()  # the first one passes the index entries that earlier tests have rolled back
+
+    assert work_of(Message.objects.filter(reply_to="nobody").count) > 3_000
+    assert {n: work for n, work in enumerate(map(work_of, searches)) if work > 1_500} == {}

@@ -1,0 +1,111 @@
+"""The managers accept the id of a task's result instead of a sequence number."""
+
+import pytest
+
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.testing import drain
+
+from . import calls
+
+pytestmark = pytest.mark.usefixtures("unique_queue")
+
+messages, letters = Message.objects, DeadLetter.objects
+
+
+def claim():
+    return messages.claim("default")[0]
+
+
+def release(id):
+    held = messages.filter(state="locked").first()
+    return messages.release(id, seen=held.lease_fingerprint)
+
+
+PREPARE = {
+    "active": lambda: None,
+    "scheduled": lambda: None,
+    "locked": claim,
+    "deferred": lambda: claim().defer(),
+    "dead_lettered": lambda: claim().reject("Refused"),
+    "completed": lambda: drain("default"),
+}
+
+VERBS = {
+    "cancel": ("scheduled", messages.cancel),
+    "run_now": ("scheduled", messages.run_now),
+    "discard": ("active", messages.discard),
+    "discard_many": ("active", lambda id: messages.discard_many([id, id])),
+    "delete_waiting": ("active", lambda id: messages.delete_waiting([id])),
+    "release": ("locked", release),
+    "activate": ("deferred", messages.activate),
+    "activate_many": ("deferred", lambda id: messages.activate_many(iter([id]))),
+    "prune": ("completed", lambda id: messages.prune([id])),
+    "redrive": ("dead_lettered", lambda id: letters.redrive([id])),
+    "redrive_with": ("dead_lettered", lambda id: letters.redrive_with(id, b"{}")),
+    "purge": ("dead_lettered", lambda id: letters.purge([id])),
+    "matching": ("dead_lettered", lambda id: letters.matching("default", ids=[id]).count()),
+}
+
+
+@pytest.mark.parametrize("name", VERBS)
+def test_verb_accepts_the_id_of_a_task(name, clock):
+    state, verb = VERBS[name]
+    delay = {"run_after": clock.now.replace(year=2090)} if state == "scheduled" else {}
+    result = calls.bare.using(**delay).enqueue()
+    PREPARE[state]()
+    number = messages.get(state=state).pk
+
+    for unknown in ("unknown", str(number), "", "a\0", "\ud800", "x" * 5_000):
+        answer, expected = verb(unknown), verb(number + 1)
+        assert (answer, type(answer)) == (expected, type(expected))
+    assert verb(result.id)
+
+
+def test_id_made_of_digits_is_not_a_sequence_number():
+    other = messages.enqueue("default", 1)
+    result = calls.bare.using(message_id=str(other.pk)).enqueue()
+
+    assert messages.discard(result.id)
+
+    assert letters.get().message_id == result.id
+    assert messages.get(pk=other.pk).state == "active"
+
+
+def test_task_is_explained_by_its_id():
+    result = calls.bare.enqueue()
+
+    assert messages.explain(result.id) == messages.explain(messages.get().pk)
+    unknown = messages.explain("unknown")
+    assert (unknown.code, unknown.facts["state"]) == ("gone", None)
+
+
+def test_reused_id_means_the_only_message_that_the_verb_can_change(clock):
+    calls.bare.using(message_id="invoice").enqueue()
+    drain("default")
+    clock.advance(601)
+    calls.bare.using(message_id="invoice").enqueue()
+
+    assert messages.discard("invoice")
+
+    assert sorted(messages.values_list("state", flat=True)) == ["completed", "dead_lettered"]
+
+
+def test_shared_id_is_refused_before_anything_changes(make_queue):
+    make_queue("other")
+    single = calls.bare.enqueue()
+    first, second = (messages.enqueue(name, 1, message_id="a") for name in ("default", "other"))
+
+    with pytest.raises(ValueError, match=f"message id 'a': {first}, {second}. Pass a sequence"):
+        messages.discard_many([single.id, "a"])
+
+    assert not letters.exists()
+    assert messages.discard("a", queue="other")
+    assert letters.get().pk == second.pk
+
+
+@pytest.mark.parametrize("id", [None, True, 1.0, b"1"])
+def test_id_of_another_type_is_refused(id):
+    with pytest.raises(TypeError, match="id must be an int or a message id"):
+        messages.discard(id)
+    with pytest.raises(TypeError, match="ids must be a sequence"):
+        messages.discard_many("abc")
