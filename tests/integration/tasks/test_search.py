@@ -201,8 +201,10 @@ def work_of(function):
 
 @pytest.mark.parametrize("is_analyzed", [False, True])
 def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
-    monkeypatch.setattr(postgresql_find, "MANY", 100)
-    monkeypatch.setattr(postgresql_find, "RECENT", 200)
+    # The limits shrink with the table, which a planner would otherwise rightly scan.
+    monkeypatch.setattr(common_find, "SAMPLE", 20)
+    monkeypatch.setattr(postgresql_find, "MANY", 20)
+    monkeypatch.setattr(postgresql_find, "RECENT", 60)
     stored("shop.tasks.rare")
     Message.objects.discard(stored(MAIL))
     for subject, content_type in (("order.placed", None), (MAIL, TASK)):
