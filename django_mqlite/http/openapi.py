@@ -265,6 +265,8 @@ def _adapt_for_generators(value: dict[str, Any]) -> None:
             value.pop(bound, None)
     elif value.get("type") == "object":
         value.setdefault("additionalProperties", True)
+    elif value.get("type") == "array":
+        value.setdefault("items", {})
     elif "contentEncoding" in value:
         value["format"] = "byte"
     for inner in (*value.get("anyOf", ()), value.get("items")):

@@ -14,6 +14,9 @@ OPEN = ("open-1", "open-2", "open-topic", "open-copy")
 SHUT = ("shut-queue", "shut-topic", "shut-copy")
 """Names on which no key has a right."""
 
+ECHO = "tests.http.shop.tasks.echo"
+"""A task that takes any arguments."""
+
 ANY_TEXT = st.one_of(
     st.text(st.characters(exclude_categories=()), max_size=20),
     st.sampled_from(["", "\x00", "x" * 1_025, "x" * 70_000, "ü", "%s", "'; --"]),
@@ -34,6 +37,7 @@ TEXTS = {
     ),
     **dict.fromkeys(("group_id", "message_id", "unique_key", "subject"), ("a", "b")),
     "receive_attempt_id": ("", "again"),
+    "task": (ECHO, ECHO, "tests.http.shop.tasks.add", "tests.http.shop.tasks.nothing"),
 }
 SMALL = st.sampled_from([0, 0, 0, 1, 2, 3, 60_000])
 ANY_JSON = st.recursive(
@@ -43,7 +47,7 @@ ANY_JSON = st.recursive(
 )
 TIMES = st.sampled_from([0, 0, 0, 1, 4_000_000_000_000])
 NUMBERS = ("seq_number", "seq_numbers", "from_seq")
-ALWAYS = ("queue", "name", "topic", "messages", "seq_number", "lock_token")
+ALWAYS = ("queue", "name", "topic", "messages", "seq_number", "lock_token", "task")
 """Fields without which most requests are refused."""
 
 OFTEN = ("Send", "Receive", "CreateQueue", "Subscribe")
@@ -164,7 +168,7 @@ def _values(shape: Shape, schema: Any, name: str) -> st.SearchStrategy[Any]:
         return _values(shape, shape.schemas[schema["$ref"].rpartition("/")[2]], name)
     if "anyOf" in schema:
         return st.one_of([_values(shape, choice, name) for choice in schema["anyOf"]])
-    match schema["type"]:
+    match schema.get("type"):
         case "object":
             return _objects(shape, schema)
         case "array":
@@ -175,7 +179,7 @@ def _values(shape: Shape, schema: Any, name: str) -> st.SearchStrategy[Any]:
             return _integers(shape, name)
         case "boolean":
             return st.booleans()
-    return st.none()
+    return st.none() if schema else ANY_JSON
 
 
 def _objects(shape: Shape, schema: Any) -> st.SearchStrategy[Any]:

@@ -17,7 +17,7 @@ from django_mqlite.http.rpcs import RPCS
 from django_mqlite.models import AccessKey
 from django_mqlite.store.move import KEYS
 from django_mqlite.types import RIGHTS
-from tests.http.generated import SHUT, Generated, Known, extreme_bodies, requests
+from tests.http.generated import ECHO, SHUT, Generated, Known, extreme_bodies, requests
 from tests.http.serving import Client, start_server
 from tests.support.workers import ALIAS, IS_POSTGRESQL
 
@@ -48,7 +48,7 @@ def headers(database) -> dict[str, dict[str, str]]:
     """The headers of a client with each key: all rights on the open queues, one of them, none."""
     keys = AccessKey.objects.db_manager(ALIAS)
     rights: dict[str, Any] = {
-        "all": {right: ["open-*"] for right in RIGHTS},
+        "all": {right: ["open-*", "tests.http.shop.*"] for right in RIGHTS},
         "revoked": {right: ["*"] for right in RIGHTS},
         **{right: {right: ["open-*"]} for right in RIGHTS},
     }
@@ -163,7 +163,7 @@ def test_extreme_value_in_any_field_causes_no_internal_error(server, root):
         root.send(queue, *[b""] * 100)
         schema = document["paths"][path]["post"]["requestBody"]["content"]["application/json"]
         valid = {"queue": queue, "name": f"new-{number}", "topic": "topic", "lock_token": "TOKEN"}
-        valid |= {"seq_number": "NUMBER", "messages": [{}]}
+        valid |= {"seq_number": "NUMBER", "messages": [{}], "task": ECHO}
         lease = root.receive_one(queue)
         for body in extreme_bodies(document, schema["schema"], valid):
             content = json.dumps(body).replace('"NUMBER"', str(lease["seq_number"]))

@@ -177,6 +177,7 @@ def test_task_enqueued_is_sent_once(call):
 BAD_CALLS = [
     ({}, 400, "task is empty"),
     ({"task": f"{SHOP}tasks.ad"}, 404, f"Did you mean {ADD!r}?"),
+    ({"task": "send_receipt"}, 404, f"Did you mean {RECEIPT!r}?"),
     ({"task": f"{SHOP}emails.not_imported"}, 404, "There is no task"),
     ({"task": "this.s"}, 404, "Send the dotted path"),
     ({"task": "a" * 1_025}, 400, "1 to 1024 characters"),

@@ -101,10 +101,18 @@ def _task_named(name: str, key: Key) -> KnownTask:
         raise invalid_argument("task is empty: send a dotted path such as 'shop.tasks.add'.")
     tasks = _known_tasks()
     if checked_text(name, "task") not in tasks:
-        hint = suggestion_sentence(name, [path for path in tasks if key.allows("call", path)])
-        advice = " Send the dotted path of a task that a task module defines or imports."
-        raise Refusal(404, "not_found", f"There is no task {name!r}.{hint or advice}")
+        allowed = [path for path in tasks if key.allows("call", path)]
+        raise Refusal(404, "not_found", f"There is no task {name!r}.{_advice(name, allowed)}")
     return tasks[name]
+
+
+def _advice(name: str, paths: list[str]) -> str:
+    """Suggest the same function in another module, such as the one that defines it, or a typo."""
+    for path in paths:
+        if path.rpartition(".")[2] == name.rpartition(".")[2]:
+            return f" Did you mean {path!r}?"
+    general = " Send the dotted path of a task that a task module defines or imports."
+    return suggestion_sentence(name, paths) or general
 
 
 @cache
