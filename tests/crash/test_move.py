@@ -225,6 +225,9 @@ OBSTACLES = {
         database.wait_registered(1),
     ),
     "'extra' is in its table mqlite_queues": lambda database: database.queue("extra"),
+    "'runtime-schedule:extra' is in its table": lambda database: database.rows(
+        "INSERT INTO mqlite_meta VALUES ('runtime-schedule:extra', '', 0)"
+    ),
     "migrate --database worker": lambda database: database.rows("DROP TABLE mqlite_meta"),
     "mqlite_messages_head is missing": lambda database: database.rows(
         "DROP INDEX mqlite_messages_head"

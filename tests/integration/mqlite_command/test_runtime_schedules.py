@@ -1,0 +1,47 @@
+"""`mqlite schedules`, `mqlite why` and `runreaper --once` with schedules created at run time."""
+
+from io import StringIO
+
+import pytest
+from django.core.management import CommandError, call_command
+
+from tests.support.schedulable import fill, overwrite, ticks
+
+from .calls import answer, mqlite
+
+
+@pytest.fixture(autouse=True)
+def _project(queue, clock, monkeypatch):
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
+
+
+def test_list_is_paged_and_searched():
+    fill(101)
+    notes = StringIO()
+
+    mqlite("schedules", stdout=notes, stderr=notes)
+    page = answer("schedules", "--search", "s1001", "--after", "s10016", "--limit", 2)
+
+    assert "For the next page, add --after s10099" in notes.getvalue()
+    assert [row["schedule"] for row in page["schedules"]] == ["s10017", "s10018"]
+    assert (page["next"], answer("schedules", "--after", "s10099")["next"]) == ("s10018", None)
+
+
+def test_schedule_is_explained_and_deleted():
+    fill(1)
+    overwrite("runtime-schedule:damaged", "")
+
+    assert "runs next at" in mqlite("why", "s10000")
+    assert "row is damaged" in mqlite("schedules", "damaged")
+    assert mqlite("schedules", "damaged", "delete") == "Schedule damaged deleted.\n"
+    with pytest.raises(CommandError, match="There is no schedule 'damaged'"):
+        mqlite("schedules", "damaged", "delete")
+
+
+def test_runreaper_once_dispatches_every_batch(clock):
+    fill(25)
+    clock.advance(3_600)
+
+    call_command("runreaper", "--once", "--skip-checks", stdout=StringIO())
+
+    assert len(set(ticks())) == 25
