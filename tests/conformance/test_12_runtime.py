@@ -304,7 +304,9 @@ BREAKAGES = {
 
 
 @pytest.mark.parametrize("error", BREAKAGES)
-def test_broken_schedule_blocks_nothing_and_is_reported(clock, monkeypatch, caplog, error):
+def test_broken_schedule_blocks_nothing_and_is_reported(
+    clock, monkeypatch, caplog, django_capture_on_commit_callbacks, error
+):
     monkeypatch.setattr(runtime_ticks, "BATCH", 1)
     schedules.create_schedule("broken", **CALL)
     schedules.create_schedule("sound", **MINUTELY)
@@ -313,7 +315,8 @@ def test_broken_schedule_blocks_nothing_and_is_reported(clock, monkeypatch, capl
 
     for _ in range(2):
         clock.advance(60)
-        waits = [reaper.poll() for _ in range(3)]
+        with django_capture_on_commit_callbacks(execute=True):
+            waits = [reaper.poll() for _ in range(3)]
 
     assert (ticks(), waits[-1]) == (["sound@01:00", "sound@02:00"], MAX_POLL_INTERVAL)
     assert caplog.text.count("schedule broken:") == 1

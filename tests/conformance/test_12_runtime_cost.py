@@ -3,10 +3,9 @@
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
-from prometheus_client import CollectorRegistry, generate_latest
 
 from django_mqlite import enqueue
-from django_mqlite.http.metrics import Collector
+from django_mqlite.http.metrics import DatabaseCollector
 from django_mqlite.models import Message
 from django_mqlite.verbs import runtime_ticks
 from django_mqlite.verbs.health import health
@@ -41,10 +40,6 @@ def cost_of(act) -> tuple[int, int]:
     return len(captured), execute(connection, ROWS_READ)[0][0] - before
 
 
-def scrape():
-    registry = CollectorRegistry()
-    registry.register(Collector("default"))
-    generate_latest(registry)
 
 
 def test_periodic_work_costs_the_same_with_10_and_10_000_schedules():
@@ -52,7 +47,7 @@ def test_periodic_work_costs_the_same_with_10_and_10_000_schedules():
         # The first poll also runs what later ones run at intervals.
         "reaper": lambda: Reaper("default", Dispatcher.of_project("default")).poll(),
         "health": lambda: health("default"),
-        "metrics": scrape,
+        "metrics": lambda: list(DatabaseCollector("default").collect()),
     }
     fill(10)
     activities["reaper"]()
@@ -88,7 +83,7 @@ def test_burst_claims_between_batches_and_dispatches_them_all(clock, make_queue,
     dispatched_before = []
 
     def handle(message):
-        dispatched_before.append(message.locked_at and Message.objects.filter(queue="jobs").count())
+        dispatched_before.append(Message.objects.filter(queue="jobs").count())
 
     run_handler(handle, queues=("other",))
 
