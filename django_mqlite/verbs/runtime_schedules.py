@@ -11,6 +11,7 @@ from django.conf import settings
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import get_settings
+from ..formatting import printable
 from ..handlers import get_known_tasks
 from ..handlers.known_tasks import KnownTask
 from ..message import LAST_VISIBLE_AT, encode_json, new_message
@@ -18,11 +19,15 @@ from ..schedules import Schedule, ScheduleOptions, read_schedule
 from ..schedules.cron import Cron
 from ..store import for_connection
 from ..types import ScheduleRecord
+from ..utils.json_walk import walk
 from ..utils.validation import check_options, suggestion_sentence
 from .schedule_records import record_of
 
 MAX_OPTIONS_BYTES = 65_536
 """The largest size of the options as JSON, because each tick rewrites them."""
+
+MAX_DEPTH = 100
+"""The deepest nesting of the options, so that every process can read and write them."""
 
 DAMAGED = "its stored row is damaged, so delete the schedule and create it again"
 
@@ -84,7 +89,7 @@ def store_entry(
     if record.paused:
         store.schedules.mark_paused(name, now=now)
     elif record.error:
-        store.schedules.mark_failing(name, record.error, now=now)
+        store.schedules.mark_failing(name, printable(record.error), now=now)
 
 
 def merged(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
@@ -106,6 +111,8 @@ def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, d
             f"{_where(name)} has options of {size:,} bytes, over the limit of "
             f"{MAX_OPTIONS_BYTES:,}. Store the content elsewhere and pass a reference."
         )
+    if any(len(path) > MAX_DEPTH for path, _item in walk(stored)):
+        raise ValueError(f"{_where(name)} has options that are nested over {MAX_DEPTH} levels deep")
     if schedule.task is None:
         limit = get_settings().max_body_bytes
         new_message(schedule.target, schedule.data, max_body_bytes=limit, **schedule.options)

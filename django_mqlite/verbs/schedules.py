@@ -62,8 +62,8 @@ class ScheduleVerbs(Verbs[M]):
         """Store a schedule, in the caller's transaction if there is one, and return its status.
 
         `options` are those of MQLITE['SCHEDULES']. `task` is a task of a task module, or its path.
-        The options are stored as JSON of at most 64 KiB, with the time zone of `cron`. The schedule
-        starts with its next tick; running workers need no restart.
+        The options are stored as JSON of at most 64 KiB and 100 levels, with the time zone of
+        `cron`. The schedule starts with its next tick; running workers need no restart.
 
         Raises ScheduleExists, QueueNotFound, and a TypeError or ValueError that names the invalid
         option or the argument that the task does not accept.

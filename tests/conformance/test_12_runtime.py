@@ -114,6 +114,7 @@ CALL = {"every": 60, "task": REPORT, "args": [1]}
         ({**CALL, "kwargs": {"token": date.min}}, TypeError, "token.*is stored as JSON"),
         ({**CALL, "args": [Decimal(1)]}, TypeError, "args.*is stored as JSON"),
         ({**CALL, "args": ["x" * 70_000]}, ValueError, "over the limit of 65,536"),
+        ({**CALL, "args": json.loads("[" * 101 + "]" * 101)}, ValueError, "over 100 levels"),
         ({**CALL, "task": REPORT[:-1]}, ValueError, f"no task .* Did you mean '{REPORT}'"),
         ({**CALL, "task": "os.system"}, ValueError, "There is no task 'os.system'"),
         ({**CALL, "task": report.func}, ValueError, "must be the path of a task"),
@@ -332,7 +333,7 @@ def test_failed_tick_is_rolled_back_and_tried_again(clock, monkeypatch):
 
     def fail_afterwards(*args):
         enqueue(*args)
-        raise OperationalError("no such table: shop_order")
+        raise OperationalError("no such table: \0\ud800")
 
     clock.advance(3_600)
     with monkeypatch.context() as patched:

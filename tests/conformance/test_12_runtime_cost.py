@@ -37,7 +37,7 @@ def cost_of(act) -> tuple[int, int]:
         return len(captured), steps_of(act)
     ((before,),) = execute(connection, ROWS_READ)
     act()
-    return len(captured), execute(connection, ROWS_READ)[0][0] - before
+    return len(captured), int(execute(connection, ROWS_READ)[0][0] - before)
 
 
 

@@ -8,7 +8,7 @@ from django.apps import apps
 from django.core.management import CommandError, call_command
 
 from django_mqlite.management.cli import SUBCOMMANDS
-from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Subscription
+from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
 from django_mqlite.store import move as store
 from django_mqlite.types import Completion
 from django_mqlite.verbs.database_file import NotPossible
@@ -74,6 +74,7 @@ def test_every_row_arrives_and_the_source_is_unchanged():
     (held,) = old.claim("Stock", attempt_id="attempt")
     held.set_progress(0.5)
     secret = AccessKey.objects.db_manager(OLD).create_key("moved", send=["*"]).secret
+    Schedule.objects.db_manager(OLD).create_schedule("created", every=60, queue="jobs")
     before = contents(OLD)
 
     assert "mqlite_messages: 5" in move()
@@ -84,6 +85,7 @@ def test_every_row_arrives_and_the_source_is_unchanged():
     assert new.claim("Stock", attempt_id="attempt")[0].lease == held.lease
     assert new.settle_leases([completed.lease, held.lease], Completion()) == [True, True]
     assert AccessKey.objects.db_manager(ALIAS).authenticate(secret).name == "moved"
+    assert Schedule.objects.db_manager(ALIAS).status("created").definition == "every 60 s"
 
 
 def test_group_keeps_a_head_that_is_not_its_first_message():
