@@ -22,7 +22,7 @@ class RuntimeSimulation(Simulation):
         schedules = Schedule.objects.db_manager(ALIAS)
         schedules.change_schedule(self.chance.choice(NAMES), data=self.chance.random())
         due_until = f"runtime-due:{self.clock.now_ms() + 1:015d}"
-        sql = f"SELECT 1 FROM mqlite_meta WHERE key > 'runtime-due:' AND key < '{due_until}'"  # noqa: S608
+        sql = f"SELECT 1 FROM mqlite_meta WHERE key > 'runtime-due:' AND key < '{due_until}'"
         return not self.database.rows(sql)
 
 

@@ -243,10 +243,10 @@ def test_documented_example_runs_in_drain(clock):
     create, _, others = example.partition("Schedule.objects.change_schedule")
     names = {"report_for": report, "customer": customer}
 
-    exec(create, names)  # noqa: S102
+    exec(create, names)
     clock.advance(timedelta(days=7))
     (message,) = drain("jobs", schedules=True)
-    exec(f"Schedule.objects.change_schedule{others}", names)  # noqa: S102
+    exec(f"Schedule.objects.change_schedule{others}", names)
 
     assert (message.state, task_facts(message).args) == ("completed", [7])
     assert runtime_keys() == []

@@ -40,8 +40,6 @@ def cost_of(act) -> tuple[int, int]:
     return len(captured), int(execute(connection, ROWS_READ)[0][0] - before)
 
 
-
-
 def test_periodic_work_costs_the_same_with_10_and_10_000_schedules():
     activities = {
         # The first poll also runs what later ones run at intervals.
