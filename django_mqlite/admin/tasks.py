@@ -20,6 +20,7 @@ from .model_admin import BaseAdmin
 from .overview.situation import Fact
 from .permissions import RestrictedAdmin
 from .task_figures import charts_of, figures_of, jump_facts, unnamed_jump_facts
+from .task_form import run_view
 from .task_runs import error_classes, runs_of
 
 KEY_PREFIX = "task:"
@@ -38,6 +39,7 @@ class TaskAdmin(BaseAdmin):
         views: dict[str, tuple[str, Callable[..., HttpResponse]]] = {
             "changelist": ("", self.changelist_view),
             "change": ("<path:object_id>/change/", self.change_view),
+            "run": ("<path:object_id>/run/", self.run_view),
         }
         return [
             path(route, self.admin_site.admin_view(view), name=f"django_mqlite_task_{name}")
@@ -56,18 +58,14 @@ class TaskAdmin(BaseAdmin):
         """Return the URL of a task's page, or of another view of the task."""
         return self.url(name, quote(path))
 
-    def runnable_task(self, request: HttpRequest, path: str) -> KnownTask | None:
-        """Return the task if this process knows it, and the user may view and run it."""
-        known, queues = defined_tasks(), self.queue_names(request)
-        self._task_or_404(request, path, known, queues)
-        return known[path] if self._may_run(request, known.get(path), queues) else None
-
-    def _may_run(
+    def _run_url(
         self, request: HttpRequest, task: KnownTask | None, queues: Collection[str]
-    ) -> bool:
+    ) -> str:
+        """Return the URL of a task's form, or "" if the user may not run it from this process."""
         if task is None or task.queue not in queues:
-            return False
-        return self.has_run_permission(request, self.row(task.path))
+            return ""
+        may_run = self.has_run_permission(request, self.row(task.path))
+        return self.task_url(task.path, "run") if may_run else ""
 
     def _visible_tasks(
         self,
@@ -125,12 +123,19 @@ class TaskAdmin(BaseAdmin):
                 **figures_of(task, window, now=now),
                 "url": self.task_url(task.name) + query,
                 "error_class": errors.get(task.name),
+                "run_url": self._run_url(request, known.get(task.name), queues),
             }
             for task in shown
         ]
-        context: dict[str, Any] = {"rows": rows, "has_tasks": bool(tasks), "word": printable(word)}
-        context |= {"is_hour": window == HOUR, "more": len(matches) - len(shown)}
-        context |= extra_context or {}
+        context: dict[str, Any] = {
+            "rows": rows,
+            "more": len(matches) - len(shown),
+            "has_tasks": bool(tasks),
+            "can_run": any(row["run_url"] for row in rows),
+            "word": printable(word),
+            "is_hour": window == HOUR,
+            **(extra_context or {}),
+        }
         return self.render(request, "tasks", title=_("Tasks"), is_list=True, **context)
 
     def change_view(
@@ -150,12 +155,25 @@ class TaskAdmin(BaseAdmin):
             "original": self.row(printable(name)),  # django-unfold shows this instead of the title
             "charts": charts_of(task, window, now=now),
             **runs_of(request, self._viewable_admin(request, Message), task),
+            "run_url": self._run_url(request, known.get(name), queues),
             "messages_url": self._list_url(request, Message, name),
             "dead_letters_url": self._list_url(request, DeadLetter, name),
             "is_hour": window == HOUR,
             **(extra_context or {}),
         }
         return self.render(request, "task", title=printable(name), **context)
+
+    def run_view(self, request: HttpRequest, object_id: str) -> HttpResponse:
+        """Show the form that enqueues a task. Its name is looked up, never imported."""
+        if not self.has_run_permission(request):
+            raise PermissionDenied
+        known, queues, name = defined_tasks(), self.queue_names(request), unquote(object_id)
+        self._task_or_404(request, name, known, queues)
+        if name not in known:
+            raise Http404("The task modules of this process do not define this task.")
+        if not self._run_url(request, known[name], queues):
+            raise PermissionDenied
+        return run_view(self, request, known[name])
 
     def _task_or_404(
         self,

@@ -448,7 +448,7 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             make_queue(f"queue-{turn}-{number}", ordering_mode="strict_fifo")
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
-    assert counts[0] == counts[1] <= 11 + (connection.vendor == "postgresql")  # old transactions
+    assert counts[0] == counts[1] <= 12 + (connection.vendor == "postgresql")  # old transactions
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):

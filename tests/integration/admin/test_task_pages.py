@@ -2,6 +2,7 @@
 
 import re
 from contextlib import contextmanager
+from datetime import date
 from html import unescape
 
 import pytest
@@ -173,6 +174,55 @@ def test_long_list_is_cut_until_all_are_requested(reader, monkeypatch):
 def test_defined_task_is_listed_before_its_first_run(reader, defined):
     assert f"{ECHO} default 0 not run yet – – – – – –" in rows(reader.get(TASKS))
     assert rows(reader.get(page_of(ECHO)))[0].startswith("No runs to show.")
+
+
+def test_run_is_offered_for_defined_tasks_with_the_permission(reader, make_staff, defined):
+    record("shop.mail", [(0, 20, False)])
+    runner, form = make_staff("view_task", "run_task"), f"{TASKS}{ECHO}/run/"
+
+    for url in (TASKS, page_of(ECHO)):
+        assert f'href="{form}"' in text_of(runner.get(url))
+        assert "/run/" not in text_of(reader.get(url))
+    assert "shop.mail/run/" not in text_of(runner.get(TASKS))
+    assert runner.post(f"{TASKS}shop.mail/run/").status_code == 404
+    assert runner.post(f"{TASKS}os.system/run/").status_code == 404
+    for client in (reader, make_staff("run_task")):
+        assert client.post(form, {"argument-value": "1"}).status_code == 403
+    assert not Message.objects.exists()
+    assert runner.post(form, {"argument-value": "1"}).url == page_of(ECHO)
+    assert Message.objects.get().subject == ECHO
+
+
+@pytest.mark.parametrize(
+    ("model", "method", "replacement", "status"),
+    [
+        (Queue, "get_queryset", lambda self, request: Queue.objects.filter(name="jobs"), 403),
+        (Task, "has_run_permission", lambda self, request, obj=None: str(obj) != ECHO, 403),
+        (Task, "has_view_permission", lambda self, request, obj=None: str(obj) != ECHO, 404),
+    ],
+)
+def test_restricted_task_is_not_run(
+    make_staff, defined, restrict, model, method, replacement, status
+):
+    record(ECHO, [(0, 20, False)])
+    runner, form = make_staff("view_task", "run_task"), f"{TASKS}{ECHO}/run/"
+
+    restrict(model, **{method: replacement})
+
+    assert form not in text_of(runner.get(TASKS))
+    assert runner.post(form, {"argument-value": "1"}).status_code == status
+    assert not Message.objects.exists()
+
+
+def test_typed_arguments_are_shown_as_plain_values(reader, defined, settings, clock):
+    settings.TASKS = {
+        "default": {**settings.TASKS["default"], "OPTIONS": {"TYPED_ARGUMENTS": True}}
+    }
+    calls.echo.enqueue(date(2030, 1, 2))
+    with worker() as entry:
+        deliver(entry, clock, queue="default")
+
+    assert rows(reader.get(page_of(ECHO)))[0].endswith(' "2030-01-02"')
 
 
 def test_removed_task_is_listed_for_thirty_days(reader, clock):
