@@ -51,6 +51,9 @@ class MessageManager(
       and for a queue: discard_many(), discard_queue(), activate_many(), activate_queue()
     - Delete: empty_queue(), prune_completed()
     - Inspect: peek(), browse(), find(), explain()
+
+    The `id` of a message is its sequence number (an int) or its message id (a str), such as the id
+    of a task's result. A message id raises ValueError if several messages could be meant.
     """
 
 
@@ -58,9 +61,9 @@ class DeadLetterManager(DeadLetterVerbs[MessageT]):
     """Inspect, redrive and purge dead letters: `DeadLetter.objects`.
 
     - Inspect: peek(), count_by_error()
-    - Redrive: redrive() by id, redrive_queue() by queue, age, reason and error class,
+    - Redrive: redrive() by id, redrive_queue() by queue, age, reason, error class and task,
       redrive_with() another body
-    - Delete: purge() by id, purge_queue() by queue, age, reason and error class
+    - Delete: purge() by id, purge_queue() by queue, age, reason, error class and task
     """
 
     def get_queryset(self) -> models.QuerySet[MessageT]:

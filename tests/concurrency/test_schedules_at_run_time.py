@@ -27,7 +27,7 @@ class RuntimeSimulation(Simulation):
 
 
 @pytest.mark.django_db
-@pytest.mark.rule("12.2")
+@pytest.mark.rule("12.12")
 def test_each_tick_is_enqueued_once_beside_kills_and_changes(database):
     simulation = RuntimeSimulation(database, {}, START, processes=3)
     with simulation.stack, use_clock(simulation.clock):

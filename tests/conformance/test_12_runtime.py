@@ -29,6 +29,8 @@ from tests.support.schedulable import (
     ticks,
 )
 
+pytestmark = pytest.mark.rule("12.12")
+
 schedules = Schedule.objects
 MINUTELY = {"every": 60, "queue": "jobs"}
 

@@ -17,6 +17,8 @@ from tests.support.steps import run_handler
 
 from .test_2_cost import steps_of
 
+pytestmark = pytest.mark.rule("12.13")
+
 ROWS_READ = """
     SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
      WHERE relname LIKE 'mqlite_meta%'

@@ -11,6 +11,7 @@ from tests.support.schedulable import dispatch, overwrite, runtime_keys, ticks
 from tests.support.sessions import Caller
 
 pytestmark = [
+    pytest.mark.rule("12.12"),
     pytest.mark.django_db(transaction=True),
     pytest.mark.postgresql_only("SQLite has one lock for all writers"),
 ]

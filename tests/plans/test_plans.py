@@ -107,6 +107,13 @@ EXPECTED = {
         "INDEX mqlite_messages_correlation_id (correlation_id=?)",
     },
     "find.SUBJECT_IDS": {"INDEX mqlite_messages_subject (subject>? AND subject<?)"},
+    "find.TASK_PATHS": {
+        "INDEX mqlite_messages_subject (subject>?)",
+        "INDEX mqlite_messages_subject (subject=?)",
+    },
+    "find.TASK_IDS": {"INDEX mqlite_messages_subject (subject=? AND rowid>? AND rowid<?)"},
+    "find.TASK_IDS_AMONG": {BY_ID},
+    "find.WITH_MESSAGE_IDS": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "explain.MESSAGE_STATUS": {BY_ID},
     "retention.COMPLETED_TO_PRUNE": {KEPT_LONG_ENOUGH},
     "retention.DEAD_LETTER_BOUNDS": {"INDEX mqlite_messages_dead (queue>?)"},
