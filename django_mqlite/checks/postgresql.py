@@ -55,7 +55,8 @@ def check_pools(**_: Any) -> list[CheckMessage]:
             f"{threads} handlers at once: a handler keeps its connection until it ends, so others "
             "wait and may fail with PoolTimeout.",
             hint=f"Set OPTIONS['pool'] to {{'max_size': {threads}}}, or start workers with "
-            f"--threads {size}. In a process that runs no worker, you can silence this check.",
+            f"--threads {size}, which includes the numbers in --queues. In a process that runs no "
+            "worker, you can silence this check.",
             id="mqlite.W023",
         )
         for alias in connections

@@ -352,7 +352,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         claims: list[Claimed] = []
         total = claim.limit
-        left = dict(shares) if shares else {None: total}
+        left: dict[str | None, int] = dict(shares) if shares else {None: total}
         with restoring_states(settlements), write_transaction(self.database) as (connection, now):
             held = settle_or_postpone(connection, settlements, now=now)
             for queue in queues:

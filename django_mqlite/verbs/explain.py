@@ -20,7 +20,8 @@ from ..store.rules import COUNT_AHEAD_TO, RECEIPT_LIFE_MS
 from ..timing import iso
 from ..types import Explanation, State, WorkerRecord
 from ..utils.validation import checked_id
-from .workers import HeldLease, held_leases, is_live, registered_workers
+from .slots import leases_in_slots, slots_for
+from .workers import HeldLease, is_live, registered_workers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +34,7 @@ class ExplainContext:
     has_handler: bool = True
     ahead: int = 0
     held: tuple[HeldLease, ...] = ()
-    """The live leases of the workers that serve the message's queue."""
+    """The live leases in the slots that workers have for the message's queue."""
     limits: QueueLimits = UNLIMITED
     """The limits of the message's queue; counted for active messages only."""
 
@@ -106,12 +107,12 @@ def _read_context(
         ahead=store.explain.count_ahead(message),
         limits=limits.get(message.queue, UNLIMITED),
     )
-    serving = [worker.worker for worker in context.serving(message.queue)]
+    serving = context.serving(message.queue)
     if not serving:
         return replace(context, has_handler=_has_handler(message.queue))
     return replace(
         context,
-        held=tuple(held_leases(connection.alias, serving)),
+        held=tuple(leases_in_slots(connection.alias, message.queue, serving)),
     )
 
 
@@ -251,7 +252,7 @@ def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
 
 def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     serving = context.serving(message.queue)
-    slots = sum(worker.slots for worker in serving)
+    slots = slots_for(message.queue, serving)
     if 0 < slots <= len(context.held):
         return _waiting_for_slot(message, context, slots)
     text = ngettext(

@@ -19,10 +19,11 @@ from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, Queu
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_name, checked_text
 from .delivery_stats import delivery_times, periods
+from .slots import BusySlots, slots_for
 from .support.base import M, Verbs, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
-from .workers import busy_slots, counted_deliveries, live_workers
+from .workers import counted_deliveries, live_workers
 
 if TYPE_CHECKING:
     from ..models import Queue
@@ -231,7 +232,7 @@ class QueueVerbs(Verbs[M]):
         now = timing.now_ms()
         tallies = counted_deliveries(self.database)
         workers = live_workers(self.database) if workers is None else workers
-        held = busy_slots(self.database, [worker.worker for worker in workers])
+        busy = BusySlots(self.database, workers)
         all_stats = self.stats() if queue is None else [self.stats_of(checked_text(queue, "queue"))]
         heads = self._blocking_heads(all_stats)
         overviews = []
@@ -241,8 +242,8 @@ class QueueVerbs(Verbs[M]):
                 QueueOverview(
                     stats=stats,
                     workers=len(serving),
-                    slots=sum(worker.slots for worker in serving),
-                    busy=sum(held.get(worker.worker, 0) for worker in serving),
+                    slots=slots_for(stats.queue, serving),
+                    busy=busy.of(stats.queue, serving),
                     head=heads.get(stats.oldest_blocked or 0),
                     minutes=periods(tallies, "minutes", stats.queue, now=now),
                     half_hours=periods(tallies, "half_hours", stats.queue, now=now),

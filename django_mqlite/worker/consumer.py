@@ -9,6 +9,7 @@ from ..doorbell.wakeup import Wakeup
 from ..exceptions import QueueNotFound
 from ..models import Message
 from ..utils.foreign_code import get_logger
+from ..verbs.claim import Shares
 from .database_errors import DatabaseErrors
 from .delivery_result import DeliveryResult
 from .isolation import Isolation, give_back
@@ -17,6 +18,7 @@ from .options import WorkerOptions
 from .pending_settles import PendingSettles
 from .pool import Pool
 from .queue_choice import QueueChoice
+from .queue_threads import free_threads
 from .reaper import MAX_POLL_INTERVAL, Reaper
 from .registry import WorkerEntry
 from .shutdown import Shutdown
@@ -65,6 +67,8 @@ class Consumer:
         self._idle = False
         self._gather_seconds = 0.0
         self._drain_at = 0.0
+        self._skipped: set[str] = set()
+        """The queues that the last query left out, because their threads were busy."""
 
     def run(self) -> None:
         """Work until shutdown is requested, then wait for running handlers.
@@ -129,9 +133,24 @@ class Consumer:
             return 0
         return self._pool.free if quota is None else min(self._pool.free, quota)
 
+    @property
+    def _shares(self) -> Shares | None:
+        """The free threads by queue, or None if all queues share all threads."""
+        if not self._options.queue_threads:
+            return None
+        return free_threads(self._options, self._pool.running)
+
+    def _full_queues(self) -> set[str]:
+        """Return the queues that have no free thread because of the numbers in --queues."""
+        if (free := self._shares) is None:
+            return set()
+        return {queue for queue in self._options.queues if free.get(queue, free[None]) == 0}
+
     def poll(self, *, claim: bool = True) -> float:
         """Settle, claim and reap once; return the seconds to wait. Only reads while idle."""
         self._settles.collect()
+        if self._skipped and not self._skipped <= self._full_queues():
+            self._queues.may_have_work = True
         try:
             queues = self._next_queues(claim=claim)
             if not (queues and self._sweeps.may_wait):
@@ -170,7 +189,10 @@ class Consumer:
         return self._claimable_queues() if claim else []
 
     def _claimable_queues(self) -> list[str]:
-        return self._queues.claimable() if self._queues.is_due and self._free else []
+        if not (self._queues.is_due and self._free):
+            return []
+        self._skipped = self._full_queues()
+        return self._queues.claimable(self._skipped)
 
     def _sweep_and_register(self) -> None:
         """Run the due sweeps and refresh the worker's entry.
@@ -188,7 +210,9 @@ class Consumer:
         at_least_ms = 0 if self._renewer is None else self._renewer.minimum_lease_ms
         started = time.monotonic()
         has_settles = bool(self._settles.ready)
-        messages = self._settles.write(queues, limit=limit, at_least_ms=at_least_ms)
+        messages = self._settles.write(
+            queues, limit=limit, at_least_ms=at_least_ms, shares=self._shares
+        )
         self._queues.record_claim(is_empty=not (messages or has_settles))
         if suspects := self._isolation.set_aside(messages, is_busy=self._pool.is_busy):
             self._settles.ready += map(give_back, suspects)
@@ -198,7 +222,7 @@ class Consumer:
         if at_least_ms and self._renewer is not None:
             self._renewer.log_stall(messages, at_least_ms)
         self._start(messages)
-        if messages and self._pool.free == 0:
+        if messages and (self._pool.free == 0 or self._full_queues().issuperset(queues)):
             self._gather_seconds = min(time.monotonic() - started, MAX_GATHER)
             self._queues.record_full_claim(messages[-1].queue)
 

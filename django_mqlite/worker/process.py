@@ -11,6 +11,7 @@ from functools import partial
 from django.db import Error
 
 from ..doorbell.wakeup import Wakeup
+from ..formatting.workers import queue_labels
 from ..handlers import Handler
 from ..models import Message, Queue
 from ..transactions import service_connection
@@ -85,7 +86,8 @@ def run_worker_process(
             service_connection(options.using),
             tracked_cursors(),
         ):
-            logger.info("worker %s serves %s", options.name, ", ".join(options.queues))
+            queues = queue_labels(options.queues, options.queue_threads)
+            logger.info("worker %s serves %s", options.name, ", ".join(queues))
             consumer.on_claimed = show_claimed
             consumer.run()
     except Error as caught:

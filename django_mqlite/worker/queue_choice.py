@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from .. import timing
 from ..models import Message
@@ -55,8 +55,8 @@ class QueueChoice:
         self.may_have_work = True
         return True
 
-    def claimable(self) -> list[str]:
-        """Return the served queues with claimable messages, in order.
+    def claimable(self, full: Container[str] = ()) -> list[str]:
+        """Return the served queues with claimable messages, in order, except the `full` ones.
 
         A queue that has reached a limit is not among them. It is checked again after a commit, such
         as a settle by another worker, or once the limit has a token or a lease has expired.
@@ -66,7 +66,7 @@ class QueueChoice:
         waits = {
             queue: limits[queue].opens_at - timing.now_ms()
             for queue in self._queues_in_order()
-            if queue in limits
+            if queue in limits and queue not in full
         }
         queues = [queue for queue, wait in waits.items() if wait <= 0]
         self.may_have_work = bool(queues)
@@ -94,7 +94,7 @@ class QueueChoice:
     def record_full_claim(self, last_queue: str) -> None:
         """Record a claim that filled every thread, and the queue of its last message."""
         first, *others = self._options.queues
-        takes_turns = self._options.round_robin and others
+        takes_turns = others and (self._options.round_robin or self._options.queue_threads)
         self._has_backlog = last_queue == first and not takes_turns
 
     def take_backlog(self) -> bool:

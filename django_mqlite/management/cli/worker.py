@@ -3,21 +3,22 @@
 import os
 import sys
 from argparse import ArgumentParser, ArgumentTypeError
-from collections.abc import Callable
-from contextlib import ExitStack
-from functools import partial
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, suppress
+from functools import cache, partial
 
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 
 from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import checking_threads
-from django_mqlite.handlers import get_handlers
+from django_mqlite.handlers import Handler, get_handlers
 from django_mqlite.handlers.discovery import log_broken_modules
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.routers import queue_alias
-from django_mqlite.worker.options import MAX_PROCESSES, MAX_THREADS, WorkerOptions
+from django_mqlite.worker.options import DEFAULT_THREADS, MAX_PROCESSES, MAX_THREADS, WorkerOptions
+from django_mqlite.worker.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.startup import check_writable, served_queues
 from django_mqlite.worker.subprocesses import fork_below_init
@@ -37,11 +38,12 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "--queues",
-        type=queue_names,
+        type=_entries,
         action="extend",
         default=[],
-        metavar="A,B",
-        help="queues in strict order, * for all others (default: all with a handler, rotating)",
+        metavar="A,B:N",
+        help="queues in strict order, * for all others (default: all with a handler, rotating); "
+        "B:N gives B, or each queue that matches it, N threads of its own in each process",
     )
     add(
         "--exclude",
@@ -54,9 +56,9 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
     add(
         "--threads",
         type=partial(count, maximum=MAX_THREADS),
-        default=8,
         metavar="N",
-        help=f"concurrent handlers per process, up to {MAX_THREADS:,} (8)",
+        help=f"concurrent handlers per process, up to {MAX_THREADS:,}, including the numbers in "
+        f"--queues ({DEFAULT_THREADS}, or their sum if every queue has one)",
     )
     add(
         "--processes",
@@ -103,7 +105,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
     from django_mqlite.worker import launch  # noqa: PLC0415 - other commands do not need it
 
     configure_default_logging()
-    _check_numbers(options)
+    check_worker_options(options)
     if os.getpid() == 1:
         connections.close_all()  # a connection must not be used on both sides of a fork
         fork_below_init()
@@ -114,19 +116,15 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         log_broken_modules()
         using = options["database"] or queue_alias()
         check_writable(using)
+        # The checks explain a missing queue better, so they run first if they can.
+        resolve = cache(partial(_worker_options, using, handlers, options))
         if not options["skip_checks"]:
-            with checking(using), checking_threads(options["threads"]):
+            has_numbers = any(_given_queues(options["queues"]).values())
+            threads = resolve().threads if has_numbers else options["threads"] or DEFAULT_THREADS
+            with checking(using), checking_threads(threads):
                 check(databases=[using])
         all_schedules()  # raises what is wrong with a schedule before a process is started
-        # call_command() passes options without parsing them.
-        included, excluded = map(queue_names, (options["queues"], options["exclude"]))
-        queues = served_queues(using, handlers, included, excluded)
-        worker = WorkerOptions(
-            using=using,
-            queues=queues,
-            round_robin=not included,
-            **{name: options[name] for name in OPTIONS},
-        )
+        worker = resolve()
         if not options["ignore_other_machines"]:
             launch.wait_for_other_machine(using, shutdown)
         serve_metrics(using, options)
@@ -138,16 +136,61 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         sys.exit(code)
 
 
-def _check_numbers(options: Options) -> None:
-    """Check what the parser checks, because call_command() passes options without parsing them."""
+def _worker_options(using: str, handlers: Mapping[str, Handler], options: Options) -> WorkerOptions:
+    given = _given_queues(options["queues"])
+    # call_command() passes options without parsing them.
+    queues = served_queues(using, handlers, list(given), queue_names(options["exclude"]))
+    own = threads_by_queue(queues, given)
+    return WorkerOptions(
+        using=using,
+        queues=queues,
+        round_robin=not given,
+        threads=total_threads(queues, own, options["threads"]),
+        queue_threads=own,
+        **{name: options[name] for name in OPTIONS},
+    )
+
+
+def _given_queues(value: str | Iterable[str]) -> dict[str, int | None]:
+    """Return the names and patterns of --queues in order, each with its number of threads."""
+    given: dict[str, int | None] = {}
+    with as_command_error(ArgumentTypeError):
+        entries = _entries(value)
+    for name, threads in map(_name_and_threads, entries):
+        if name in given and (threads or given[name]):
+            raise CommandError(f"--queues has {name!r} twice: name it once, with one number.")
+        given[name] = threads
+    return given
+
+
+def _entries(value: str | Iterable[str]) -> list[str]:
+    """Return the entries as queue_names() does, but including repeated ones."""
+    items = value.split(",") if isinstance(value, str) and queue_names(value) else value
+    return [item.strip() for item in items if item.strip()]
+
+
+def _name_and_threads(entry: str) -> tuple[str, int | None]:
+    name, colon, number = map(str.strip, entry.partition(":"))
+    with suppress(ArgumentTypeError):
+        if name:
+            return name, count(number, maximum=MAX_THREADS) if colon else None
+    raise CommandError(
+        f"Invalid queue {entry!r} in --queues: use NAME, or NAME:THREADS with a whole number from "
+        f"1 to {MAX_THREADS}, such as mail:2."
+    )
+
+
+def check_worker_options(options: Options) -> None:
+    """Check the options together, and singly too, because call_command() does not parse them."""
+    _given_queues(options["queues"])
     for name, maximum in (("threads", MAX_THREADS), ("processes", MAX_PROCESSES)):
-        if not 1 <= options[name] <= maximum:
+        if options[name] is not None and not 1 <= options[name] <= maximum:
             raise CommandError(f"--{name} must be from 1 to {maximum:,}, not {options[name]:,}.")
     if options["reload"] and options["processes"] > 1:
         raise CommandError("--reload runs one process: leave out --processes.")
 
 
-OPTIONS = ("threads", "burst", "max_messages", "max_memory_mb", "shutdown_timeout", "reaper")
+OPTIONS = ("burst", "max_messages", "max_memory_mb", "shutdown_timeout", "reaper")
 """The options that are passed to WorkerOptions unchanged."""
 
 

@@ -3,6 +3,7 @@
 from argparse import ArgumentParser
 
 from django_mqlite import timing
+from django_mqlite.formatting.workers import queue_labels
 from django_mqlite.models import Queue
 from django_mqlite.timing import iso
 from django_mqlite.types import WorkerRecord
@@ -30,7 +31,7 @@ def _worker_row(worker: WorkerRecord, *, now: int) -> list[object]:
         Marked("live", "") if live else Marked("lost", ERROR),
         ago(worker.seen_at),
         f"{worker.in_flight}/{worker.slots}" if worker.queues else None,
-        ", ".join(worker.queues) or "none, reaps only",
+        ", ".join(queue_labels(worker.queues, worker.queue_slots)) or "none, reaps only",
         age(worker.started_at),
     ]
 
@@ -52,6 +53,7 @@ def _workers(options: Options, output: Output) -> None:
                     "pid": worker.pid,
                     "queues": list(worker.queues),
                     "slots": worker.slots,
+                    "queue_slots": worker.queue_slots,
                     "in_flight": worker.in_flight,
                     "reaps": worker.reaps,
                     "started_at": iso(worker.started_at),
