@@ -14,6 +14,7 @@ from ..utils.foreign_code import get_logger
 from .database_errors import advice
 from .options import WorkerOptions
 from .process import ProcessResult, run_worker_process
+from .project_files import project_files, project_roots
 from .registry import other_machine
 from .shutdown import Shutdown
 from .supervisor import Supervisor
@@ -64,13 +65,13 @@ def run_reloading(
     The worker runs on the main thread, because signals arrive there; another thread watches files.
     """
     changed, directory = Shutdown(), Path.cwd()
-    reloader = autoreload.StatReloader()
+    reloader, roots = autoreload.StatReloader(), project_roots()
     reloader.extra_files.update(*(broken.files for broken in broken_modules().values()))
     # Taken before the worker logs that it has started, so that no later edit is missed.
-    mtimes = dict(reloader.snapshot_files())
+    mtimes, project = dict(reloader.snapshot_files()), project_files(roots)
     Thread(
         target=_watch_files,
-        args=(reloader, mtimes, changed, shutdown),
+        args=(reloader, mtimes, lambda: project_files(roots) != project, changed, shutdown),
         name="mqlite-reload",
         daemon=True,
     ).start()
@@ -87,12 +88,14 @@ def run_reloading(
 def _watch_files(
     reloader: autoreload.StatReloader,
     mtimes: dict[Path, float],
+    project_has_changed: Callable[[], bool],
     changed: Shutdown,
     shutdown: Shutdown,
 ) -> None:
     while not shutdown.wait(reloader.SLEEP_TIME):
         current = dict(reloader.snapshot_files())
-        if any(mtimes.get(path, mtime) != mtime for path, mtime in current.items()):
+        is_edited = any(mtimes.get(path, mtime) != mtime for path, mtime in current.items())
+        if is_edited or project_has_changed():
             changed.request()
             shutdown.request()
         mtimes = {**mtimes, **current}

@@ -18,10 +18,10 @@ def test_tutorial_steps_have_the_described_results(subprocesses, tmp_path):
         for step in STEPS:
             walk.follow(step)
 
-        assert set(walk.running) == {"runserver", "runworker"}
-        assert walk.end() == [0, 0]
-        assert "is a dead letter: MaxDeliveryCountExceeded" in walk.log("runworker")
-        assert "stopped after 5 messages" in walk.log("runworker")
+        assert set(walk.running) == {"rundev"}
+        assert walk.end() == [0]
+        assert "is a dead letter: MaxDeliveryCountExceeded" in walk.log("rundev")
+        assert "stopped after 5 messages" in walk.log("rundev")
     finally:
         walk.kill()
 

@@ -179,6 +179,6 @@ def test_tutorial_works_with_the_wheel(wheel, tmp_path, tmp_path_factory):
         for step in blocks_of(ROOT / "docs" / "tutorial.md"):
             walk.follow(step)
 
-        assert walk.end() == [0, 0]
+        assert walk.end() == [0]
     finally:
         walk.kill()

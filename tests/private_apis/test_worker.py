@@ -140,6 +140,16 @@ def test_autoreload_has_snapshot_files_and_get_child_arguments(tmp_path, monkeyp
     assert not inspect.signature(autoreload.get_child_arguments).parameters
 
 
+# management/commands/rundev.py
+
+
+def test_child_arguments_end_with_the_arguments_of_the_command(monkeypatch):
+    monkeypatch.setattr("sys.argv", [__file__, "rundev", "8001"])
+
+    assert autoreload.get_child_arguments()[-2:] == ["rundev", "8001"]
+    assert not inspect.signature(autoreload.ensure_echo_on).parameters
+
+
 # worker/cancellation.py and worker/subprocesses.py
 
 

@@ -14,7 +14,7 @@ import sys
 import urllib.request
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import urlencode, urljoin
@@ -94,10 +94,10 @@ class Walk:
         if call.command.startswith(PREPARED):
             return
         command = call.command.replace("8000", str(self.port))
-        for name, ready in (("runserver", self._serves), ("runworker", self._claims)):
+        for name in ("runserver", "runworker", "rundev"):
             if f"manage.py {name}" in command:
                 self._leave_running(name, command)
-                wait_until(lambda ready=ready: ready(), f"{name} to start")
+                wait_until(partial(self._is_ready, name), f"{name} to start")
                 return
         if command.startswith(LOOKS):
             wait_until(lambda: fits(call.shown, self._run(command)[1]), f"{block.place} to show")
@@ -137,15 +137,10 @@ class Walk:
             environment.pop(name, None)
         return environment
 
-    def _serves(self) -> bool:
-        return self._alive("runserver") and answers(self.port)
-
-    def _claims(self) -> bool:
-        return self._alive("runworker") and " serves " in self.log("runworker")
-
-    def _alive(self, name: str) -> bool:
+    def _is_ready(self, name: str) -> bool:
         assert self.running[name].poll() is None, self.log(name)
-        return True
+        serves = name == "runworker" or answers(self.port)
+        return serves and (name == "runserver" or " serves " in self.log(name))
 
 
 def fits(shown: str, output: str) -> bool:

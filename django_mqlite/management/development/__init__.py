@@ -1,0 +1,1 @@
+"""The processes of `manage.py rundev`: the web server, a worker, and the guard that ends both."""

@@ -1,0 +1,117 @@
+"""Run the web server and a worker as child processes, until a signal or the server ends them."""
+
+import os
+import secrets
+import signal
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from subprocess import PIPE, Popen
+
+from django.db import Error, connections
+
+from django_mqlite.exceptions import MqliteError
+from django_mqlite.models import Queue
+from django_mqlite.schema import check_migrated
+from django_mqlite.worker.project_files import project_files, project_roots
+from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
+
+from . import guard
+
+MARK = "MQLITE_RUNDEV"
+"""The environment variable by which the guard finds the processes."""
+
+POLL_INTERVAL = 0.5
+"""Seconds between two checks of the processes."""
+
+
+class Child:
+    """A process that starts again after an exit, once the cause may have been fixed.
+
+    Both reloaders exit on some errors, such as a syntax error in the settings. `state` returns what
+    the developer can fix; the process starts when that differs from the state at its last start.
+    """
+
+    def __init__(self, start: Callable[[], Popen[bytes]], state: Callable[[], object]) -> None:
+        self.has_restarted = False
+        self.is_stopped = False
+        """True if the process has exited, and nothing has changed since it started."""
+        self._start = start
+        self._state = state
+        self._started_with = state()
+        self.process = start()
+
+    def poll(self) -> bool:
+        """Restart the process if that may help; return True if it has just become stopped."""
+        if self.process.poll() is None:
+            return False
+        was_stopped, state = self.is_stopped, self._state()
+        self.is_stopped = state == self._started_with
+        if not self.is_stopped:
+            self._started_with, self.has_restarted = state, True
+            self.process = self._start()
+        return self.is_stopped and not was_stopped
+
+
+def run_together(
+    server_command: Sequence[str],
+    worker_command: Sequence[str],
+    *,
+    using: str,
+    warn: Callable[[str], None],
+) -> int:
+    """Run both commands until TERM or INT, and return 0; return 1 if the server cannot start.
+
+    The children stay in the terminal's process group and share its input, so that debuggers work.
+    """
+    shutdown = Shutdown()
+    code = partial(project_files, project_roots())
+    with shutdown_on_signals(shutdown), _guarded() as environment:
+        server = Child(lambda: Popen(server_command, env=environment), code)  # noqa: S603 - manage.py
+        start_worker = partial(_start_worker, worker_command, environment)
+        worker = Child(start_worker, lambda: (code(), _queues(using)))
+        while not shutdown.wait(POLL_INTERVAL):
+            if server.poll():
+                if not server.has_restarted:  # no edit caused it: the port may be in use
+                    break
+                warn("The server has stopped. It restarts when you change the code.")
+            if worker.poll():
+                warn("The worker has stopped. It restarts when you change the code or migrate.")
+        for child in (server, worker):
+            child.process.terminate()
+        for child in (server, worker):
+            child.process.wait()
+    return 0 if shutdown.requested or server.process.returncode == 0 else 1
+
+
+def _start_worker(command: Sequence[str], environment: dict[str, str]) -> Popen[bytes]:
+    """Start the worker with INT blocked.
+
+    Otherwise, Ctrl-C and the TERM that follows it could count as two signals, which abort handlers.
+    """
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        return Popen(command, env=environment)  # noqa: S603 - manage.py
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _queues(using: str) -> set[str] | None:
+    """Return the names of the queues, or None if the database is not ready for a worker."""
+    try:
+        check_migrated(connections[using])
+        return set(Queue.objects.using(using).values_list("name", flat=True))
+    except (Error, MqliteError):
+        return None
+    finally:
+        connections.close_all()  # developers replace their database
+
+
+@contextmanager
+def _guarded() -> Iterator[dict[str, str]]:
+    """Return an environment whose processes end with the block, or with this process."""
+    value = secrets.token_hex(8)
+    command = [sys.executable, "-P", guard.__file__, MARK, value, str(os.getsid(0))]
+    with Popen(command, stdin=PIPE, start_new_session=True):  # noqa: S603 - a script of this package
+        yield {**os.environ, MARK: value}
