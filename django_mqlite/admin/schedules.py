@@ -131,6 +131,7 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             "explanation": printable(text),
             "last_state": _became(outcome) if outcome else "",
             "exists": bool(outcome and outcome.facts["state"]),
+            "history_url": self.url("history", quote(row.pk)) if status.options else None,
             "change_url": self.url("change", quote(row.pk)) if may_change else None,
             "delete_url": self.url("delete", quote(row.pk)) if may_delete else None,
         }

@@ -51,7 +51,8 @@ def test_schedule_is_added_changed_and_deleted_with_a_history(editor):
     changed = {**FORM, "args": "[2]", "cron": "", "every": "5m", "timezone": "UTC"}
 
     page = text_of(editor.post(ADD, {**FORM, "timezone": "UTC"}, follow=True))
-    assert all(text in page for text in ("new added.", url("change", key), url("delete", key)))
+    assert "new added." in page
+    assert all(url(view, key) in page for view in ("change", "delete", "history"))
     assert 'value="@daily"' in text_of(editor.get(url("change", key)))
     assert "new changed." in text_of(editor.post(url("change", key), changed, follow=True))
     assert (options("new")["args"], options("new")["every"]) == ([2], "5m")
@@ -139,9 +140,9 @@ def test_arguments_are_shown_like_bodies(make_staff, settings, permissions, mask
 def test_change_keeps_the_arguments_that_the_user_cannot_see(make_staff):
     before = options()
 
-    make_staff(*EDIT).post(url("change"), {**FORM, "cron": "", "every": "30"})
+    make_staff(*EDIT).post(url("change"), {**FORM, "cron": "", "every": "30.0"})
 
-    assert options() == {**before, "every": "30", "catch_up": "latest", "overlap": "allow"}
+    assert options() == {**before, "every": "30.0", "catch_up": "latest", "overlap": "allow"}
 
 
 def test_add_page_without_schedulable_tasks_names_the_option(editor, settings):
