@@ -19,10 +19,11 @@ from ..store.statement import NotUtf8
 from ..timing import Duration
 from ..transactions import in_callers_transaction, write_transaction
 from ..types import Rejection
-from ..utils.validation import checked_ids, checked_integer, checked_text, optional_text
+from ..utils.validation import checked_integer, checked_text, optional_text
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
 from .support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
 from .support.decorator import async_twin, verb
+from .support.message_ids import sequence_numbers
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -242,7 +243,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     def claim_deferred(
         self,
         queue: str,
-        ids: Iterable[int],
+        ids: Iterable[int | str],
         *,
         lock_duration: Duration | None = None,
         worker: str | None = None,
@@ -252,9 +253,11 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         Each claim counts a delivery. Raises QueueNotFound, and TransactionRefused inside the
         caller's `atomic()`.
         """
+        queue = checked_text(queue, "queue")
         return self._claim_deferred(
-            checked_text(queue, "queue"),
-            checked_ids(ids),  # a retry would find an iterator empty
+            queue,
+            # Here, because a retry would find an iterator empty.
+            sequence_numbers(self.connection, ids, ["deferred"], queue),
             Claim(worker=optional_text(worker, "worker"), lock_ms=lock_ms(lock_duration)),
         )
 
