@@ -44,7 +44,7 @@ from .message_columns import MessageColumns
 from .message_content import content_of, has_masks
 from .message_forms import enqueue, may_enqueue, redrive_edited
 from .message_page import sequence_number
-from .search_by_task import searched_tasks_of, task_choices
+from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
 
 LAST_CHARACTER = "\U0010ffff"
@@ -134,11 +134,10 @@ class BaseMessageAdmin(MessageColumns):
             choices = task_choices(self, request, changelist)
             if len(choices) == 1 and request.GET.get("task"):
                 return redirect(request.path + choices[0].query)
-            searched = searched_tasks_of(request)
             response.context_data |= {
                 "task_choices": choices,
-                "may_omit_tasks": searched.may_omit_tasks,
-                "searches_several_tasks": len(searched.paths) > 1,
+                "may_omit_tasks": searched_tasks_of(request).may_omit_tasks,
+                "needs_task_filter": needs_task_filter(request),
             }
         is_search_alone = [name for name, value in request.GET.items() if value] == [SEARCH_VAR]
         if is_search_alone and changelist is not None and not changelist.result_list:
@@ -248,18 +247,14 @@ class BaseMessageAdmin(MessageColumns):
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[Message], search_term: str
     ) -> tuple[QuerySet[Message], bool]:
-        """Apply the search of find(), for actions on all matching messages.
-
-        They get no rows for a name that several tasks have, because the page may show only one.
-        """
+        """Apply the search of find(), for actions on all matching messages."""
         term = search_term.strip()
         if not term:
             return queryset, False
-        paths = searched_tasks_of(request).paths
-        if len(paths) > 1 and selects_all(request):
+        if selects_all(request) and needs_task_filter(request):
             return queryset.none(), False
         matches = Q(message_id=term) | Q(correlation_id=term)
-        matches |= Q(subject__in=paths, content_type=TASK)
+        matches |= Q(subject__in=searched_tasks_of(request).paths, content_type=TASK)
         matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)
         digits = term.removeprefix("#")
         if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):

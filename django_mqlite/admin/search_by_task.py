@@ -21,29 +21,34 @@ class TaskChoice(NamedTuple):
 
 
 def searched_tasks_of(request: HttpRequest) -> NamedTasks:
-    """Return the tasks that the request's search finds; with a filter by task, that one at most."""
+    """Return the tasks that the request's search finds."""
     if not hasattr(request, "mqlite_tasks"):
         text = request.GET.get(SEARCH_VAR, "").strip()
-        named = searched_tasks(Message.objects.connection, text)
-        if chosen := request.GET.get("task"):
-            named = named._replace(paths=(chosen,) if chosen in named.paths else ())
-        vars(request)["mqlite_tasks"] = named
+        vars(request)["mqlite_tasks"] = searched_tasks(Message.objects.connection, text)
     tasks: NamedTasks = vars(request)["mqlite_tasks"]
     return tasks
+
+
+def needs_task_filter(request: HttpRequest) -> bool:
+    """Return whether an action on all that match could change another task than the searched one.
+
+    A search also finds tasks of other modules and longer paths, perhaps only on a later page.
+    """
+    return bool(searched_tasks_of(request).paths) and not request.GET.get("task")
 
 
 def task_choices(
     model_admin: "BaseMessageAdmin", request: HttpRequest, changelist: ChangeList
 ) -> list[TaskChoice]:
-    """Return the tasks with the short name in the filter, or with a searched name if it is shared.
+    """Return the tasks with the short name in the filter, or else those that the search finds.
 
     Tasks are left out if all their messages are hidden from the user.
     """
     name, removed = request.GET.get("task", "").strip(), {PAGE_VAR: None}
     if name.isidentifier():
         paths = tasks_named(Message.objects.connection, name)
-    elif len(paths := list(searched_tasks_of(request).paths)) > 1:
-        removed[SEARCH_VAR] = None
+    elif needs_task_filter(request):
+        paths, removed[SEARCH_VAR] = list(searched_tasks_of(request).paths), None
     else:
         return []
     return [

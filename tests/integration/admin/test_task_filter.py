@@ -36,7 +36,7 @@ def test_list_finds_a_task_newest_first(viewer, mails, url):
     assert redirect.url == f"{url}?queue=default&task={MAIL}"
 
 
-@pytest.mark.parametrize("query", [f"task={MAIL}", "q=send_mail"])
+@pytest.mark.parametrize("query", [f"task={MAIL}", f"task={MAIL}&q=send_mail"])
 def test_action_on_all_matching_changes_only_the_task(operator, mails, query):
     assert FOR_ALL in text_of(operator.get(f"{MESSAGES}?{query}"))
 
@@ -60,6 +60,17 @@ def test_shared_name_offers_a_choice_and_no_action_on_all(operator, mails, param
         response
     )
     assert FOR_ALL not in text_of(response)
+    assert not DeadLetter.objects.exists()
+
+
+def test_search_for_a_path_leads_to_the_filter_before_an_action_on_all(operator, mails):
+    url = f"{MESSAGES}?q={MAIL}"  # also finds send_mails() and a plain message
+
+    text = text_of(operator.get(url))
+    act_on_all(operator, url, "discard")
+
+    assert f'<a href="?task={MAIL}">' in text
+    assert FOR_ALL not in text
     assert not DeadLetter.objects.exists()
 
 
