@@ -61,6 +61,16 @@ def test_verb_accepts_the_id_of_a_task(name, clock):
     assert verb(result.id)
 
 
+@pytest.mark.django_db(transaction=True)
+def test_deferred_task_is_claimed_by_its_id():
+    result = calls.bare.enqueue()
+    claim().defer()
+
+    claimed = messages.claim_deferred("default", ["unknown", result.id])
+
+    assert [message.message_id for message in claimed] == [result.id]
+
+
 def test_id_made_of_digits_is_not_a_sequence_number():
     other = messages.enqueue("default", 1)
     result = calls.bare.using(message_id=str(other.pk)).enqueue()
