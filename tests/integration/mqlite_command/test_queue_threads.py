@@ -219,6 +219,21 @@ def test_freed_thread_gets_a_message_in_the_transaction_that_settles(start, queu
 
 
 @in_process
+def test_backlog_of_the_first_queue_does_not_delay_the_others(start):
+    enqueue_many("jobs", range(3))
+    enqueue_many("more", range(2))
+    consumer, pool = start(2, {"jobs": 1})
+    first, other = pool.running
+    pool.end(first)
+    consumer.poll()  # the first queue alone fills the pool
+
+    pool.end(other)
+    consumer.poll()
+
+    assert running(pool) == {"jobs": 1, "more": 1}
+
+
+@in_process
 def test_skipped_queue_is_claimed_when_its_thread_is_free(start):
     first, second = enqueue("jobs", None), enqueue("jobs", None)
     consumer, pool = start(4, {"jobs": 1})
