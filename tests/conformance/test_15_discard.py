@@ -299,10 +299,10 @@ def test_messages_enqueued_during_the_call_are_not_discarded(clock, queue):
 @pytest.mark.parametrize(
     ("verb", "arguments", "options", "error"),
     [
-        ("discard", ("1",), {}, TypeError),
+        ("discard", (b"1",), {}, TypeError),
         ("discard", (True,), {}, TypeError),
         ("discard_many", ("12",), {}, TypeError),
-        ("discard_many", ([1, "2"],), {}, TypeError),
+        ("discard_many", ([1, 2.0],), {}, TypeError),
         ("discard_queue", (None,), {}, TypeError),
         ("discard_queue", ("job",), {}, QueueNotFound),
         ("discard_queue", ("jobs",), {"state": "completed"}, ValueError),
