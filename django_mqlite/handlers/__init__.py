@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 
+from ..conf import get_settings
 from ..exceptions import NoHandler, NothingHasRun
 from ..message import TASK
 from ..schedules import Schedule
@@ -283,6 +284,17 @@ def get_known_tasks() -> dict[str, KnownTask]:
 def queues_of_kinds() -> set[str]:
     """Return the queues that the registered kinds need."""
     return {queue for kind in _kinds.values() for queue in kind.queues()}
+
+
+def queues_of_tasks() -> set[str]:
+    """Return the queues that the kinds need, and the declared ones that known tasks name."""
+    named = {task.queue for task in get_known_tasks().values()}
+    return queues_of_kinds() | (named & open_queues())
+
+
+def open_queues() -> set[str]:
+    """Return the declared queues, which a call of a task may name; none if there are no tasks."""
+    return set(get_settings().queues) if queues_of_kinds() else set()
 
 
 def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:

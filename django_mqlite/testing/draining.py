@@ -6,13 +6,13 @@ from contextlib import contextmanager
 from django.db.models import Min, Q
 
 from ..exceptions import TransactionRefused
-from ..handlers import Handler, get_handlers, queues_of_kinds
+from ..handlers import Handler, get_handlers, kind_content_types, open_queues, queues_of_tasks
 from ..handlers.periodic import all_schedules
 from ..models import Message, Queue
 from ..schedules import Schedule
 from ..timing import EPOCH, clock_in_use, epoch_ms
 from ..transactions import in_callers_transaction
-from ..types import State
+from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer
 from ..worker.dispatcher import Dispatcher
@@ -73,13 +73,19 @@ def drain(
         raise TransactionRefused
     for name in queues:
         Queue.objects.db_manager(using).named(name)
-    served_queues = queues or _served_queues(handlers, manager.database)
+    served = queues or _served_queues(handlers, manager.database)
+    standby = set() if queues else open_queues().difference(served)
     deliveries: list[Message] = []
     with _fake_clock() as clock:
         if schedules:
             _dispatch(all_schedules(), manager.database)
         while (
-            queue := _next_queue(served_queues, clock, manager.database, retries=retries)
+            queue := _next_queue(
+                (*served, *_with_tasks(standby, manager.database)),
+                clock,
+                manager.database,
+                retries=retries,
+            )
         ) is not None:
             if len(deliveries) == limit:
                 raise TooManyDeliveries(
@@ -102,9 +108,17 @@ def _check_switches(**switches: object) -> None:
 
 
 def _served_queues(handlers: Mapping[str, Handler], using: str) -> tuple[str, ...]:
-    names = handlers.keys() | queues_of_kinds()
+    names = handlers.keys() | queues_of_tasks()
     queues = Queue.objects.using(using).filter(name__in=names)
     return tuple(queues.order_by("name").values_list("name", flat=True))
+
+
+def _with_tasks(queues: set[str], using: str) -> list[str]:
+    """Return the queues that contain unfinished tasks. A worker would serve them too."""
+    tasks = Message.objects.using(using).filter(
+        queue__in=queues, state__in=UNFINISHED, content_type__in=list(kind_content_types)
+    )
+    return list(tasks.order_by("queue").values_list("queue", flat=True).distinct())
 
 
 @worker_connections()

@@ -12,7 +12,7 @@ from django.utils.translation import ngettext
 
 from .. import timing
 from ..formatting import format_duration, format_in_flight, format_rate, format_time, short_error
-from ..handlers import get_handlers, queues_of_kinds
+from ..handlers import get_handlers, kind_content_types, open_queues, queues_of_tasks
 from ..limits import UNLIMITED, QueueLimits
 from ..store import for_connection
 from ..store.rows import LastSettlement, MessageStatus
@@ -21,6 +21,7 @@ from ..timing import iso
 from ..types import Explanation, State, WorkerRecord
 from ..utils.validation import checked_id
 from .slots import leases_in_slots, slots_for
+from .support.base import get_model
 from .workers import HeldLease, is_live, registered_workers
 
 
@@ -109,7 +110,7 @@ def _read_context(
     )
     serving = context.serving(message.queue)
     if not serving:
-        return replace(context, has_handler=_has_handler(message.queue))
+        return replace(context, has_handler=_has_handler(connection.alias, message))
     return replace(
         context,
         held=tuple(leases_in_slots(connection.alias, message.queue, serving)),
@@ -124,15 +125,18 @@ def _explain_head(
     return None if head is None else explain(connection, head, quote_errors=quote_errors)
 
 
-def _has_handler(queue: str) -> bool:
-    """Return whether a handler serves the queue, or True if the handlers cannot be imported.
+def _has_handler(using: str, message: MessageStatus) -> bool:
+    """Return whether a worker would serve the message, or True if the handlers cannot be imported.
 
     The worker reports import errors when it starts; an explanation is still possible.
     """
     try:
-        return queue in {*get_handlers(), *queues_of_kinds()}
+        if message.queue in {*get_handlers(), *queues_of_tasks()}:
+            return True
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
+    tasks = get_model("Message").objects.using(using).filter(content_type__in=[*kind_content_types])
+    return message.queue in open_queues() and tasks.filter(pk=message.id).exists()
 
 
 def explain_status(message: MessageStatus, context: ExplainContext) -> Explanation:

@@ -59,6 +59,8 @@ class Consumer:
         self._entry = entry
         self._renewer = renewer
         self._queues = QueueChoice(options)
+        if entry is not None:
+            self._queues.standby.on_added = entry.set_queues
         self._sweeps = SweepTimer(reaper)
         self._settles = PendingSettles(options, pool, entry=entry, on_retry=self._sweeps.run_soon)
         self._isolation = Isolation()
@@ -144,7 +146,8 @@ class Consumer:
         """Return the queues that have no free thread because of the numbers in --queues."""
         if (free := self._shares) is None:
             return set()
-        return {queue for queue in self._options.queues if free.get(queue, free[None]) == 0}
+        queues = (*self._options.queues, *self._options.standby_queues)
+        return {queue for queue in queues if free.get(queue, free[None]) == 0}
 
     def poll(self, *, claim: bool = True) -> float:
         """Settle, claim and reap once; return the seconds to wait. Only reads while idle."""

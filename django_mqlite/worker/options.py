@@ -29,10 +29,12 @@ class WorkerOptions:
     Queues are served strictly in order or, if `round_robin` is true, in rotation. If
     `supervised` is true, a supervisor enforces timeouts by killing the process.
     `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
+    `standby_queues` are served too, once a task is next in them.
     """
 
     using: str
     queues: tuple[str, ...]
+    standby_queues: tuple[str, ...] = ()
     round_robin: bool = False
     threads: int = DEFAULT_THREADS
     queue_threads: Mapping[str, int] = field(default_factory=dict)

@@ -8,6 +8,7 @@ from .. import timing
 from ..models import Message
 from .options import WorkerOptions
 from .reaper import MAX_POLL_INTERVAL
+from .standby_queues import StandbyQueues
 
 EMPTY_CLAIM_PAUSE = 0.005
 MAX_EMPTY_CLAIM_PAUSE = 0.1
@@ -21,6 +22,7 @@ class QueueChoice:
         self.may_have_work = True
         self.limits_open_at = math.inf
         """The monotonic time at which queues that have reached a limit are checked again."""
+        self.standby = StandbyQueues(options)
         self._options = options
         self._version = -1
         self._rotation = 0
@@ -63,6 +65,7 @@ class QueueChoice:
         Without this read, every idle worker would take the write lock for other queues' messages.
         """
         limits = self._messages.claimable_limits()
+        self.standby.add_those_with_tasks(limits)
         waits = {
             queue: limits[queue].opens_at - timing.now_ms()
             for queue in self._queues_in_order()
@@ -80,7 +83,7 @@ class QueueChoice:
         self.limits_open_at = time.monotonic() + seconds
 
     def _queues_in_order(self) -> Sequence[str]:
-        queues = self._options.queues
+        queues = self.standby.served
         if not self._options.round_robin:
             return queues
         self._rotation = (self._rotation + 1) % len(queues)
@@ -93,7 +96,7 @@ class QueueChoice:
 
     def record_full_claim(self, last_queue: str) -> None:
         """Record a claim that filled every thread, and the queue of its last message."""
-        first, *others = self._options.queues
+        first, *others = self.standby.served
         takes_turns = others and (self._options.round_robin or self._options.queue_threads)
         self._has_backlog = last_queue == first and not takes_turns
 

@@ -6,6 +6,7 @@ Registrations are for monitoring and faster recovery; correctness depends on lea
 import os
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from datetime import datetime
 
 from .. import timing
@@ -46,6 +47,11 @@ class WorkerEntry:
         self._written: Tallies = {}
         self._tasks = TaskTally()
         self._ended: list[tuple[str, str, datetime | None, datetime, int, TaskMessage | None]] = []
+
+    def set_queues(self, queues: tuple[str, ...]) -> None:
+        """Register the worker for these queues at the next refresh()."""
+        self._options = replace(self._options, queues=queues)
+        self._next_write = 0.0
 
     def count(self, message: Message) -> None:
         """Count a finished delivery by the state of its message, and the times that it took."""

@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 from django.db import Error, connections
 
 from ..exceptions import MqliteError, QueueNotFound
-from ..handlers import Handler, queues_of_kinds
+from ..handlers import Handler, open_queues, queues_of_tasks
 from ..models import Queue
 from ..schema import check_schema, schema_differences
 from ..store import for_connection
@@ -48,7 +48,7 @@ def check_writable(using: str) -> None:
 def served_queues(
     using: str, handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
 ) -> tuple[str, ...]:
-    """Return the queues to serve, in order: `included`, or all with a handler or a tasks backend.
+    """Return the queues to serve, in order: `included`, or all with a handler or tasks.
 
     A name with `*` is a pattern: it means the others of these that it matches. Those that do not
     exist in the database are skipped with a warning.
@@ -56,7 +56,7 @@ def served_queues(
     Raises NotReady if a named queue does not exist or has no handler, or if a pattern matches none.
     """
     known = set(Queue.objects.db_manager(using).values_list("name", flat=True))
-    handled = handlers.keys() | queues_of_kinds()
+    handled = handlers.keys() | queues_of_tasks()
     left_out = set(_expand_patterns(handled, excluded))
     selected = dict.fromkeys(_expand_patterns(handled, included or ["*"]))
     missing = handled - known - {*included, *excluded}
@@ -72,11 +72,11 @@ def served_queues(
         if queue not in known:
             raise NotReady(str(QueueNotFound(queue, known)))
     for queue in queues:
-        if queue not in handled:
+        if queue not in handled | open_queues():
             raise NotReady(
                 f"Queue {queue!r} has no handler. Write one with @handler({queue!r}) in the "
-                "`handlers` module of an installed app or one of MQLITE['HANDLERS'], name the "
-                "queue in the QUEUES of a tasks backend in TASKS, or exclude it."
+                "`handlers` module of an installed app or one of MQLITE['HANDLERS'], or exclude "
+                "it. To use it for tasks, declare it in MQLITE['QUEUES']."
             )
     if not queues:
         raise NotReady(
@@ -85,6 +85,16 @@ def served_queues(
             "of MQLITE['HANDLERS']."
         )
     return queues
+
+
+def standby_queues(
+    served: Sequence[str], included: Sequence[str], excluded: Sequence[str]
+) -> tuple[str, ...]:
+    """Return the other declared queues that the patterns match; see standby_queues.py."""
+    names = open_queues().difference(served)
+    selected = {name for pattern in included or ["*"] for name in fnmatch.filter(names, pattern)}
+    left_out = {name for pattern in excluded for name in fnmatch.filter(names, pattern)}
+    return tuple(sorted(selected - left_out))
 
 
 def _expand_patterns(handled: AbstractSet[str], given: Sequence[str]) -> Iterator[str]:

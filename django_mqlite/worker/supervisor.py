@@ -97,7 +97,8 @@ class Supervisor:
         self._burst_failed = False
         self._start_at = 0.0
         self._is_exiting = False
-        self._leases = SupervisedLeases(options.using, handlers, options.queues)
+        queues = (*options.queues, *options.standby_queues)
+        self._leases = SupervisedLeases(options.using, handlers, queues)
         self._executor = Executor(handlers=handlers, using=options.using)
         self._database_errors = DatabaseErrors(options.using)
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()

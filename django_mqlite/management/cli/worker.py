@@ -20,7 +20,7 @@ from django_mqlite.routers import queue_alias
 from django_mqlite.worker.options import DEFAULT_THREADS, MAX_PROCESSES, MAX_THREADS, WorkerOptions
 from django_mqlite.worker.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
-from django_mqlite.worker.startup import check_writable, served_queues
+from django_mqlite.worker.startup import check_writable, served_queues, standby_queues
 from django_mqlite.worker.subprocesses import fork_below_init
 
 from .arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
@@ -139,11 +139,13 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
 def _worker_options(using: str, handlers: Mapping[str, Handler], options: Options) -> WorkerOptions:
     given = _given_queues(options["queues"])
     # call_command() passes options without parsing them.
-    queues = served_queues(using, handlers, list(given), queue_names(options["exclude"]))
+    included, excluded = list(given), queue_names(options["exclude"])
+    queues = served_queues(using, handlers, included, excluded)
     own = threads_by_queue(queues, given)
     return WorkerOptions(
         using=using,
         queues=queues,
+        standby_queues=standby_queues(queues, included, excluded),
         round_robin=not given,
         threads=total_threads(queues, own, options["threads"]),
         queue_threads=own,

@@ -86,7 +86,7 @@ def test_worker_serves_the_queues_of_tasks_by_default(use, make_queue):
     assert served_queues("default", handlers, (), ()) == ("jobs", "mails")
     assert served_queues("default", handlers, ["mails"], ()) == ("mails",)
     assert served_queues("default", handlers, (), ["mails"]) == ("jobs",)
-    with pytest.raises(NotReady, match=r"'others' has no handler.*QUEUES of a tasks backend"):
+    with pytest.raises(NotReady, match=r"'others' has no handler.*for tasks, declare it"):
         served_queues("default", handlers, ["others"], ())
 
 
