@@ -135,7 +135,7 @@ DETAILS = {
         that wait for a retry, and `recent_dead_letters` the dead letters of the last hour.
         `busy_queues` have due messages but no free worker slot. `lost_workers` have been silent for
         a minute, or are among the last 100 that died within the past hour. `task_jumps` are tasks
-        that have become much slower or fail much more often; see `mqlite tasks --help`.
+        that have become much slower or fail much more often; the help of `tasks` defines a jump.
 
         `silent_subscriptions` may have an incorrect filter. A subscription is listed if its filter
         has matched nothing since it was set, or if it is at least an hour old and was idle for the
