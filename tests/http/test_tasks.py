@@ -5,6 +5,7 @@ import json
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from datetime import date, timedelta
 from functools import partial
 
@@ -89,13 +90,26 @@ def refusal(answer):
     return answer["http"], answer.get("code")
 
 
-def count_waiters():
-    watcher = waiting._watchers.get("default")
-    return sum(not waiter.future.done() for waiter in watcher._waiters) if watcher else 0
+@pytest.fixture
+def wait_for_waiters(monkeypatch):
+    """Wait until this number of requests is waiting for a result."""
+    waiters = []
 
+    @contextmanager
+    def counted():
+        waiters.append(None)
+        try:
+            yield
+        finally:
+            waiters.pop()
 
-def wait_for_waiters(count=1):
-    wait_until(lambda: count_waiters() == count, f"{count} requests that wait")
+    async def await_task(*arguments):
+        with counted():
+            return await waiting.await_task(*arguments)
+
+    monkeypatch.setattr(asgi, "await_task", await_task)
+    monkeypatch.setattr(views, "wait_for_task", counted()(waiting.wait_for_task))
+    return lambda count=1: wait_until(lambda: len(waiters) == count, f"{count} requests to wait")
 
 
 # Calls and results
@@ -315,7 +329,7 @@ def test_unique_key_does_not_reveal_the_result_of_another_task(call):
 # Long polls
 
 
-def test_one_request_calls_a_task_and_waits_for_its_result(call, threads):
+def test_one_request_calls_a_task_and_waits_for_its_result(call, threads, wait_for_waiters):
     answer = threads.submit(call, task=RECEIPT, args=[17], wait_time_ms=ENDLESS_MS)
     wait_for_waiters()
 
@@ -328,7 +342,7 @@ def test_wait_ends_with_the_unfinished_result(call):
     assert call(task=ADD, args=[1, 2], wait_time_ms=20)["status"] == "READY"
 
 
-def test_wait_ends_at_shutdown_with_the_unfinished_result(call, broker, threads):
+def test_wait_ends_at_shutdown_with_the_unfinished_result(call, broker, threads, wait_for_waiters):
     request = partial(call, task=ADD, args=[1, 2], wait_time_ms=ENDLESS_MS)
     answer = threads.submit(request)
     wait_for_waiters()
@@ -339,7 +353,7 @@ def test_wait_ends_at_shutdown_with_the_unfinished_result(call, broker, threads)
     wait_for_waiters(0)
 
 
-def test_wait_ends_when_the_task_is_deleted(get, threads):
+def test_wait_ends_when_the_task_is_deleted(get, threads, wait_for_waiters):
     answer = threads.submit(get, id=tasks.add.enqueue(1, 2).id, wait_time_ms=ENDLESS_MS)
     wait_for_waiters()
 
@@ -348,7 +362,7 @@ def test_wait_ends_when_the_task_is_deleted(get, threads):
     assert refusal(answer.result(PATIENCE)) == (410, "result_gone")
 
 
-def test_key_that_is_revoked_during_the_wait_gets_no_result(call, threads, clock):
+def test_key_that_is_revoked_during_the_wait_gets_no_result(call, threads, clock, wait_for_waiters):
     key = key_with(call=["*"])
     answer = threads.submit(call, key=key, task=ADD, args=[1, 2], wait_time_ms=ENDLESS_MS)
     wait_for_waiters()
@@ -360,7 +374,9 @@ def test_key_that_is_revoked_during_the_wait_gets_no_result(call, threads, clock
     assert refusal(answer.result(PATIENCE)) == (401, "unauthenticated")
 
 
-def test_waiting_requests_hold_no_threads_and_end_when_their_clients_leave(broker):
+def test_waiting_requests_hold_no_threads_and_end_when_their_clients_leave(
+    broker, wait_for_waiters
+):
     body = json.dumps({"id": tasks.add.enqueue(1, 2).id, "wait_time_ms": ENDLESS_MS}).encode()
     scope = {"type": "http", "method": "POST", "path": f"{OWN_SERVICE}GetTaskResult"}
     scope["headers"] = [(b"authorization", TOKEN.encode())]
@@ -404,7 +420,9 @@ def call_view(monkeypatch):
     return call_view
 
 
-def test_view_calls_a_task_and_waits_up_to_its_limit(call_view, threads, monkeypatch):
+def test_view_calls_a_task_and_waits_up_to_its_limit(
+    call_view, threads, monkeypatch, wait_for_waiters
+):
     request = partial(call_view, task=ADD, args=[2, 3], wait_time_ms=ENDLESS_MS)
     monkeypatch.setattr(views, "MAX_WAIT", 0.02)
     assert request()["status"] == "READY"
