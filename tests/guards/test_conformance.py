@@ -35,8 +35,8 @@ RULES_OF_SECTION = {
     20: 6,
     21: 4,
     22: 3,
-    23: 5,
-    24: 8,
+    23: 6,
+    24: 9,
     25: 5,
 }
 RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]
