@@ -135,7 +135,8 @@ def test_right_extends_to_the_names_that_its_patterns_match(clock, right, patter
 @pytest.mark.rule("20.2")
 def test_unknown_right_is_an_error(created):
     with pytest.raises(
-        ValueError, match="right must be one of send, listen, manage, tasks, monitor, not 'admin'"
+        ValueError,
+        match="right must be one of send, listen, manage, tasks, monitor, call, not 'admin'",
     ):
         created.key.allows("admin", "orders")
 

@@ -436,6 +436,9 @@ class FakeEntry:
     def refresh(self, *, in_flight):
         pass
 
+    def set_queues(self, queues):
+        pass
+
 
 def test_delivery_is_counted_once_by_its_outcome(queue, make_consumer, pool):
     entry = FakeEntry()

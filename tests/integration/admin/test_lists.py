@@ -145,9 +145,10 @@ def test_list_needs_at_most_ten_queries(
         dead_letter(f"queue-{number}")
     Message.objects.enqueue("jobs", 1)
 
-    with django_assert_max_num_queries(
-        10 + (url.endswith("/queue/") and connection.vendor == "postgresql")
-    ):
+    # The overview's status line also reads the counts of tasks and the stored schedules.
+    for_status_line = 2 + (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
+
+    with django_assert_max_num_queries(10 + for_status_line):
         operator.get(f"{url}?{query}")
 
 
