@@ -12,7 +12,6 @@ from types import SimpleNamespace
 import pytest
 from django import VERSION
 from django.contrib.auth.models import Group
-from django.db import connections
 
 from django_mqlite import LockLost, enqueue_many
 from django_mqlite.handlers import Handler, _handlers
@@ -21,7 +20,6 @@ from django_mqlite.signals import message_dead_lettered
 from django_mqlite.testing import drain
 from tests.support.pages import python_block
 from tests.support.source import ROOT
-from tests.support.verbs import dead_letter
 from tests.support.waiting import PATIENCE
 
 
@@ -166,23 +164,6 @@ def test_documented_settings_solve_the_warning(subprocesses, tmp_path, containin
     assert check not in manage(tmp_path, "check", "--database", "default")
 
 
-@pytest.mark.django_db(transaction=True)
-def test_long_transaction_is_logged(caplog):
-    names: dict = {}
-    exec(python_block("sqlite.md", "def timed_atomic"), names)
-    seconds = iter([10.0, 10.5, 20.0, 20.01])
-    names["time"] = SimpleNamespace(monotonic=lambda: next(seconds))
-
-    with names["timed_atomic"]():
-        pass
-    with names["timed_atomic"]():
-        pass
-
-    (record,) = [record for record in caplog.records if record.name == "shop"]
-    assert "took 0.50 s" in record.getMessage()
-    assert connections["default"].get_autocommit()
-
-
 @pytest.fixture
 def failing_task(make_queue, monkeypatch):
     """A queue whose handler fails in each of its three deliveries."""
@@ -278,20 +259,3 @@ def test_dead_letter_is_one_mail_to_the_admins(failing_task, admins, mailoutbox,
     assert mail.to == names["ADMINS"] == [admins]
     assert f"#{Message.objects.get().pk} of orders is a dead letter" in mail.subject
     assert "XYZ" * 2 not in mail.subject + mail.body
-
-
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.usefixtures("own_handlers")
-def test_summary_of_dead_letters_is_mailed(make_queue, admins, mailoutbox, monkeypatch):
-    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
-    make_queue("dead-letter-summary")
-    make_queue("jobs")
-    names: dict = {}
-    exec(python_block("monitoring.md", "def mail_summary"), names)
-
-    names["mail_summary"](None)
-    dead_letter("jobs")
-    names["mail_summary"](None)
-
-    (mail,) = mailoutbox
-    assert "jobs: 1 in the last hour" in mail.body

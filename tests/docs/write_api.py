@@ -17,6 +17,7 @@ from typing import Any
 
 import django
 
+import django_mqlite
 from tests.support.source import ROOT
 
 PAGE = ROOT / "docs" / "api.md"
@@ -145,6 +146,7 @@ NOTES = {
 You can read the [columns](internals.md#tables) with any query; times are aware datetimes or `None`.
 Writes that would bypass the queue's rules raise `TypeError`: `create()`, `bulk_create()` and `save()` of a message, queue or subscription, and `update()` of a state, a lease, a body or an option.
 Columns that no rule depends on, such as `subject`, can be updated.""",  # noqa: E501
+    "django_mqlite.managers": "Each method has an async version with the prefix `a`.",
     "django_mqlite.types": "Methods return these types, shown with their attributes.",
     "django_mqlite.limits": "These types describe the limits of a queue and their current use.",
 }
@@ -184,9 +186,18 @@ def page() -> str:
         sections.append(f"## `{module}`\n" if module else "## Other modules\n")
         if note := note_of(module):
             sections.append(f"{note}\n")
-        lines = [line for label in labels for line in entry(module, label, labels[label].split())]
+        errors = [label for label in labels if module == "django_mqlite" and is_error(label)]
+        others = [label for label in labels if label not in errors]
+        lines = [line for label in others for line in entry(module, label, labels[label].split())]
+        if errors:  # their messages explain them
+            lines.append(f"  Its subclasses are `{', '.join(errors)}`.")
         sections.append("".join(f"{line}\n" for line in lines))
     return "\n".join(sections)
+
+
+def is_error(name: str) -> bool:
+    value = getattr(django_mqlite, name)
+    return inspect.isclass(value) and django_mqlite.MqliteError in value.__mro__[1:]
 
 
 def note_of(module: str) -> str:
@@ -212,6 +223,8 @@ def item(owner: Any, name: str, label: str) -> str:
     if inspect.isfunction(value) or name in CONSTRUCTED:
         label += f"({parameters(value)})"
     twin = f", `{twin_name(name)}`" if has_twin(owner, name) else ""
+    if twin == f", `a{name}`" and owner.__name__.endswith("Manager"):
+        twin = ""  # the section's note covers it
     has_fields = hasattr(value, "__dataclass_fields__") or hasattr(value, "_fields")
     attributes = f" Attributes: `{', '.join(fields(value))}`." if has_fields else ""
     return f"`{label}`{twin}: {summary(owner, name)}{attributes}"

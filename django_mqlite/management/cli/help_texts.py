@@ -101,6 +101,11 @@ DETAILS = {
         afterward, run `purge` with the same selection and with --limit set to the number exported.
         Bodies are not masked, so protect the file as you protect the database.
 
+        Each line is a JSON object, which you can filter or edit before you import it. It has the
+        message's options, counts, times, reason, `properties`, `progress` and `errors`; times
+        inside `errors` are epoch milliseconds. The body is in `data` if it survives a round trip
+        as JSON or text, and in `body_base64` otherwise.
+
         {DURATION} {CLASS}
     """,
     "import": f"""

@@ -1,4 +1,16 @@
-"""Locks on lines, keys and rows. docs/internals.md has the order in which they are taken."""
+"""Locks on lines, keys and rows. docs/internals.md has the order in which they are taken.
+
+mqlite_lock() locks an attempt id, a unique key or a line by its 64-bit hash. The first 32 names in
+a transaction get advisory locks. Because the server's lock table is small, each further name locks
+a row instead: an expired receipt for message 0, which the reaper deletes later. Another advisory
+lock signals this overflow, and other transactions on that queue then lock the name and its row.
+
+A failed attempt to lock a row takes 1 ms, so after 100 failures a sweep tries only a random sample
+of that queue's names. An unlocked group behind 1,000 locked ones is reached after about ten sweeps.
+
+Release 0.1.0 locks one of 1,024 buckets instead of the name. mqlite_lock() also takes that bucket
+in shared mode, so that old and new processes exclude each other during a deployment.
+"""
 
 from collections.abc import Iterable, Sequence
 
