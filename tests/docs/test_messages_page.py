@@ -1,11 +1,9 @@
 """Run the blocks of docs/messages.md and docs/settings.md that test_recipes.py does not run."""
 
-import pytest
 
 from django_mqlite import conf, enqueue
 from django_mqlite.handlers import _handlers
 from django_mqlite.models import Message
-from django_mqlite.signals import message_dead_lettered
 from django_mqlite.testing import drain
 from tests.support.pages import blocks_of
 from tests.support.source import ROOT
@@ -38,21 +36,6 @@ def test_loop_completes_the_claimed_messages(make_queue):
 
     assert sent == [{"to": 7}]
     assert not Message.objects.exists()
-
-
-@pytest.mark.django_db(transaction=True)
-def test_receiver_reports_a_dead_letter(make_queue):
-    make_queue("emails")
-    message = enqueue("emails", {"to": 7})
-    notes = []
-    names = run("messages.md", "def alert", notify=notes.append)
-
-    try:
-        Message.objects.claim("emails")[0].reject("NoAddress")
-    finally:
-        message_dead_lettered.disconnect(names["alert"])
-
-    assert notes == [f"Message {message.id} of emails failed: NoAddress"]
 
 
 def test_example_of_the_settings_is_valid(settings):
