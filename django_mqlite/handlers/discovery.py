@@ -18,6 +18,7 @@ from typing import Any
 from django.apps import apps
 from django.conf import settings
 from django.core.signals import setting_changed
+from django.utils.autoreload import BaseReloader, autoreload_started
 from django.utils.module_loading import module_has_submodule
 
 from ..conf import get_settings
@@ -76,6 +77,7 @@ class BrokenModule:
 
 
 _broken: dict[str, BrokenModule] = {}
+_reloaders: list[BaseReloader] = []
 
 
 @cache
@@ -147,6 +149,7 @@ def _imported(name: str) -> ModuleType | None:
         return import_module(name)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a script may even exit
         _broken[name] = BrokenModule(name=name, error=error)
+        _watch_broken()
         return None
 
 
@@ -169,6 +172,14 @@ def _is_required(handler_module: str) -> bool:
         return True
 
 
+def _watch_broken(sender: BaseReloader | None = None, **_: Any) -> None:
+    """Make runserver restart when a broken module is edited. Its reloader is another thread."""
+    _reloaders.extend([sender] if sender else [])
+    for reloader in _reloaders:
+        files = [broken.files for broken in _broken.copy().values()]
+        reloader.extra_files = reloader.extra_files.union(*files)
+
+
 def _forget(*, setting: str, **_: Any) -> None:
     if setting in ("INSTALLED_APPS", "MQLITE", "ROOT_URLCONF"):
         module_names.cache_clear()
@@ -177,3 +188,4 @@ def _forget(*, setting: str, **_: Any) -> None:
 
 
 setting_changed.connect(_forget, dispatch_uid="django_mqlite.discovery")
+autoreload_started.connect(_watch_broken, dispatch_uid="django_mqlite.discovery")
