@@ -11,7 +11,7 @@ from .. import timing
 from ..formatting import format_precise_duration, format_share
 from ..timing import EPOCH, moment
 from ..types import DeliveryTimes, PeriodTally
-from ..verbs.task_counts import HOUR, MINUTE, Period, Window
+from ..verbs.task_counts import HOUR, Period, Window
 from ..verbs.task_jumps import Jump
 from ..verbs.task_stats import TaskStats
 from .charts import Bar, chart, duration_chart, grouped, small_chart, sparkline
@@ -64,9 +64,7 @@ def _percentiles(times: DeliveryTimes | None) -> dict[str, str] | None:
 
 def _tallies(trend: Sequence[Period]) -> list[PeriodTally]:
     return [
-        PeriodTally(
-            began_ms=period.minute * MINUTE, completed=period.completed, failed=period.failed
-        )
+        PeriodTally(began_ms=period.began_ms, completed=period.completed, failed=period.failed)
         for period in trend
     ]
 
@@ -98,10 +96,10 @@ def charts_of(task: TaskStats, window: Window, *, now: int) -> dict[str, str]:
 
 def _time_bar(period: Period) -> Bar:
     if (times := period.run) is None:
-        return Bar(period.minute * MINUTE, 0, 0, "–")
+        return Bar(period.began_ms, 0, 0, "–")
     text = gettext("median %(median)s, 95th percentile %(p95)s") % _percentiles(times)
     median = max(1, times.median_ms)
-    return Bar(period.minute * MINUTE, median, max(0, times.p95_ms - median), text)
+    return Bar(period.began_ms, median, max(0, times.p95_ms - median), text)
 
 
 def _jump_text(jump: Jump) -> str:
@@ -119,7 +117,7 @@ def jump_facts(
     tasks: Sequence[TaskStats], url_of: Callable[[str], str], all_url: str
 ) -> list[Fact]:
     """Return a part of the status line for each of the first tasks, and one for all of them."""
-    this_hour = HOUR.first_minute(timing.now_ms()) * MINUTE
+    this_hour = HOUR.since(timing.now_ms())
     facts = [
         Fact(
             f"{printable(task.name)}: {', '.join(map(_jump_text, task.jumps))}",

@@ -1,23 +1,21 @@
 """The counts of a task's runs: how they add up, how they age, and their form in JSON.
 
 A run is one attempt. Older periods are merged into longer ones, so the counts have a bounded size:
-at most 44 periods, and LAST_RUNS runs.
+about 50 periods, and LAST_RUNS runs.
 """
 
 import json
 import math
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
 from itertools import accumulate, zip_longest
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ..types import DeliveryTimes
 from .delivery_stats import OUTCOMES, DurationTotals, middle_of_class
-
-MINUTE = 60_000
 
 LAST_RUNS = 20
 
@@ -29,20 +27,24 @@ Histogram = Sequence[int]
 
 
 class Window(NamedTuple):
-    """A time span that ends now: the length of its periods in minutes, and their number."""
+    """A time span that ends now: the length of its periods, and their number."""
 
-    minutes: int
+    period_ms: int
     periods: int
 
-    def first_minute(self, now: int) -> int:
-        """Return the minute, counted from the epoch, in which the oldest period began."""
-        return (now // MINUTE // self.minutes - self.periods + 1) * self.minutes
+    def start_of(self, ms: int) -> int:
+        """Return the start of the period that contains a time."""
+        return ms - ms % self.period_ms
+
+    def since(self, now: int) -> int:
+        """Return the start of the oldest period."""
+        return self.start_of(now) - (self.periods - 1) * self.period_ms
 
 
-HOUR, DAY = Window(5, 12), Window(60, 24)
+HOUR, DAY = Window(300_000, 12), Window(3_600_000, 24)
 WINDOWS = {"hour": HOUR, "day": DAY}
-BY_MINUTE = Window(5, 2)
-"""The span in which single minutes are kept, so that a jump shows quickly."""
+KEPT = (Window(5_000, 9), Window(60_000, 6), HOUR, DAY)
+"""Recent periods are short, so that a jump shows quickly."""
 
 
 class Run(NamedTuple):
@@ -56,9 +58,9 @@ class Run(NamedTuple):
 
 
 class Period(NamedTuple):
-    """The runs that ended in the period that began at `minute`, without deferrals."""
+    """The runs that ended in the period that began at `began_ms`, without deferrals."""
 
-    minute: int
+    began_ms: int
     completed: int = 0
     failed: int = 0
     wait_classes: Histogram = ()
@@ -90,12 +92,12 @@ def _times(classes: Histogram) -> DeliveryTimes | None:
     return DeliveryTimes(median_ms=middle_of_class(median), p95_ms=middle_of_class(p95))
 
 
-def sum_of(periods: Sequence[Period], minute: int = 0) -> Period:
-    """Return the runs of these periods as one period that began at `minute`."""
+def sum_of(periods: Sequence[Period], began_ms: int = 0) -> Period:
+    """Return the runs of these periods as one period that began at `began_ms`."""
     if len(periods) < 2:
-        return Period(minute, *periods[0][1:]) if periods else Period(minute)
-    _minutes, completed, failed, waits, runs = zip(*periods, strict=True)
-    return Period(minute, sum(completed), sum(failed), _added(waits), _added(runs))
+        return Period(began_ms, *periods[0][1:]) if periods else Period(began_ms)
+    _starts, completed, failed, waits, runs = zip(*periods, strict=True)
+    return Period(began_ms, sum(completed), sum(failed), _added(waits), _added(runs))
 
 
 def _added(lists: Iterable[Sequence[int]]) -> list[int]:
@@ -128,24 +130,25 @@ class TaskCounts:
 
     def total(self, window: Window, *, now: int) -> Period:
         """Return the runs of a window as one period."""
-        first = window.first_minute(now)
-        return sum_of([period for period in self.periods if period.minute >= first], first)
+        since = window.since(now)
+        return sum_of([period for period in self.periods if period.began_ms >= since], since)
 
     def trend(self, window: Window, *, now: int) -> list[Period]:
         """Return every period of a window, the current one last."""
         parts = defaultdict(list)
         for period in self.periods:
-            parts[period.minute - period.minute % window.minutes].append(period)
-        first = window.first_minute(now)
-        minutes = range(first, first + window.minutes * window.periods, window.minutes)
-        return [sum_of(parts[minute], minute) for minute in minutes]
+            parts[window.start_of(period.began_ms)].append(period)
+        starts = range(window.since(now), now + 1, window.period_ms)
+        return [sum_of(parts[start], start) for start in starts]
 
 
 def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
-    """Return the sum of the counts, with the periods that are kept at this time."""
+    """Return the sum of the counts, with the periods of the last day."""
+    since = DAY.since(now)
+    periods = [p for counts in all_counts for p in counts.periods if p.began_ms >= since]
     runs = sorted((run for counts in all_counts for run in counts.last_runs), reverse=True)
     return TaskCounts(
-        periods=_aged([period for counts in all_counts for period in counts.periods], now=now),
+        periods=_grouped(periods, lambda ms: min(ms, now)),  # a clock may have been set back
         last_runs=runs[:LAST_RUNS],
         last_failure=max(filter(None, map(attrgetter("last_failure"), all_counts)), default=None),
         outcomes=_added([(0,) * len(OUTCOMES), *(counts.outcomes for counts in all_counts)]),
@@ -156,20 +159,25 @@ def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
     )
 
 
-def _aged(periods: Iterable[Period], *, now: int) -> list[Period]:
-    """Merge the periods into those of the shortest window that has them; drop the rest."""
-    lengths = [
-        (BY_MINUTE.first_minute(now), 1),
-        *((window.first_minute(now), window.minutes) for window in (HOUR, DAY)),
-    ]
+def aged(counts: TaskCounts, *, jumps_at: Sequence[int], now: int) -> TaskCounts:
+    """Merge the periods of merged() into those of the shortest window that has them.
+
+    No period spans a jump: the runs after it could outnumber those before it, and hide it.
+    """
+    windows = [(window.since(now), window) for window in KEPT]
+
+    def start_of(ms: int) -> int:
+        start = next(window.start_of(ms) for since, window in windows if ms >= since)
+        return max([start, *(at for at in jumps_at if at <= ms)])
+
+    return replace(counts, periods=_grouped(counts.periods, start_of))
+
+
+def _grouped(periods: Iterable[Period], start_of: Callable[[int], int]) -> list[Period]:
     parts = defaultdict(list)
     for period in periods:
-        minute = min(period.minute, now // MINUTE)  # a clock may have been set back
-        for first, length in lengths:
-            if minute >= first:
-                parts[minute - minute % length].append(period)
-                break
-    return [sum_of(parts[minute], minute) for minute in sorted(parts)]
+        parts[start_of(period.began_ms)].append(period)
+    return [sum_of(parts[start], start) for start in sorted(parts)]
 
 
 def to_json(counts: TaskCounts) -> str:
@@ -219,9 +227,9 @@ def _unpacked(packed: list[int]) -> Histogram:
 
 
 def _unpacked_period(packed: Any) -> Period:
-    (minute, completed, failed), waits, runs = packed
-    _numbers([minute, completed, failed, *waits, *runs])
-    return Period(minute, completed, failed, _unpacked(waits), _unpacked(runs))
+    (began_ms, completed, failed), waits, runs = packed
+    _numbers([began_ms, completed, failed, *waits, *runs])
+    return Period(began_ms, completed, failed, _unpacked(waits), _unpacked(runs))
 
 
 def _packed_run(run: Run) -> list[int]:

@@ -12,14 +12,17 @@ from typing import Literal
 
 from ..formatting import format_precise_duration, format_share
 from .delivery_stats import duration_class
-from .task_counts import MINUTE, Period, sum_of
+from .task_counts import Period, sum_of
 
 MIN_RUNS_BEFORE = 20
 MIN_BAD_RUNS = 5
 """The fewest slow or failed runs after a jump."""
 
-SLOWER_BY_FACTOR, SLOWER_BY_MS = 3, 50
-"""The median run time must grow by both."""
+LATEST_MS = 10_000
+"""The shortest span of the latest runs, so that a hiccup of a busy task is not a jump."""
+
+SLOWER_BY_FACTOR, SLOWER_BY_MS = 3, 20
+"""The median run time must grow by the factor, and then by the milliseconds."""
 
 FAILING_BY_FACTOR, FAILING_BY_SHARE = 2, 0.1
 """The failure rate must grow by both."""
@@ -65,10 +68,9 @@ def _run_time_jump(periods: Sequence[Period]) -> Jump | None:
     if split is None:
         return None
     before, after = _median(periods[:split]), _median(periods[split:])
-    if min(after, latest) < max(before * SLOWER_BY_FACTOR, before + SLOWER_BY_MS):
+    if min(after, latest) < before * SLOWER_BY_FACTOR + SLOWER_BY_MS:
         return None
-    since_ms = periods[split].minute * MINUTE
-    return Jump(kind="run_time", since_ms=since_ms, before=before, after=after)
+    return Jump(kind="run_time", since_ms=periods[split].began_ms, before=before, after=after)
 
 
 def _failure_jump(periods: Sequence[Period]) -> Jump | None:
@@ -81,10 +83,10 @@ def _failure_jump(periods: Sequence[Period]) -> Jump | None:
         return None
     before, after = _failure_rate(periods[:split]), _failure_rate(periods[split:])
     # The rate of so few runs varies, so half of the rise is enough.
-    if _failure_rate(_latest(periods[split:], MIN_RUNS_BEFORE)) < before + FAILING_BY_SHARE / 2:
+    latest = _latest(periods, min(MIN_RUNS_BEFORE, sum(period.runs for period in periods[split:])))
+    if _failure_rate(latest) < before + FAILING_BY_SHARE / 2:
         return None
-    since_ms = periods[split].minute * MINUTE
-    return Jump(kind="failure_rate", since_ms=since_ms, before=before, after=after)
+    return Jump(kind="failure_rate", since_ms=periods[split].began_ms, before=before, after=after)
 
 
 def _median(periods: Sequence[Period]) -> int:
@@ -97,9 +99,9 @@ def _failure_rate(periods: Sequence[Period]) -> float:
 
 
 def _latest(periods: Sequence[Period], runs: int) -> Sequence[Period]:
-    """Return the fewest periods at the end that have this many runs, or else all."""
+    """Return the periods of the last LATEST_MS, and earlier ones until there are this many runs."""
     start = len(periods)
-    while start > 0 and runs > 0:
+    while start and (runs > 0 or periods[-1].began_ms - periods[start - 1].began_ms <= LATEST_MS):
         start -= 1
         runs -= periods[start].runs
     return periods[start:]

@@ -47,7 +47,10 @@ def counted_runs(using: str, includes: Includes) -> dict[tuple[str, str], TaskCo
 def task_stats(
     using: str, *, known: Iterable[KnownTask] = (), includes: Includes = lambda task, queue: True
 ) -> list[TaskStats]:
-    """Return the tasks that have run or are `known`: those with a jump first, then the busiest."""
+    """Return the tasks that have run or are `known`: the largest jumps first, then the busiest.
+
+    A task that keeps the processor busy also slows down the others of its worker, but by less.
+    """
     defined = {task.path: task.queue for task in known if includes(task.path, task.queue)}
     unrun = dict.fromkeys(defined.items(), TaskCounts())
     now = timing.now_ms()
@@ -59,6 +62,7 @@ def task_stats(
         ),
         key=lambda task: (
             -len(task.jumps),
+            -sum(j.after / max(j.before, 1) for j in task.jumps if j.kind == "run_time"),
             -sum(period.runs for period in task.counts.periods),
             task.name,
         ),

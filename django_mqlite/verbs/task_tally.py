@@ -15,14 +15,15 @@ from .delivery_stats import OUTCOMES, duration_class
 from .task_counts import (
     CLASSES,
     LAST_RUNS,
-    MINUTE,
     Period,
     Run,
     TaskCounts,
+    aged,
     from_json,
     merged,
     to_json,
 )
+from .task_jumps import jumps
 
 MAX_TASKS = 200
 """The most pairs of a task and a queue that are counted by name."""
@@ -47,7 +48,7 @@ Ended = tuple[int, int, str, int, int]
 """A Run with the message's state instead of the outcome. A plain tuple is faster to create."""
 
 Similar = tuple[int, str, int, int]
-"""The minute, the state, and the classes of wait and run time that runs share."""
+"""The second, the state, and the classes of wait and run time that runs share."""
 
 NOT_FAILED = frozenset({State.COMPLETED, State.DEFERRED})
 
@@ -64,17 +65,17 @@ class _Unwritten:
         self.wait_ms = self.run_ms = 0
 
     def counts(self) -> TaskCounts:
-        """Return the counts, with a period for each minute."""
+        """Return the counts, with a period for each second."""
         outcomes = dict.fromkeys(OUTCOMES, 0)
-        minutes: defaultdict[int, dict[Similar, int]] = defaultdict(dict)
+        seconds: defaultdict[int, dict[Similar, int]] = defaultdict(dict)
         for similar, count in self.similar.items():
-            minute, state, _wait, _run = similar
+            second, state, _wait, _run = similar
             outcomes[_outcome(state)] += count
             if state != State.DEFERRED:
-                minutes[minute][similar] = count
+                seconds[second][similar] = count
         total = _period(0, self.similar)
         return TaskCounts(
-            periods=[_period(minute, runs) for minute, runs in minutes.items()],
+            periods=[_period(second * 1000, runs) for second, runs in seconds.items()],
             last_runs=list(map(_as_run, self.last_runs)),
             last_failure=_as_run(self.last_failure) if self.last_failure else None,
             outcomes=list(outcomes.values()),
@@ -85,14 +86,14 @@ class _Unwritten:
         )
 
 
-def _period(minute: int, similar: dict[Similar, int]) -> Period:
+def _period(began_ms: int, similar: dict[Similar, int]) -> Period:
     completed = 0
     waits, runs = [0] * CLASSES, [0] * CLASSES
-    for (_minute, state, wait, run), count in similar.items():
+    for (_second, state, wait, run), count in similar.items():
         completed += count if state == State.COMPLETED else 0
         waits[min(wait, CLASSES - 1)] += count
         runs[min(run, CLASSES - 1)] += count
-    return Period(minute, completed, sum(runs) - completed, _trimmed(waits), _trimmed(runs))
+    return Period(began_ms, completed, sum(runs) - completed, _trimmed(waits), _trimmed(runs))
 
 
 def _trimmed(classes: list[int]) -> list[int]:
@@ -123,7 +124,7 @@ class TaskTally:
         """Count a run of a task."""
         runs = self._unwritten.get((task, queue)) or self._begin((task, queue))
         now, _id, state, waited_ms, ran_ms = ended
-        runs.similar[now // MINUTE, state, duration_class(waited_ms), duration_class(ran_ms)] += 1
+        runs.similar[now // 1000, state, duration_class(waited_ms), duration_class(ran_ms)] += 1
         if waited_ms > 0:  # the clocks of two machines differ
             runs.wait_ms += waited_ms
         if ran_ms > 0:
@@ -139,6 +140,10 @@ class TaskTally:
             self._unwritten[key] = _Unwritten()
         return self._unwritten[key]
 
+    def _added(self, key: Key, stored: TaskCounts, *, now: int) -> TaskCounts:
+        counts = merged([stored, self._unwritten[key].counts()], now=now)
+        return aged(counts, jumps_at=[jump.since_ms for jump in jumps(counts.periods)], now=now)
+
     def write(self, connection: BaseDatabaseWrapper, *, now: int, is_last: bool) -> None:
         """Add runs to the rows of their tasks, as the last step of a write transaction.
 
@@ -152,8 +157,8 @@ class TaskTally:
         written_at = workers.task_times()
         for key in keys:
             row = key if _make_room(connection, key, written_at, now=now) else OTHER
-            counts = [from_json(workers.task_counts(*row)), self._unwritten[key].counts()]
-            workers.write_task_counts(*row, to_json(merged(counts, now=now)), now=now)
+            stored = from_json(workers.task_counts(*row))
+            workers.write_task_counts(*row, to_json(self._added(key, stored, now=now)), now=now)
             written_at[row] = now
         for key in keys:
             del self._unwritten[key]

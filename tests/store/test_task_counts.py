@@ -122,6 +122,32 @@ def test_jump_ends_when_its_day_has_passed(clock):
     assert jumps == [2, 0]
 
 
+def test_jump_within_one_minute_shows_and_outlasts_the_merging_of_periods(clock):
+    clock.advance(3_600 - clock.now_ms() % 3_600_000 / 1000)
+    tally, now = TaskTally(), clock.now_ms()
+    for at, ms in [(now, 20)] * 30 + [(now + 2_000, 800)] * 60:
+        tally.add("shop.mail", "jobs", (at, 1, "completed", 0, ms))
+    clock.advance(15)
+    write(tally)
+
+    for seconds in (0, 60, 600, 7_200):
+        clock.advance(seconds)
+        record("shop.mail", [(0, 800, False)] * 5)
+        assert list(map(str, task_stats("default")[0].jumps)) == [
+            "median run time rose from 21 ms to 790 ms"
+        ]
+
+
+def test_task_that_slows_down_its_neighbors_is_first():
+    for task, ms, runs in [("shop.mail", 100, 99), ("shop.resize", 800, 30)]:
+        record(task, [(2, 20, False), (0, ms, False)] * runs)
+
+    assert [(task.name, len(task.jumps)) for task in task_stats("default")] == [
+        ("shop.resize", 1),
+        ("shop.mail", 1),
+    ]
+
+
 def test_row_of_a_busy_task_stays_small():
     random = Random(1)
     minutes = [ago for ago in range(-30, 3_000) for _ in range(40 if ago < 70 else 2)]
@@ -129,7 +155,7 @@ def test_row_of_a_busy_task_stays_small():
     record("shop.mail", [(ago, round(random.lognormvariate(5, 1.5)), False) for ago in minutes])
 
     text = Task.objects.get().value
-    assert len(json.loads(text)["periods"]) <= 44
+    assert len(json.loads(text)["periods"]) <= 50
     assert len(json.loads(text)["last_runs"]) == LAST_RUNS
     assert len(text) < 8_000
 

@@ -15,14 +15,14 @@ def period(minute, durations, failed):
     classes = [0] * CLASSES
     for ms in durations:
         classes[duration_class(ms)] += 1
-    return Period(minute, len(durations) - failed, failed, classes, classes)
+    return Period(minute * 60_000, len(durations) - failed, failed, classes, classes)
 
 
 # A period is a number of runs, their duration in milliseconds, and how many of them failed.
 CASES = {
     "slower and failing": ([(100, 20, 0), (30, 800, 9)], SLOWER + FAILING),
     "five slow runs": ([(20, 20, 0), (5, 800, 0)], SLOWER),
-    "2 ms become 80 ms": ([(100, 2, 0), (100, 80, 0)], SLOWER),
+    "1 ms becomes 40 ms": ([(100, 1, 0), (100, 40, 0)], SLOWER),
     "slow for most of the day": ([(50, 20, 0), *[(500, 800, 0)] * 20], SLOWER),
     "five failures in a row": ([(20, 20, 0), (5, 20, 5)], FAILING),
     "a flaky task breaks": ([(100, 20, 30), (50, 20, 50)], FAILING),
@@ -56,6 +56,12 @@ def test_jump_has_its_time_and_both_figures():
         (7 * 60_000, "median run time rose from 21 ms to 790 ms"),
         (7 * 60_000, "failure rate rose from 0 % to 30 %"),
     ]
+
+
+def test_hiccup_of_a_busy_task_is_no_jump():
+    periods = [period(n / 12, [20] * 500, 0) for n in range(12)]
+
+    assert jumps([*periods, period(1, [800] * 8, 8)]) == []
 
 
 @pytest.mark.parametrize(

@@ -130,8 +130,9 @@ DETAILS = {
         Workers record their runs every 15 s. Attempts whose worker was killed are not counted.
 
         A `jump` is a rise within the last day that chance does not explain: the median run time
-        has tripled and grown by 50 ms, or the failure rate has doubled and grown by 10 percentage
-        points. It takes at least 20 runs before the rise and 5 slow or failed ones after it.
+        has reached three times its earlier value plus 20 ms, or the failure rate has doubled and
+        grown by 10 percentage points. It takes at least 20 runs before the rise and 5 slow or
+        failed ones after it.
 
         With --json, each task also has its last 20 runs, and a `trend` by hour or by 5 minutes.
     """,

@@ -11,7 +11,7 @@ from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
 from django_mqlite.verbs.find import LastErrorText
-from django_mqlite.verbs.task_counts import MINUTE, WINDOWS, Period, Run, Window
+from django_mqlite.verbs.task_counts import WINDOWS, Period, Run, Window
 from django_mqlite.verbs.task_jumps import Jump
 from django_mqlite.verbs.task_stats import TaskStats, defined_tasks, task_stats
 
@@ -95,7 +95,7 @@ def _document(task: TaskStats, error: str | None, window: Window, *, now: int) -
 
 def _period_document(period: Period) -> dict[str, Any]:
     return {
-        "since": iso(period.minute * MINUTE),
+        "since": iso(period.began_ms),
         "runs": period.runs,
         "failed": period.failed,
         "failure_rate": period.failure_rate,
