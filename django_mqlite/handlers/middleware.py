@@ -14,7 +14,7 @@ Each class is instantiated once per process, and all threads share the instance.
 
 import inspect
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from copy import copy
 from functools import cache
 from hashlib import sha256
@@ -97,13 +97,16 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
         if (added := middleware.on_enqueue(message)) is not None:
             message = _with_properties(message, added, f"{path_of(middleware)}.on_enqueue()")
             if message.unique_key and getattr(middleware, "separates_unique_keys", False):
-                message = message._replace(unique_key=_separated(message.unique_key, added))
+                message = message._replace(unique_key=_separated_key(message, added))
     return message
 
 
-def _separated(key: str, properties: Mapping[str, str]) -> str:
-    digest = sha256(json.dumps(dict(properties), sort_keys=True).encode()).hexdigest()
-    return checked_text(f"{key}@{digest[:16]}", "unique_key, with the suffix of its middleware,")
+def _separated_key(message: NewMessage, names: Iterable[str]) -> str:
+    """Add a digest of these properties to the unique key. The caller may have set their values."""
+    properties = json.loads(message.properties or "{}")
+    values = json.dumps({name: properties[name] for name in names}, sort_keys=True)
+    key = f"{message.unique_key}@{sha256(values.encode()).hexdigest()[:16]}"
+    return checked_text(key, "unique_key, with the suffix of its middleware,")
 
 
 def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessage:

@@ -123,7 +123,7 @@ def test_duplicate_is_recognized_although_its_properties_differ(use, make_queue,
 
 def test_middleware_can_separate_unique_keys(settings, make_queue):
     make_queue("once")
-    tenants = iter("aba")
+    tenants = iter("abaaa")
     hooks = {"on_enqueue": lambda message: {"tenant": next(tenants)}}
     settings.MQLITE = {"MIDDLEWARE": [middleware(**hooks, separates_unique_keys=True)]}
 
@@ -131,6 +131,9 @@ def test_middleware_can_separate_unique_keys(settings, make_queue):
 
     assert [message.duplicate for message in messages] == [False, False, True]
     assert messages[2].pk == messages[0].pk
+    for tenant, is_duplicate in [("c", False), ("b", True)]:  # the caller's property counts
+        message = enqueue("once", 1, unique_key="report", properties={"tenant": tenant})
+        assert message.duplicate is is_duplicate
 
 
 @pytest.mark.parametrize(
