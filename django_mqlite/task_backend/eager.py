@@ -1,12 +1,15 @@
 """The option EAGER: run stored calls in this process, once their transaction has committed."""
 
 import logging
+import random
+import time
 from collections import deque
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any
+from threading import Event, Lock
+from typing import TYPE_CHECKING, Any
 
 from django.core.checks import CheckMessage, Warning, register
 from django.core.exceptions import ImproperlyConfigured
@@ -15,14 +18,26 @@ from django.db import connections
 from ..apps import imported_backends
 from ..transactions import after_commit
 from ..transactions.django_internals import after_test_transaction, is_in_test_case
+from ..types import UNFINISHED, State
 from ..utils.foreign_code import run_guarded
 from .compat import task_backends
 from .results import MqliteTaskResult, readable_result
+
+if TYPE_CHECKING:
+    from ..models import Message
+    from ..worker.inline import InlineWorker
 
 logger = logging.getLogger("django_mqlite.tasks")
 
 _calls: ContextVar[deque[MqliteTaskResult] | None] = ContextVar("mqlite_eager", default=None)
 """The calls that are left to run, starting with the one that is running."""
+
+PATIENCE = 30.0
+"""Seconds that a call waits for other threads, which may in turn be waiting for this one."""
+
+_visitors: dict[Event, str] = {}
+"""For each thread that is running calls, the event of _visiting() and the queue."""
+_lock = Lock()
 
 
 def when_committed(using: str, function: Callable[[], object]) -> None:
@@ -54,7 +69,7 @@ def _run(using: str, results: Sequence[MqliteTaskResult]) -> None:
     try:
         while calls:
             result = calls[0]
-            if message := worker.finish(result.id) or worker.completed.get(result.id):
+            if message := _finish(worker, result.id, result.task.queue_name):
                 result._copy(readable_result(message))  # noqa: SLF001
             calls.popleft()
     finally:
@@ -62,6 +77,38 @@ def _run(using: str, results: Sequence[MqliteTaskResult]) -> None:
         _calls.reset(token)
     if worker.deliveries_left == 0:
         logger.warning("eager tasks keep enqueueing or retrying; the rest stay in their queues")
+
+
+def _finish(worker: "InlineWorker", task_id: str, queue: str) -> "Message | None":
+    """Run the call. Try again while another thread runs it, or may hold its group or its queue."""
+    deadline = time.monotonic() + PATIENCE
+    while True:
+        with _visiting(queue) as has_company:
+            message = worker.finish(task_id, queue)
+        if message is None or message.queue != queue:  # its result was not kept, or it was moved
+            return worker.completed.get((task_id, queue), message)
+        has_started = message.delivery_count > 0
+        is_held = message.state in (UNFINISHED if has_started else [State.ACTIVE, State.LOCKED])
+        if not (is_held and has_company.is_set() and time.monotonic() < deadline):
+            return message
+        time.sleep(random.uniform(0, 0.05))  # threads that only wait must stop meeting
+
+
+@contextmanager
+def _visiting(queue: str) -> Iterator[Event]:
+    """Yield an event that is set if another thread is in this block with the same queue."""
+    has_company = Event()
+    with _lock:
+        for other, its_queue in _visitors.items():
+            if its_queue == queue:
+                other.set()
+                has_company.set()
+        _visitors[has_company] = queue
+    try:
+        yield has_company
+    finally:
+        with _lock:
+            del _visitors[has_company]
 
 
 @register("mqlite", deploy=True)

@@ -34,7 +34,7 @@ def wait(result: MqliteTaskResult, timeout: Duration | None) -> None:
     if not waiting.begin():
         return
     if waiting.worker is None:
-        waiting.message = wait_for_task(waiting.using, result.id, waiting.timeout)
+        waiting.message = wait_for_task(waiting.using, result.id, waiting.timeout, waiting.queue)
     else:
         while pause := waiting.run_inline(waiting.worker):
             time.sleep(pause)
@@ -47,7 +47,7 @@ async def await_finished(result: MqliteTaskResult, timeout: Duration | None) -> 
     if not await sync_to_async(waiting.begin)():
         return
     if waiting.worker is None:
-        waiting.message = await await_task(waiting.using, result.id, waiting.timeout)
+        waiting.message = await await_task(waiting.using, result.id, waiting.timeout, waiting.queue)
     else:
         while pause := await sync_to_async(waiting.run_inline)(waiting.worker):  # noqa: ASYNC110
             await asyncio.sleep(pause)
@@ -59,6 +59,7 @@ class Waiting:
 
     def __init__(self, result: MqliteTaskResult, timeout: Duration | None) -> None:
         self.result = result
+        self.queue = result.task.queue_name
         self.timeout = None if timeout is None else milliseconds(timeout, "timeout") / 1000
         self.using = Message.objects.database
         self.worker: InlineWorker | None = None
@@ -89,7 +90,9 @@ class Waiting:
 
     def run_inline(self, worker: InlineWorker) -> float:
         """Run what is due; return the seconds until the next attempt, or 0 if there is none."""
-        while (message := worker.finish(self.result.id)) and message.state in UNFINISHED:
+        while (
+            message := worker.finish(self.result.id, self.queue)
+        ) and message.state in UNFINISHED:
             left, due_in = self._deadline - time.monotonic(), _due_in(message)
             is_due_in_time = due_in is not None and due_in <= left
             advance = getattr(timing.clock_in_use(), "advance", None)  # of a FakeClock

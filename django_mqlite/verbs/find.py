@@ -291,8 +291,11 @@ class FindVerbs(Verbs[M]):
         """Return the id of the message stored last, even if it has been deleted; 0 for none."""
         return self._store.explain.newest_id()
 
-    def of_task(self, task_id: str) -> M | None:
-        """Return the newest message of the task with this id, or None if there is none."""
+    def of_task(self, task_id: str, queue: str | None = None) -> M | None:
+        """Return the newest message of the task with this id, or None if there is none.
+
+        A message in `queue` is preferred, because tasks in other queues may have the same id.
+        """
         if "\0" in task_id:  # PostgreSQL rejects NUL characters
             return None
         connection = self.connection
@@ -302,7 +305,11 @@ class FindVerbs(Verbs[M]):
         row, progress = newest
         (message,) = from_rows(self.model, connection.alias, [row])
         vars(message)["progress"] = progress and parsed(progress)
-        return message
+        if queue is None or row.queue == queue:
+            return message
+        ids = [id for id, *_ in self._store.find.with_message_ids([task_id], list(State), queue)]
+        tasks = self.using(connection.alias).filter(pk__in=ids, content_type=row.content_type)
+        return tasks.order_by("pk").last() or message  # the task may have been moved
 
     def arrivals(self, after: int, *, queue: str | None = None, limit: int = 100) -> list[M]:
         """Return the first messages with ids above `after`, sorted. Raises QueueNotFound."""

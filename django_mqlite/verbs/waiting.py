@@ -39,30 +39,45 @@ LINGER = 2.0
 GRACE = 2.0
 """Seconds that a waiter waits beyond its timeout for a database that is slow to answer."""
 
+NO_ANSWER = "The database did not answer in time, so the status of the task is unknown."
+
 BATCH = 500
 
 Key = tuple[str, str]
 """The alias of a database and its name, which a test runner changes."""
 
 
-def wait_for_task(using: str, task_id: str, timeout: float | None) -> "Message | None":
+def wait_for_task(
+    using: str, task_id: str, timeout: float | None, queue: str | None = None
+) -> "Message | None":
     """Return the message of the task once it has ended, or as it is after `timeout` seconds.
 
     Returns None as soon as there is no such message: it never existed, or it was deleted. Only
     committed changes are seen, and the caller's connection is not used. A database error is retried
     until the timeout and then raised. Raises TimeoutError only if the database does not answer.
+    `queue` is as in of_task().
     """
-    future = _watch(using, task_id, timeout)
+    future = _watch(using, task_id, timeout, queue)
     try:
         return future.result(None if timeout is None else timeout + GRACE)
+    except TimeoutError:
+        raise TimeoutError(NO_ANSWER) from None
     finally:
         future.cancel()
 
 
-async def await_task(using: str, task_id: str, timeout: float | None) -> "Message | None":  # noqa: ASYNC109
+async def await_task(
+    using: str,
+    task_id: str,
+    timeout: float | None,  # noqa: ASYNC109
+    queue: str | None = None,
+) -> "Message | None":
     """Run wait_for_task() from a coroutine, without a thread. It can be cancelled."""
-    async with asyncio.timeout(None if timeout is None else timeout + GRACE):
-        return await asyncio.wrap_future(_watch(using, task_id, timeout))
+    try:
+        async with asyncio.timeout(None if timeout is None else timeout + GRACE):
+            return await asyncio.wrap_future(_watch(using, task_id, timeout, queue))
+    except TimeoutError:
+        raise TimeoutError(NO_ANSWER) from None
 
 
 @dataclass(slots=True, eq=False)
@@ -70,6 +85,7 @@ class Waiter:
     """A caller that waits. Times are those of time.monotonic()."""
 
     task_id: str
+    queue: str | None
     started: float
     deadline: float
     future: "Future[Message | None]" = field(default_factory=Future)
@@ -158,7 +174,7 @@ class Watcher:
             is_overdue = waiter.deadline <= now
             if states.get(waiter.message or 0) in UNFINISHED and not is_overdue:
                 continue
-            message = messages.of_task(waiter.task_id)
+            message = messages.of_task(waiter.task_id, waiter.queue)
             if message is None or message.state not in UNFINISHED or is_overdue:
                 waiter.end(message)
             else:
@@ -169,9 +185,11 @@ _watchers: dict[Key, Watcher] = {}
 _lock = Lock()
 
 
-def _watch(using: str, task_id: str, timeout: float | None) -> "Future[Message | None]":
+def _watch(
+    using: str, task_id: str, timeout: float | None, queue: str | None
+) -> "Future[Message | None]":
     now = time.monotonic()
-    waiter = Waiter(task_id, now, math.inf if timeout is None else now + timeout)
+    waiter = Waiter(task_id, queue, now, math.inf if timeout is None else now + timeout)
     key = using, str(connections.settings[using]["NAME"])
     with _lock:
         if key not in _watchers:

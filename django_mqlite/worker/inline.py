@@ -6,6 +6,7 @@ from datetime import timedelta
 
 from ..exceptions import TransactionLeftOpen
 from ..handlers import Handler, get_handlers, handler_of
+from ..handlers.retries import MAX_POSTPONEMENTS
 from ..logs import CurrentMessage, current_message
 from ..models import Message
 from ..timing import SystemClock, clock_in_use
@@ -32,21 +33,21 @@ MAX_DELIVERIES = 10_000
 class InlineWorker:
     """Deliver the messages of a task's queue in their order, until that task has ended.
 
-    Retries do not wait for their backoff. Unlike drain(), this leaves the clock alone, which the
-    other threads of a development server share.
+    Retries do not wait for their backoff, except after many uncounted ones. Unlike drain(), this
+    leaves the clock alone, which the other threads of a development server share.
     """
 
     def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
         self._messages = Message.objects.db_manager(using)
         self._name = name
         self.deliveries_left = MAX_DELIVERIES + tasks
-        self.completed: dict[str | None, Message] = {}
-        """The messages that were completed here, by task id. They may not have been kept."""
+        self.completed: dict[tuple[str | None, str], Message] = {}
+        """The messages completed here, by task id and queue. They may not have been kept."""
 
-    def finish(self, task_id: str) -> Message | None:
+    def finish(self, task_id: str, queue: str) -> Message | None:
         """Return the task's message when it has ended or nothing is due; None if it is gone."""
         using, handlers = self._messages.database, get_handlers()
-        while (message := self._read(task_id)) and message.state == State.ACTIVE:
+        while (message := self._read(task_id, queue)) and message.state == State.ACTIVE:
             if self.deliveries_left == 0:
                 break
             claimed = claim(message.queue, handlers.get(message.queue), using, worker=self._name)
@@ -58,21 +59,27 @@ class InlineWorker:
         return message
 
     @worker_connections()
-    def _read(self, task_id: str) -> Message | None:
+    def _read(self, task_id: str, queue: str) -> Message | None:
         while any(run_round(URGENT, self._messages.database).values()):
             pass  # more messages may be due
-        message = self._messages.of_task(task_id)
-        if message and message.state == State.SCHEDULED and message.delivery_count > 0:
-            self._messages.run_now(message.pk)
-            return self._messages.of_task(task_id)
+        message = self._messages.of_task(task_id, queue)
+        if message and message.delivery_count > 0 and self._skip_backoff(message):
+            return self._messages.of_task(task_id, queue)
         return message
 
     @worker_connections()
     def _after_delivery(self, message: Message) -> None:
-        if message.state == State.SCHEDULED:
-            self._messages.run_now(message.pk)
-        elif message.state == State.COMPLETED:
-            self.completed[message.message_id] = message
+        self._skip_backoff(message)
+        if message.state == State.COMPLETED:
+            self.completed[message.message_id, message.queue] = message
+
+    def _skip_backoff(self, message: Message) -> bool:
+        """Make a retry due now, unless the task keeps polling with Retry(counts=False)."""
+        if message.state != State.SCHEDULED:
+            return False
+        stored = self._messages.using(self._messages.database).filter(pk=message.pk)
+        is_polling = stored.filter(uncounted_retries__gt=MAX_POSTPONEMENTS).exists()
+        return not is_polling and self._messages.run_now(message.pk)
 
 
 @worker_connections()

@@ -36,6 +36,9 @@ def worker_connections() -> Iterator[list[str]]:
     finally:
         for outer, connection in zip(replaced, inner, strict=True):
             connections[outer.alias] = outer
+            if hasattr(outer, "search_path_set_schemas"):
+                # django-tenants may assume that only this wrapper sets the search path.
+                outer.search_path_set_schemas = None
             if connection.is_open:
                 left_open.append(outer.alias)
             connection.end()
@@ -136,7 +139,8 @@ def _wrapper(outer: BaseDatabaseWrapper) -> _Shared:
     cls: type[_Shared] = type(kind.__name__, (kind, engine), {"engine": engine})
     wrapper = cls(outer.settings_dict, outer.alias)
     shared = ("connection", "transaction_mode", "isolation_level", "execute_wrappers")
-    for name in (*shared, "queries_log", "force_debug_cursor"):
+    # The last one numbers the server-side cursors, whose names must differ from the caller's.
+    for name in (*shared, "queries_log", "force_debug_cursor", "_named_cursor_idx"):
         if hasattr(outer, name):
             setattr(wrapper, name, getattr(outer, name))
     if kind is _Nested and outer.vendor == "postgresql":

@@ -1,19 +1,24 @@
 """The option EAGER: calls run in the process that enqueues them."""
 
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from datetime import date
+from threading import Event
+from unittest.mock import Mock
 
 import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
+from django.db import connection, transaction
 
+from django_mqlite import Retry
 from django_mqlite.models import Message, Queue
-from django_mqlite.task_backend import Call, Draft, enqueue_tasks
+from django_mqlite.task_backend import Call, Draft, eager, enqueue_tasks
 from django_mqlite.task_backend.compat import task
 from django_mqlite.worker import inline
+from tests.support.waiting import PATIENCE
 
 from . import calls
 
@@ -128,6 +133,61 @@ def test_endless_chain_is_stopped(monkeypatch, caplog):
 
     assert calls.seen == [-1, -2, -3, -4]
     assert "the rest stay in their queues" in caplog.text
+
+
+def test_task_that_keeps_polling_does_not_hold_up_later_calls(monkeypatch):
+    def poll():
+        raise Retry(delay=3600, counts=False)
+
+    monkeypatch.setattr(inline, "MAX_DELIVERIES", 30)
+    monkeypatch.setattr(calls, "action", poll)
+
+    assert [calls.perform.enqueue().status, calls.bare.enqueue().status] == ["READY", "SUCCESSFUL"]
+
+
+@pytest.mark.django_db(transaction=True)
+def test_call_waits_for_the_thread_that_holds_its_queue(monkeypatch):
+    def enqueue():
+        with closing(connection):
+            return calls.perform.enqueue()
+
+    Queue.objects.configure("default", max_in_flight=1)
+    is_running, is_waited_for = Event(), Event()
+    monkeypatch.setattr(calls, "action", lambda: is_running.set() or is_waited_for.wait(PATIENCE))
+    monkeypatch.setattr(eager, "random", Mock(uniform=lambda *_: is_waited_for.set() or 0.01))
+    with ThreadPoolExecutor() as pool:
+        first = pool.submit(enqueue)
+        is_running.wait(PATIENCE)
+
+        assert calls.bare.enqueue().status == "SUCCESSFUL"
+        assert first.result().return_value is True
+
+
+def test_task_and_its_caller_can_both_iterate(monkeypatch):
+    Group.objects.bulk_create([Group(name="a"), Group(name="b")])
+    monkeypatch.setattr(calls, "action", lambda: len(list(Group.objects.iterator())))
+    monkeypatch.setattr(connection, "_named_cursor_idx", 0, raising=False)
+
+    results = [calls.perform.enqueue() for _ in Group.objects.iterator(chunk_size=1)]
+
+    assert [(result.attempts, result.return_value) for result in results] == [(1, 2)] * 2
+
+
+def test_django_tenants_sets_the_search_path_again(monkeypatch):
+    monkeypatch.setattr(connection, "search_path_set_schemas", ["acme"], raising=False)
+
+    calls.bare.enqueue()
+
+    assert connection.search_path_set_schemas is None
+
+
+def test_calls_in_two_queues_can_share_an_id(make_queue, set_tasks):
+    set_tasks(OPTIONS={"EAGER": True, "RESULT_TTL": 0}, QUEUES=[])
+    names = [make_queue(name, dedup_window=60).name for name in "ab"]
+
+    results = enqueue_tasks(Call(calls.echo.using(queue_name=n, message_id="7"), n) for n in names)
+
+    assert [result.return_value for result in results] == names
 
 
 def test_many_calls_run_in_the_order_of_the_queue(sent):

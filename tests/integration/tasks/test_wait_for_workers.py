@@ -92,6 +92,30 @@ def test_waiting_process_never_runs_the_task():
     assert result.wait(timeout=0).status == "SUCCESSFUL"
 
 
+@pytest.mark.usefixtures("production")
+def test_result_ignores_a_task_with_its_id_in_another_queue(make_queue, set_tasks):
+    set_tasks(QUEUES=[])
+    names = [make_queue(name, dedup_window=60).name for name in "abc"]
+    a, b, c = (calls.echo.using(queue_name=n, message_id="order-7").enqueue(n) for n in names)
+
+    assert Message.objects.discard(b.id, queue="b")
+    drain(*names)
+
+    assert (a.wait(0).return_value, c.wait(0).return_value) == ("a", "c")
+    assert async_to_sync(b.await_finished)(0).status == "FAILED"
+
+
+@pytest.mark.usefixtures("production")
+def test_silent_database_is_named_in_the_timeout(monkeypatch):
+    monkeypatch.setattr(waiting, "GRACE", 0)
+    monkeypatch.setattr(waiting.Watcher, "_answer", lambda self, waiters, now: None)
+    result = calls.bare.enqueue()
+
+    for wait in result.wait, async_to_sync(result.await_finished):
+        with pytest.raises(TimeoutError, match="database did not answer"):
+            wait(0)
+
+
 ENDINGS = {
     "completion": (calls.bare.enqueue, lambda result: drain("default"), "completed"),
     "atomic task": (lambda: calls.step.enqueue("a"), lambda result: drain("default"), "completed"),
