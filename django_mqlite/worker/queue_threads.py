@@ -9,7 +9,7 @@ from .startup import NotReady
 
 
 def threads_by_queue(queues: Sequence[str], given: Mapping[str, int | None]) -> dict[str, int]:
-    """Return the threads of each served queue that has its own.
+    """Return the threads of each of these queues that has its own.
 
     `given` has the names and patterns of --queues, in order. A queue takes the number of its name,
     or else that of the first pattern that matches it.

@@ -141,13 +141,14 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
     # call_command() passes options without parsing them.
     included, excluded = list(given), queue_names(options["exclude"])
     queues = served_queues(using, handlers, included, excluded)
-    own = threads_by_queue(queues, given)
+    standby = standby_queues(queues, included, excluded)
+    own = threads_by_queue((*queues, *standby), given)
     return WorkerOptions(
         using=using,
         queues=queues,
-        standby_queues=standby_queues(queues, included, excluded),
+        standby_queues=standby,
         round_robin=not given,
-        threads=total_threads(queues, own, options["threads"]),
+        threads=total_threads((*queues, *standby), own, options["threads"]),
         queue_threads=own,
         **{name: options[name] for name in OPTIONS},
     )

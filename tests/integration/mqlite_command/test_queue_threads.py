@@ -86,6 +86,19 @@ def test_numbers_in_queues_are_part_of_the_threads(options_of):
     assert options_of(queues=["jobs:2", "more:1"]).queue_threads == {"jobs": 2, "more": 1}
 
 
+@in_process
+def test_declared_queue_without_a_known_task_gets_threads(options_of, settings, monkeypatch):
+    settings.MQLITE = {"QUEUES": {"mail-c": {}}}
+    monkeypatch.setattr(handlers, "queues_of_kinds", lambda: {"jobs"})
+
+    worker = options_of("--queues=mail-*:2")
+
+    assert worker.standby_queues == ("mail-c",)
+    assert (worker.threads, worker.queue_threads.get("mail-c")) == (6, 2)
+    with pytest.raises(CommandError, match="leaves none for queue 'mail-c'"):
+        options_of("--queues=mail-a:4,mail-b:4,* --exclude=jobs,more")
+
+
 REFUSED = {
     **dict.fromkeys(
         [f"--queues=jobs:{n}" for n in ("0", "-1", "1001", "9" * 5_000, "", "x", "1.5", "1:2")],
