@@ -16,6 +16,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import MqliteError
 from ..handlers import get_known_tasks
+from ..handlers.discovery import broken_modules
 from ..message import TASK
 from ..models import Message, Schedule
 from ..schedules import CATCH_UP, OVERLAP
@@ -102,6 +103,14 @@ def is_for_one_of(status: ScheduleStatus, tasks: set[str]) -> bool:
     return "task" in (status.options or {}) and status.target in tasks
 
 
+def has_lost_its_task(status: ScheduleStatus) -> bool:
+    """Return whether the schedule was created at run time for a task that has been removed."""
+    path = (status.options or {}).get("task")
+    if not isinstance(path, str) or path in get_known_tasks():
+        return False
+    return path.rpartition(".")[0] not in broken_modules()
+
+
 def shown_arguments(status: ScheduleStatus, *, permitted: bool) -> str:
     """Return the stored arguments or data as the body of a tick is shown; '' if there are none."""
     options = status.options or {}
@@ -170,7 +179,7 @@ class ScheduleFormsAdmin(BaseAdmin):
     ) -> HttpResponse:
         """Show the form of a schedule, or change it; redirect to the list if it has no form."""
         row = Schedule(key=unquote(object_id))
-        status = self._editable(request, row, self.has_change_permission)
+        status = self._editable(request, row)
         if status is None:
             return HttpResponseRedirect(self.url("changelist"))
         initial = {"catch_up": CATCH_UP[0], "overlap": OVERLAP[0], **(status.options or {})}
@@ -202,7 +211,7 @@ class ScheduleFormsAdmin(BaseAdmin):
     ) -> HttpResponse:
         """Ask for confirmation, or delete the schedule."""
         row = Schedule(key=unquote(object_id))
-        if self._editable(request, row, self.has_delete_permission) is None:
+        if self._editable(request, row, to_delete=True) is None:
             return HttpResponseRedirect(self.url("changelist"))
         form = forms.Form(request.POST if request.method == "POST" else None)
         if form.is_valid() and self._saved(form, lambda: self._delete(request, row)):
@@ -217,14 +226,16 @@ class ScheduleFormsAdmin(BaseAdmin):
         log(request, [row], DELETION, "Deleted.")
 
     def _editable(
-        self, request: HttpRequest, row: Schedule, is_permitted: Callable[..., bool]
+        self, request: HttpRequest, row: Schedule, *, to_delete: bool = False
     ) -> ScheduleStatus | None:
         """Return the status if the user may edit the schedule; otherwise refuse a POST."""
+        is_permitted = self.has_delete_permission if to_delete else self.has_change_permission
         with suppress(MqliteError, ImproperlyConfigured, ValueError):
             is_created = row.pk == f"{RUNTIME_KEY}{row}"
             if is_created and is_permitted(request, row) and self.is_visible(request, row.pk):
                 status = Schedule.objects.status(str(row))
-                if is_for_one_of(status, self.schedulable_tasks(request)):
+                tasks = self.schedulable_tasks(request)
+                if is_for_one_of(status, tasks) or (to_delete and has_lost_its_task(status)):
                     return status
         if request.method == "POST" or not self.has_view_permission(request):
             raise PermissionDenied

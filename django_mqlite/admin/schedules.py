@@ -31,7 +31,7 @@ from .formatting import printable
 from .message_content import has_masks
 from .message_forms import REFUSALS
 from .model_admin import log, nothing_changed
-from .schedule_forms import ScheduleFormsAdmin, is_for_one_of, shown_arguments
+from .schedule_forms import ScheduleFormsAdmin, has_lost_its_task, is_for_one_of, shown_arguments
 
 MAX_ARGUMENTS = 200
 """The most characters of a schedule's arguments in the list."""
@@ -82,9 +82,9 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             page = names[: self.list_per_page]
             statuses = statuses_of(Schedule.objects.connection, page)
             tasks = self.schedulable_tasks(request) if any(s.options for s in statuses) else set()
+            rows = [self._row(request, status, tasks) for status in statuses]
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
             return {"rows": [], "error": str(error)}
-        rows = [self._row(request, status, tasks) for status in statuses]
         return {
             "rows": rows,
             "has_links": any(row["change_url"] or row["delete_url"] for row in rows),
@@ -122,7 +122,8 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         row = Schedule(key=RUNTIME_KEY + status.name)
         is_editable = is_for_one_of(status, tasks)
         may_change = is_editable and self.has_change_permission(request, row)
-        may_delete = is_editable and self.has_delete_permission(request, row)
+        is_deletable = is_editable or has_lost_its_task(status)
+        may_delete = is_deletable and self.has_delete_permission(request, row)
         arguments = shown_arguments(status, permitted=may_view_bodies)
         return {
             "status": status,

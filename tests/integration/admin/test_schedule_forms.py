@@ -1,5 +1,7 @@
 """Schedules created at run time in the admin: the forms, their permissions, masks and pages."""
 
+import sys
+
 import pytest
 from django.contrib.admin import AdminSite
 from django.contrib.admin.models import LogEntry
@@ -119,6 +121,23 @@ def test_only_schedules_of_schedulable_tasks_are_editable(editor, key):
         assert page not in text_of(editor.get(LIST))
         assert editor.get(page).url == LIST
         assert editor.post(page, FORM).status_code == 403
+
+
+def test_schedule_of_a_removed_task_can_only_be_deleted(editor, monkeypatch):
+    monkeypatch.delattr(REPORT)
+
+    page = text_of(editor.get(LIST))
+
+    assert (url("change") in page, url("delete") in page) == (False, True)
+    assert editor.post(url("change"), FORM).status_code == 403
+    assert "s deleted." in text_of(editor.post(url("delete"), follow=True))
+
+
+def test_task_of_a_broken_module_does_not_count_as_removed(editor, settings, monkeypatch):
+    settings.MQLITE = dict(SETTINGS)  # broken modules are forgotten when the setting is restored
+    monkeypatch.setitem(sys.modules, REPORT.rpartition(".")[0], None)
+
+    assert editor.post(url("delete")).status_code == 403
 
 
 @pytest.mark.parametrize(
