@@ -8,7 +8,7 @@ from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bu
 from django_mqlite.formatting import format_duration, format_time, printable
 from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
-from django_mqlite.verbs.health import health
+from django_mqlite.verbs.health import MAX_LISTED, health
 from django_mqlite.verbs.storage import DatabaseFile, DatabaseServer
 
 from .arguments import Options, Subcommand, seconds
@@ -53,7 +53,7 @@ def _health(options: Options, output: Output) -> None:
         f"last poll of a worker: {_ago(result.last_poll_age)}",
         f"live workers: {result.live_workers}",
         f"queues whose workers are all busy: {', '.join(result.busy_queues) or 'none'}",
-        f"paused schedules: {', '.join(result.paused_schedules) or 'none'}",
+        f"paused schedules: {_some(result.paused_schedules)}",
         f"workers that are gone: {printable(', '.join(result.lost_workers)) or 'none'}",
         f"subscriptions without messages: {', '.join(result.silent_subscriptions) or 'none'}",
         f"retrying messages: {result.retrying:,}",
@@ -66,6 +66,12 @@ def _health(options: Options, output: Output) -> None:
         age = format_duration(result.oldest_transaction_age * 1000)
         text.append(f"oldest transaction that vacuum waits for: {age}")
     output.answer(document, "\n".join(text), failed=bool(problems))
+
+
+def _some(names: tuple[str, ...]) -> str:
+    """Return the first names, because a project can create thousands of schedules."""
+    others = f" and {len(names) - MAX_LISTED:,} more" if len(names) > MAX_LISTED else ""
+    return ", ".join(names[:MAX_LISTED]) + others or "none"
 
 
 def _ago(age: float | None) -> str:
@@ -108,7 +114,7 @@ def _facts(diagnosis: Diagnosis) -> Iterator[str]:
         yield from _server_facts(database)
     else:
         yield from _file_facts(database, diagnosis)
-    yield f"paused schedules: {', '.join(diagnosis.paused_schedules) or 'none'}"
+    yield f"paused schedules: {_some(diagnosis.paused_schedules)}"
 
 
 def _file_facts(file: DatabaseFile, diagnosis: Diagnosis) -> Iterator[str]:

@@ -5,6 +5,7 @@ from io import StringIO
 import pytest
 from django.core.management import CommandError, call_command
 
+from django_mqlite.models import Schedule
 from tests.support.schedulable import fill, overwrite, ticks
 
 from .calls import answer, mqlite
@@ -45,3 +46,11 @@ def test_runreaper_once_dispatches_every_batch(clock):
     call_command("runreaper", "--once", "--skip-checks", stdout=StringIO())
 
     assert len(set(ticks())) == 25
+
+
+def test_health_names_only_the_first_paused_schedules():
+    for number in range(10, 22):
+        Schedule.objects.create_schedule(f"p{number}", every=60, queue="jobs")
+        Schedule.objects.pause(f"p{number}")
+
+    assert "p18, p19 and 2 more\n" in mqlite("health")
