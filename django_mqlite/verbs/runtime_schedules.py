@@ -5,6 +5,7 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
+from enum import Enum
 from typing import Any
 
 from django.conf import settings
@@ -19,7 +20,8 @@ from ..schedules import Schedule, ScheduleOptions, read_schedule
 from ..schedules.cron import Cron
 from ..store import for_connection
 from ..types import ScheduleRecord
-from ..utils.json_walk import walk
+from ..utils.foreign_code import safe_repr
+from ..utils.json_walk import is_deeper_than, path_text, walk
 from ..utils.validation import check_options, suggestion_sentence
 from .schedule_records import record_of
 
@@ -31,6 +33,11 @@ MAX_DEPTH = 100
 
 DAMAGED = "its stored row is damaged, so delete the schedule and create it again"
 
+ONLY_JSON = (
+    "A schedule is stored as JSON, even with TYPED_ARGUMENTS, so the task or handler has to "
+    "convert the value back."
+)
+
 REPLACED = {"cron": ("every", "phase"), "every": ("cron", "timezone")}
 """The stored options that a new option replaces."""
 
@@ -39,12 +46,16 @@ KnownTasks = Callable[[], Mapping[str, KnownTask]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry:
-    """A schedule created at run time as it is stored. `due` is the time of its due row, or 0."""
+    """A schedule created at run time as it is stored. `due` is the time of its due row, or 0.
+
+    `has_index_rows` is False if the transaction knows that there is none left to delete.
+    """
 
     name: str
     options: Mapping[str, Any]
     record: ScheduleRecord
     due: int = 0
+    has_index_rows: bool = True
 
     def schedule(self) -> Schedule:
         """Return the schedule; raise TypeError or ValueError if the options are not valid."""
@@ -82,10 +93,9 @@ def store_entry(
     store, name, record = for_connection(connection), entry.name, entry.record
     due = 0 if record.paused or due is None or due > LAST_VISIBLE_AT else due
     text = json.dumps({"options": entry.options, "record": asdict(record), "due": due})
-    store.schedules.write_runtime_entry(name, text, now=now)
-    store.schedules.delete_index_rows(name, due=entry.due)
-    if due:
-        store.schedules.mark_due(name, due, now=now)
+    if entry.has_index_rows:
+        store.schedules.delete_index_rows(name, due=entry.due)
+    store.schedules.write_runtime_entry(name, text, due=due, now=now)
     if record.paused:
         store.schedules.mark_paused(name, now=now)
     elif record.error:
@@ -111,14 +121,26 @@ def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, d
             f"{_where(name)} has options of {size:,} bytes, over the limit of "
             f"{MAX_OPTIONS_BYTES:,}. Store the content elsewhere and pass a reference."
         )
-    if any(len(path) > MAX_DEPTH for path, _item in walk(stored)):
+    if is_deeper_than(stored, MAX_DEPTH):
         raise ValueError(f"{_where(name)} has options that are nested over {MAX_DEPTH} levels deep")
     if schedule.task is None:
         limit = get_settings().max_body_bytes
         new_message(schedule.target, schedule.data, max_body_bytes=limit, **schedule.options)
         return schedule, stored, schedule.target
     tasks = get_known_tasks()
-    return prepared(schedule, lambda: tasks), stored, schedule.queue or tasks[schedule.task].queue
+    checked, task = prepared(schedule, lambda: tasks), tasks[schedule.task]
+    if task.typed_arguments:
+        _refuse_enums(name, options)
+    return checked, stored, schedule.queue or task.queue
+
+
+def _refuse_enums(name: str, options: Mapping[str, Any]) -> None:
+    """Refuse the enums that JSON accepts: the task expects a member, and would get its value."""
+    for path, item in walk({option: options.get(option) for option in ("args", "kwargs")}):
+        if isinstance(item, Enum):
+            raise TypeError(
+                f"{path_text(_where(name), path)} is {safe_repr(item)}; pass .value. {ONLY_JSON}"
+            )
 
 
 def _as_json(name: str, option: str, value: Any) -> Any:
@@ -133,10 +155,9 @@ def _as_json(name: str, option: str, value: Any) -> Any:
     try:
         return json.loads(encode_json(dict(value) if isinstance(value, Mapping) else value, where))
     except TypeError as error:
-        raise TypeError(
-            f"{str(error).rstrip('.')}. A schedule is stored as JSON: pass an id or a text, and "
-            "convert it when the tick runs."
-        ) from error
+        if option not in ("args", "kwargs", "data"):
+            return value  # read_schedule() says what the option accepts
+        raise TypeError(f"{error}. {ONLY_JSON}") from error
 
 
 def _task_path(task: Any, where: str) -> Any:

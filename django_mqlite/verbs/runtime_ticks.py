@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..store import for_connection
 from ..transactions import after_commit, can_commit, is_lock_conflict
+from ..types import ScheduleRecord
 from ..utils.foreign_code import get_logger
 from .runtime_schedules import DAMAGED, Entry, KnownTasks, prepared, read_entry, store_entry
 from .schedule_records import impatient_transaction, parse_record
@@ -53,7 +54,7 @@ def dispatch_batch(using: str, project: Project, *, until: int) -> int:
         for number, (name, at, was_held) in enumerate(due):
             if number and time.monotonic() > deadline:
                 store.schedules.mark_due(name, at, now=now, was_held=was_held)
-            elif not _dispatch_unless_held(connection, name, project, now=now):
+            elif not _dispatch_unless_held(connection, name, project, at=at, now=now):
                 store.schedules.mark_due(name, now + POSTPONE_MS, now=now, was_held=True)
                 if not was_held:
                     after_commit(using, partial(logger.warning, HELD, name))
@@ -61,19 +62,27 @@ def dispatch_batch(using: str, project: Project, *, until: int) -> int:
 
 
 def _dispatch_unless_held(
-    connection: BaseDatabaseWrapper, name: str, project: Project, *, now: int
+    connection: BaseDatabaseWrapper, name: str, project: Project, *, at: int, now: int
 ) -> bool:
-    """Dispatch one schedule or record its error; return False if another transaction holds it."""
+    """Dispatch one schedule or record its error; return False if another transaction holds it.
+
+    `at` is the time of the due row that has been taken.
+    """
+    schedules = for_connection(connection).schedules
     try:
         try:
             with transaction.atomic(connection.alias):
-                if entry := _locked_entry(connection, name, now=now):
-                    _dispatch(connection, entry, project, now=now)
+                text, declared = schedules.lock_entry_and_read_record(name)
+                if entry := _active_entry(connection, name, text, now=now):
+                    has_rows = entry.due != at or bool(entry.record.error)
+                    entry = replace(entry, has_index_rows=has_rows)
+                    _dispatch(connection, entry, project, parse_record(declared), now=now)
         except Exception as error:  # the project's code may raise anything
             if is_lock_conflict(error) or not can_commit(connection.alias):
                 raise
             with transaction.atomic(connection.alias):
-                if entry := _locked_entry(connection, name, now=now):
+                text = schedules.lock_runtime_entry(name)
+                if entry := _active_entry(connection, name, text, now=now):
                     _fail(connection, entry, error_text(error), now + RETRY_AFTER_MS, now=now)
     except Exception as error:
         if not is_lock_conflict(error):
@@ -82,21 +91,30 @@ def _dispatch_unless_held(
     return True
 
 
-def _locked_entry(connection: BaseDatabaseWrapper, name: str, *, now: int) -> Entry | None:
+def _active_entry(
+    connection: BaseDatabaseWrapper, name: str, text: str | None, *, now: int
+) -> Entry | None:
     """Return the entry; None if it is deleted, paused or damaged, and so needs no due row."""
-    store = for_connection(connection)
-    if (text := store.schedules.lock_runtime_entry(name)) is None:
+    if text is None:
         return None
     if (entry := read_entry(name, text)) is None:
-        store.schedules.mark_failing(name, DAMAGED, now=now)
+        for_connection(connection).schedules.mark_failing(name, DAMAGED, now=now)
         after_commit(connection.alias, partial(logger.error, "schedule %s: %s", name, DAMAGED))
         return None
     return None if entry.record.paused else entry
 
 
-def _dispatch(connection: BaseDatabaseWrapper, entry: Entry, project: Project, *, now: int) -> None:
+def _dispatch(
+    connection: BaseDatabaseWrapper,
+    entry: Entry,
+    project: Project,
+    declared: ScheduleRecord | None,
+    *,
+    now: int,
+) -> None:
+    """Enqueue the due ticks. `declared` is the record of a declared schedule with the same name."""
     schedule, record = entry.schedule(), entry.record
-    if _is_declared(connection, entry.name, project):
+    if entry.name in project.declared or (declared and not declared.paused):
         # Drop the tick, or it would be caught up although the declared schedule has run.
         record = replace(record, position=max(record.position, now))
         due = schedule.ticks.after(record.position)
@@ -108,14 +126,6 @@ def _dispatch(connection: BaseDatabaseWrapper, entry: Entry, project: Project, *
     store_entry(connection, replace(entry, record=record), due=due, now=now)
     if missed:
         after_commit(connection.alias, partial(logger.warning, MISSED, entry.name))
-
-
-def _is_declared(connection: BaseDatabaseWrapper, name: str, project: Project) -> bool:
-    """Return whether this process declares the name, or one with other code dispatches it."""
-    if name in project.declared:
-        return True
-    record = parse_record(for_connection(connection).schedules.record(name))
-    return record is not None and not record.paused
 
 
 def _fail(

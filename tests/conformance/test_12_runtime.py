@@ -1,8 +1,9 @@
 """Schedules created at run time: their verbs, their ticks, and what goes wrong with them."""
 
 import json
-from datetime import date, timedelta
+from datetime import date, time, timedelta
 from decimal import Decimal
+from http import HTTPStatus
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -114,7 +115,8 @@ CALL = {"every": 60, "task": REPORT, "args": [1]}
         ({**CALL, "args": []}, TypeError, "customer"),
         ({**CALL, "kwargs": {"tokn": ""}}, TypeError, "tokn"),
         ({**CALL, "kwargs": {"token": date.min}}, TypeError, "token.*is stored as JSON"),
-        ({**CALL, "args": [Decimal(1)]}, TypeError, "args.*is stored as JSON"),
+        ({**CALL, "args": [Decimal(1)]}, TypeError, "args.*JSON, even with TYPED_ARGUMENTS"),
+        ({"cron": time(3), "queue": "jobs"}, TypeError, "cron.* must be a str"),
         ({**CALL, "args": ["x" * 70_000]}, ValueError, "over the limit of 65,536"),
         ({**CALL, "args": json.loads("[" * 101 + "]" * 101)}, ValueError, "over 100 levels"),
         ({**CALL, "task": REPORT[:-1]}, ValueError, f"no task .* Did you mean '{REPORT}'"),
@@ -137,6 +139,17 @@ def test_invalid_schedule_is_refused(settings, options, error, text):
         schedules.create_schedule("s", **options)
 
     assert runtime_keys() == []
+
+
+def test_enum_is_refused_if_the_task_would_expect_it_back(settings):
+    call = {**CALL, "kwargs": {"token": [HTTPStatus.OK]}}
+    assert schedules.create_schedule("plain", **call).options["kwargs"] == {"token": [200]}
+    settings.TASKS = {
+        "default": {**settings.TASKS["default"], "OPTIONS": {"TYPED_ARGUMENTS": True}}
+    }
+
+    with pytest.raises(TypeError, match=r"\['token'\]\[0\] is <HTTPStatus.OK: 200>.*pass .value"):
+        schedules.create_schedule("typed", **call)
 
 
 def test_change_of_arguments_keeps_a_due_tick(clock):

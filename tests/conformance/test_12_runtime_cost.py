@@ -61,6 +61,20 @@ def test_periodic_work_costs_the_same_with_10_and_10_000_schedules():
         assert work <= few[name][1] * 1.1, name
 
 
+def test_tick_costs_five_statements(clock, monkeypatch):
+    monkeypatch.setattr(runtime_ticks, "BATCH_SECONDS", 60)
+    dispatcher, counts = Dispatcher.of_project("default"), []
+
+    for first in (10_000, 10_001, 10_002):  # the first batch fills caches
+        fill(1, first=first)
+        clock.advance(3_600)
+        with CaptureQueriesContext(connection) as captured:
+            dispatcher.dispatch_created(clock.now_ms())
+        counts.append(len(captured))
+
+    assert (len(ticks()), counts[2] - counts[1]) == (6, 5)
+
+
 @pytest.mark.parametrize(("seconds", "batch"), [(60, runtime_ticks.BATCH), (-1, 1)])
 def test_poll_dispatches_one_batch_and_pauses(clock, monkeypatch, seconds, batch):
     monkeypatch.setattr(runtime_ticks, "BATCH_SECONDS", seconds)

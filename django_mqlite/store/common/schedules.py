@@ -117,7 +117,11 @@ class Schedules(MetaRows, Protocol):
 
     def lock_runtime_entry(self, name: str) -> str | None:
         """Return the same as runtime_entry(), and lock the schedule until the transaction ends."""
-        return self.LOCK_ROW.text(self.connection, key=RUNTIME_PREFIX + name)
+        return self.LOCK_ROW.text(self.connection, name=name)
+
+    def lock_entry_and_read_record(self, name: str) -> tuple[str | None, str | None]:
+        """Return lock_runtime_entry() and, unless that is None, record(), from one statement."""
+        return self.LOCK_ROW.one(self.connection, name=name) or (None, None)
 
     RESERVE_NAME: Statement = Statement("""
         INSERT INTO mqlite_meta (key, value, updated_at) VALUES (%(key)s, '', %(now)s)
@@ -128,9 +132,21 @@ class Schedules(MetaRows, Protocol):
         """Add the empty row of a new schedule; return False if the name is taken."""
         return self.RESERVE_NAME.run(self.connection, key=RUNTIME_PREFIX + name, now=now) > 0
 
-    def write_runtime_entry(self, name: str, entry: str, *, now: int) -> None:
-        """Store a schedule that this transaction has locked."""
-        self._write(RUNTIME_PREFIX + name, entry, now=now)
+    WRITE_WITH_DUE_ROW: Statement = Statement("""
+        INSERT INTO mqlite_meta (key, value, updated_at)
+        VALUES (%(key)s, %(value)s, %(now)s), (%(due_key)s, '', %(now)s)
+        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
+    """)
+
+    def write_runtime_entry(self, name: str, entry: str, *, due: int, now: int) -> None:
+        """Store a schedule that this transaction has locked, and its due row unless `due` is 0."""
+        key = RUNTIME_PREFIX + name
+        if due:
+            self.WRITE_WITH_DUE_ROW.run(
+                self.connection, key=key, value=entry, due_key=due_key(due, name), now=now
+            )
+        else:
+            self._write(key, entry, now=now)
 
     def delete_runtime_entry(self, name: str) -> None:
         """Delete a schedule, but not its index rows."""
@@ -142,7 +158,7 @@ class Schedules(MetaRows, Protocol):
     """)
 
     def delete_index_rows(self, name: str, *, due: int) -> None:
-        """Delete what mark_due(), mark_paused() and mark_failing() have written."""
+        """Delete the due row with this time, and the marks of a paused or failing schedule."""
         self.DELETE_INDEX_ROWS.run(self.connection, name=name, due_key=due_key(due, name))
 
     def mark_due(self, name: str, at: int, *, now: int, was_held: bool = False) -> None:

@@ -11,7 +11,11 @@ class Schedules(PostgreSQL, common.Schedules):
          WHERE id = %(id)s AND state IN ('active', 'locked', 'scheduled', 'deferred')
     """)
 
-    LOCK_ROW = Statement("SELECT value FROM mqlite_meta WHERE key = %(key)s FOR UPDATE")
+    LOCK_ROW = Statement("""
+        SELECT value, (SELECT value FROM mqlite_meta WHERE key = 'schedule:' || %(name)s)
+          FROM mqlite_meta
+         WHERE key = 'runtime-schedule:' || %(name)s FOR UPDATE
+    """)
 
     # Skips the rows that another dispatcher has taken, and those of schedules that an open
     # transaction has changed. A dispatcher locks the schedules after these rows, against the usual

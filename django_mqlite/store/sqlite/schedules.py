@@ -12,7 +12,11 @@ class Schedules(SQLite, common.Schedules):
          WHERE id = %(id)s AND state IN ('active', 'locked', 'scheduled', 'deferred')
     """)
 
-    LOCK_ROW = Statement("SELECT value FROM mqlite_meta WHERE key = %(key)s")
+    LOCK_ROW = Statement("""
+        SELECT value, (SELECT value FROM mqlite_meta WHERE key = 'schedule:' || %(name)s)
+          FROM mqlite_meta
+         WHERE key = 'runtime-schedule:' || %(name)s
+    """)
 
     TAKE_DUE = Statement("""
         DELETE FROM mqlite_meta
