@@ -267,6 +267,16 @@ def test_worker_reloads_for_a_module_that_it_has_not_imported(project):
     project.wait_for(" serves ", 2)
 
 
+@pytest.mark.exhaustive
+def test_server_reloads_for_a_task_module_that_it_could_not_import(project):
+    tasks = project.directory / "shop" / "tasks.py"
+    tasks.write_text("def (")
+    project.start()
+    project.wait_for_version("first")
+
+    project.edit(tasks, "")
+
+
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
