@@ -220,9 +220,9 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         is cancelled; a function runs on, sees `context.lease_lost`, and its result is ignored.
         """
         model: type[Message] = apps.get_model("django_mqlite", "Message")
-        message = model.objects.of_task(self.id)
+        message = model.objects.of_task(self.id, self.task.queue_name)
         is_discarded = message is not None and model.objects.discard(message.pk)
-        if message := model.objects.of_task(self.id):
+        if message := model.objects.of_task(self.id, self.task.queue_name):
             self._copy(readable_result(message))
         return is_discarded
 

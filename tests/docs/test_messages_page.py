@@ -1,6 +1,5 @@
 """Run the blocks of docs/messages.md and docs/settings.md that test_recipes.py does not run."""
 
-
 from django_mqlite import conf, enqueue
 from django_mqlite.handlers import _handlers
 from django_mqlite.models import Message

@@ -98,7 +98,7 @@ def test_result_ignores_a_task_with_its_id_in_another_queue(make_queue, set_task
     names = [make_queue(name, dedup_window=60).name for name in "abc"]
     a, b, c = (calls.echo.using(queue_name=n, message_id="order-7").enqueue(n) for n in names)
 
-    assert Message.objects.discard(b.id, queue="b")
+    assert b.discard()
     drain(*names)
 
     assert (a.wait(0).return_value, c.wait(0).return_value) == ("a", "c")
