@@ -93,8 +93,9 @@ class TaskCalls:
         """Enqueue the task with this dotted path and JSON arguments; return its result so far.
 
         For 24 hours, the same call with the same `idempotency_key` returns the first one's result.
-        The default is a random key, so a retry after a lost answer never runs the task twice. Pass
-        your own if you repeat the call yourself, for example after Unreachable.
+        The default is a random key, so a retry after a lost answer never runs the task twice.
+        Raises OutcomeUnknown if no retry is answered either. With your own key, it raises
+        Unreachable instead, and you can repeat the call.
         """
         if isinstance(args, str | bytes | Mapping) or not isinstance(args, Iterable):
             raise TypeError(f"args must be a list of arguments, not {type(args).__name__}")
@@ -107,7 +108,12 @@ class TaskCalls:
             "delay_ms": milliseconds(delay, "delay"),
             "idempotency_key": idempotency_key or token_hex(16),
         }
-        answer = self.transport.call(OWN_SERVICE + "CallTask", request, expect="attempts")
+        answer = self.transport.call(
+            OWN_SERVICE + "CallTask",
+            request,
+            expect="attempts",
+            caller_may_repeat=bool(idempotency_key),
+        )
         return TaskResult.of(answer, self.transport)
 
     def get_result(self, id: str) -> TaskResult:

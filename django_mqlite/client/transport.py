@@ -117,6 +117,7 @@ class Transport:
         *,
         expect: str | None = "ok",
         repeat: bool = True,
+        caller_may_repeat: bool = True,
         wait: float = 0,
     ) -> dict[str, Any]:
         """Call the procedure at this path and return its answer.
@@ -124,23 +125,25 @@ class Transport:
         An answer without the field `expect` is not the broker's; None expects an empty object.
         With `repeat`, a failed request is sent again for `retry_for` seconds; the procedure must be
         safe to repeat. Otherwise it is only repeated if it cannot have reached the broker. `wait`
-        is the time of a long poll in seconds.
+        is the time of a long poll in seconds. `caller_may_repeat` is False if only this very
+        request is safe to repeat, because it has a random key that the caller does not know.
 
         Raises BrokerError for a refusal, LeaseLost for a lost lease, Unreachable if the broker
         did not answer, and OutcomeUnknown if a request that is not repeated may have been executed.
         """
         body = json.dumps({name: value for name, value in request.items() if value}).encode()
         ends_at = time.monotonic() + self._retry_for
-        pause = FIRST_PAUSE
+        pause, may_have_run = FIRST_PAUSE, False
         while True:
             try:
                 return _answer(self._post(path, body, wait), expect)
             except AttemptFailed as failure:
-                if failure.may_have_run and not repeat:
+                may_have_run |= failure.may_have_run
+                left = ends_at - time.monotonic()
+                if may_have_run and (not repeat or (pause > left and not caller_may_repeat)):
                     text = f"{path.rpartition('/')[2]} may or may not have been executed: {failure}"
                     raise OutcomeUnknown(text) from failure.__cause__
                 seconds = max(pause * random.uniform(0.5, 1.0), failure.retry_after)
-                left = ends_at - time.monotonic()
                 if pause > left:
                     if isinstance(failure.__cause__, BrokerError):
                         raise failure.__cause__ from None

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from django_mqlite.client import BrokerError, Client, TaskFailed
+from django_mqlite.client import BrokerError, Client, OutcomeUnknown, TaskFailed, Unreachable
 from django_mqlite.models import AccessKey, Message
 from tests.http.serving import TOKEN
 from tests.http.test_client import proxy, wire  # noqa: F401 - fixtures
@@ -68,6 +68,14 @@ def test_call_whose_answer_was_lost_is_enqueued_once(proxy):  # noqa: F811
     stored = Message.objects.using(ALIAS).filter(subject=f"{TASKS}echo", state="scheduled")
     assert proxy.seen["CallTask"] == 3
     assert [message.message_id for message in stored] == [result.id]
+
+
+@pytest.mark.parametrize(("own_key", "error"), [("", OutcomeUnknown), ("order-17", Unreachable)])
+def test_call_without_an_answer_is_safe_to_repeat_only_with_its_own_key(proxy, own_key, error):  # noqa: F811
+    proxy.lost["CallTask"] = 1
+
+    with Client(proxy.url, TOKEN, retry_for=0) as client, pytest.raises(error):
+        client.call(f"{TASKS}add", [2, 3], delay=3_600, idempotency_key=own_key)
 
 
 def test_unfinished_task_has_no_return_value(server_of):
