@@ -15,6 +15,7 @@ from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
 from .. import timing
+from ..handlers.discovery import task_modules
 from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
 from ..message.typed_json import has_notes, plain_value
 from ..task_facts import TaskFacts, task_facts
@@ -56,17 +57,19 @@ def registered_task(path: str) -> AnyTask:
 def named_task(message: "Message") -> AnyTask:
     """Return the Task that the message names. Raises UnknownTask.
 
-    A message from outside the project can neither import a module nor run another queue's task.
+    A message from outside the project can neither name a module to import nor run another queue's
+    task.
     """
     path = message.subject or ""
     if not _is_from_outside(message):
         return registered_task(path)
     module, _, name = path.rpartition(".")
+    task_modules()  # a web server or a reaper may not have imported them
     namespace: Any = getattr(sys.modules.get(module), "__dict__", {})  # getattr() could import
     task: AnyTask = namespace.get(name)
     if not issubclass(type(task), Task):
         raise UnknownTask(
-            path, "a task that is sent over HTTP must be in the `tasks` module of an installed app"
+            path, "a task that is sent over HTTP must be defined or imported in a task module"
         )
     if task.queue_name != message.queue:
         raise UnknownTask(

@@ -188,6 +188,21 @@ def test_task_enqueued_is_sent_once(call):
     assert sent == list(ids)
 
 
+def test_called_task_is_known_to_a_process_that_has_not_imported_it(call, monkeypatch):
+    id, finished = call(task=ADD, args=[1, 2])["id"], []
+    monkeypatch.delitem(sys.modules, tasks.__name__)
+    monkeypatch.delattr(tasks.__name__)
+
+    def receiver(task_result, **details):
+        finished.append(task_result.id)
+
+    signals.task_finished.connect(receiver)
+    Message.objects.discard(id)
+    signals.task_finished.disconnect(receiver)
+
+    assert finished == [id]
+
+
 BAD_CALLS = [
     ({}, 400, "task is empty"),
     ({"task": f"{SHOP}tasks.ad"}, 404, f"Did you mean {ADD!r}?"),
