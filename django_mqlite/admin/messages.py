@@ -6,7 +6,7 @@ from datetime import datetime
 from itertools import islice
 from typing import Any
 
-from django.contrib import admin
+from django.contrib import admin, messages
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
 from django.db.models import Model, Q, QuerySet
 from django.http import HttpRequest, HttpResponse
@@ -66,6 +66,13 @@ def _bulk_action(action: Action) -> Any:
     def run(
         model_admin: "BaseMessageAdmin", request: HttpRequest, queryset: QuerySet[Message]
     ) -> HttpResponseBase | None:
+        if selects_all(request) and needs_task_filter(request):
+            text = _(
+                "Nothing was changed, because a search can find several tasks. Use the filter by "
+                "task."
+            )
+            model_admin.message_user(request, text, messages.WARNING)
+            return None
         return act_on_many(model_admin, request, model_admin.viewable(request, queryset), action)
 
     run.__name__ = action.name
@@ -251,8 +258,6 @@ class BaseMessageAdmin(MessageColumns):
         term = search_term.strip()
         if not term:
             return queryset, False
-        if selects_all(request) and needs_task_filter(request):
-            return queryset.none(), False
         matches = Q(message_id=term) | Q(correlation_id=term)
         matches |= Q(subject__in=searched_tasks_of(request).paths, content_type=TASK)
         matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)

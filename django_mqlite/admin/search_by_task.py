@@ -44,9 +44,12 @@ def task_choices(
 
     Tasks are left out if all their messages are hidden from the user.
     """
-    name, removed = request.GET.get("task", "").strip(), {PAGE_VAR: None}
+    given, removed = request.GET.get("task", ""), {PAGE_VAR: None}
+    name = given.strip()
     if name.isidentifier():
         paths = tasks_named(Message.objects.connection, name)
+    elif name != given:  # a path that was pasted with spaces
+        paths = [name]
     elif needs_task_filter(request):
         paths, removed[SEARCH_VAR] = list(searched_tasks_of(request).paths), None
     else:
@@ -54,7 +57,7 @@ def task_choices(
     return [
         TaskChoice(path, changelist.get_query_string({"task": path, **removed}))
         for path in paths
-        if path != name and _is_visible(model_admin, request, path)
+        if path != given and _is_visible(model_admin, request, path)
     ]
 
 

@@ -7,7 +7,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.verbs.support import task_names
 from tests.integration.tasks.test_search import MAIL, OTHER_MAIL, store_lookalikes, stored
 
-from .pages import DEAD_LETTERS, MESSAGES, confirmation, listed, text_of
+from .pages import DEAD_LETTERS, MESSAGES, confirmation, listed, text_after, text_of
 
 FOR_ALL = "All matching messages"
 
@@ -32,8 +32,9 @@ def test_list_finds_a_task_newest_first(viewer, mails, url):
         assert listed(viewer.get(url, query)) == mails[::-1]
     for name in ("nothing", "shop.tasks.%", "shop.tasks.nothing"):
         assert listed(viewer.get(url, {"task": name})) == []
-    redirect = viewer.get(url, {"task": "send_mail", "queue": "default"})
-    assert redirect.url == f"{url}?queue=default&task={MAIL}"
+    for name in ("send_mail", f" {MAIL} "):
+        redirect = viewer.get(url, {"task": name, "queue": "default"})
+        assert redirect.url == f"{url}?queue=default&task={MAIL}"
 
 
 @pytest.mark.parametrize("query", [f"task={MAIL}", f"task={MAIL}&q=send_mail"])
@@ -72,6 +73,20 @@ def test_search_for_a_path_leads_to_the_filter_before_an_action_on_all(operator,
     assert f'<a href="?task={MAIL}">' in text
     assert FOR_ALL not in text
     assert not DeadLetter.objects.exists()
+    assert "Nothing was changed, because a search" in text_after(operator)
+
+
+def test_action_of_the_project_gets_all_that_the_search_finds(operator, mails, monkeypatch):
+    got = []
+
+    def note(model_admin, request, queryset):
+        got.extend(queryset.values_list("pk", flat=True))
+
+    monkeypatch.setattr(MessageAdmin, "actions", [note])
+
+    act_on_all(operator, f"{MESSAGES}?q=send_mail", "note")
+
+    assert sorted(got) == mails
 
 
 def test_task_of_a_hidden_queue_is_not_named(viewer, mails, make_queue, monkeypatch):
