@@ -9,7 +9,7 @@ from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.lookups import Exact
 
-from ...handlers import get_known_tasks
+from ...handlers import get_known_tasks, kind_content_types
 from ...message import TASK
 from ...store import for_connection
 from ...utils.foreign_code import safe_repr
@@ -34,8 +34,11 @@ class NamedTasks(NamedTuple):
 
 
 def searched_tasks(connection: BaseDatabaseWrapper, text: str | None) -> NamedTasks:
-    """Return the tasks that a search for this path or short name finds, with one statement."""
-    if not text or not is_dotted_path(text):
+    """Return the tasks that a search for this path or short name finds, with one statement.
+
+    A project without a task backend pays nothing for this.
+    """
+    if not (text and is_dotted_path(text) and TASK in kind_content_types):
         return NamedTasks()
     find = for_connection(connection).find
     if "." in text:

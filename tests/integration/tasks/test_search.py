@@ -9,6 +9,7 @@ from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store.common import find as common_find
 from django_mqlite.store.postgresql import find as postgresql_find
+from django_mqlite.types import Page
 from django_mqlite.verbs.support import batches, task_names
 from tests.support.engines import execute
 
@@ -121,6 +122,14 @@ def test_search_reports_that_it_may_omit_tasks(monkeypatch, known):
     assert found(text="zoo.tasks.send_mail") == [removed]
     with pytest.raises(ValueError, match="Several tasks"):  # a selection reads all subjects
         Message.objects.discard_queue("default", task="send_mail")
+
+
+def test_project_without_tasks_does_not_search_for_them(monkeypatch):
+    monkeypatch.setattr(task_names, "MAX_SUBJECTS", 1)
+    monkeypatch.setattr(task_names, "kind_content_types", ())
+    ids = tuple(stored(f"order {number}", content_type=None) for number in range(2))
+
+    assert Message.objects.find(text="order") == Page(ids=ids, next=None)
 
 
 VERBS = {
