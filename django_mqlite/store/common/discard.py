@@ -64,7 +64,10 @@ class Discard(Subject, Protocol):
     def unfinished_ids_of_class(
         self, queue: str, state: str | None, *, error_class: str | None, task: str | None
     ) -> list[int]:
-        """Return the ids of the queue's unfinished messages with this last error and this task."""
+        """Return the ids of the queue's unfinished messages with this last error and this task.
+
+        They are sorted, so that a limit leaves out the messages that arrived after a confirmation.
+        """
         rows = self.UNFINISHED_IDS_OF_CLASS.all(
             self.connection,
             queue=queue,
@@ -73,4 +76,4 @@ class Discard(Subject, Protocol):
             task=task,
             content_type=TASK,
         )
-        return [id for (id,) in rows]
+        return sorted(id for (id,) in rows)

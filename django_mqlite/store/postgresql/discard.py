@@ -64,5 +64,4 @@ class Discard(PostgreSQL, common.Discard):
            AND (%(task)s::text IS NULL
                 OR subject = %(task)s::text AND content_type = %(content_type)s)
            AND (%(state)s::text IS NULL OR state = %(state)s::text)
-         ORDER BY id
     """)

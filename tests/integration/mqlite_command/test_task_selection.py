@@ -74,6 +74,15 @@ def test_confirmed_task_is_named_and_changed(mails, reply, done):
     assert Message.objects.get(subject=OTHER_MAIL).state == "active"
 
 
+def test_discard_spares_calls_that_arrive_during_the_question(mails, reply):
+    scheduled = stored(MAIL, delay=60)
+    reply("yes\n", meanwhile=lambda: stored(MAIL))
+
+    mqlite(*COMMANDS["discarded"], "--task", MAIL)
+
+    assert sorted(DeadLetter.objects.values_list("pk", flat=True)) == [*mails, scheduled]
+
+
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
