@@ -153,9 +153,11 @@ def _decode_like_go(body: bytes, kind: type[T]) -> T:
 
 
 def _any_json(value: Any) -> Any:
-    """Return the value as json.loads() would; raise ValueError for NaN and infinity."""
+    """Return the value without lone surrogates; raise ValueError for NaN and infinity."""
+    if type(value) is str:
+        return _text(value)
     if isinstance(value, _Pairs):
-        return {key: _any_json(item) for key, item in value}
+        return {_text(key): _any_json(item) for key, item in value}
     if isinstance(value, list):
         return [_any_json(item) for item in value]
     if not isinstance(value, _Fraction):
