@@ -4,14 +4,16 @@ If the web process has not imported a task, all its positional arguments are mas
 names are unknown. In a text, a value is masked up to its closing quote or the end of the line.
 """
 
-import inspect
 import json
 import re
 import sys
+from base64 import b64decode
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
+from ..utils.foreign_code import signature_of
 from ..utils.json_walk import walk
 
 MASK = "********"
@@ -96,8 +98,12 @@ class KeyMask:
 
 
 def _spellings(text: str) -> set[str]:
-    """Return the text as it is, and as Python and JSON quote it."""
-    return {text, repr(text)[1:-1], json.dumps(text)[1:-1]}
+    """Return the text as it is, as Python and JSON quote it, and as the bytes that it encodes."""
+    spellings = {text, repr(text)[1:-1], json.dumps(text)[1:-1]}
+    with suppress(ValueError):  # typed arguments store bytes as base64
+        if len(data := b64decode(text, validate=True)) >= MIN_SECRET_LENGTH:
+            spellings |= {repr(data)[2:-1], data.decode(errors="replace")}
+    return spellings
 
 
 def _argument_names(path: str, count: int) -> list[str]:
@@ -108,7 +114,7 @@ def _argument_names(path: str, count: int) -> list[str]:
     module, _dot, name = path.rpartition(".")
     task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
     try:
-        parameters = list(inspect.signature(task.func).parameters.values())
+        parameters = list(signature_of(task.func).parameters.values())
         first = int(task.takes_context)
     except (AttributeError, TypeError, ValueError):
         return []

@@ -16,6 +16,7 @@ from .. import timing
 from ..fields import EpochMillisecondsField
 from ..formatting import format_duration, format_time, state_label
 from ..formatting.message_fields import Section, View, shown_fields
+from ..message.typed_json import plain_value
 from ..models import Message, Queue
 from ..task_facts import NotATask, is_task, task_facts
 from ..timing import epoch_ms
@@ -215,7 +216,7 @@ def _has_value(message: Message, name: str) -> bool:
 def _arguments(shown_body: str | None) -> str:
     """Return the arguments of a task from its body as it is shown, so that the masks apply."""
     try:
-        call = json.loads(shown_body or "")
+        call = plain_value(json.loads(shown_body or ""))
         arguments = [readable_json(value) for value in call["args"]]
         arguments += [f"{name} = {readable_json(value)}" for name, value in call["kwargs"].items()]
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError):

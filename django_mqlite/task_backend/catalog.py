@@ -7,6 +7,7 @@ from typing import Any
 
 from ..handlers.discovery import task_modules
 from ..handlers.known_tasks import Enqueue, KnownTask
+from ..utils.foreign_code import signature_of
 from .compat import InvalidTask
 from .options import MqliteTask, options_of
 
@@ -29,7 +30,7 @@ def _as_defined(task: MqliteTask) -> MqliteTask | None:
 
 
 def _described(task: MqliteTask) -> KnownTask:
-    signature = inspect.signature(task.func)
+    signature = signature_of(task.func)
     parameters = list(signature.parameters.values())[1 if task.takes_context else 0 :]
     backend: Any = task.get_backend()
     return KnownTask(

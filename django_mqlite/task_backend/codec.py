@@ -14,7 +14,7 @@ from typing import Any
 from ..exceptions import MessageTooLarge
 from ..message.strict_json import encode_json
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
-from ..utils.foreign_code import safe_repr
+from ..utils.foreign_code import safe_repr, signature_of
 from .compat import AnyTask, InvalidTask
 from .values import Conversion, Encoder
 
@@ -88,7 +88,7 @@ def _sizes(call: Mapping[str, Any]) -> dict[str, int]:
 @lru_cache(maxsize=1_024)
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
     """Return the function's own signature: one that it wraps may accept other arguments."""
-    return inspect.signature(function, follow_wrapped=False)
+    return signature_of(function, follow_wrapped=False)
 
 
 @lru_cache(maxsize=1_024)
@@ -137,7 +137,7 @@ def unique_key(
         return f"{task.module_path}:{_digest(bound.args[first:], bound.kwargs, conversion)}"
     bound.apply_defaults()
     by_name = {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
-    render = str.format if _are_scalars(args, kwargs) else _PlainFormatter(conversion).format
+    render = _PlainFormatter(conversion).format if conversion.typed else str.format
     try:
         return render(unique, *bound.args[first:], **by_name)
     except (LookupError, AttributeError, TypeError, ValueError) as error:

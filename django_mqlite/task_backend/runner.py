@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
+from django.core.exceptions import ObjectDoesNotExist
 from django.db import connections
 from django.dispatch import receiver
 
@@ -44,7 +45,7 @@ from .results import (
     shared_backend,
     task_of,
 )
-from .value_errors import UnknownType
+from .value_errors import InstanceDoesNotExist, UnknownType
 from .values import Conversion, Encoder, decoded
 
 if TYPE_CHECKING:
@@ -220,15 +221,25 @@ class Attempt:
         """Return the arguments of the function, with their model instances loaded."""
         args, kwargs = self.result.args, self.result.kwargs
         if self.typed_call is not None:
-            try:
-                call = decoded(self.typed_call)
-            except UnknownType:
-                postpone(self.message)
-                raise
+            call = self._decoded_call()
             args, kwargs = call["args"], call["kwargs"]
         if self.task.takes_context:
             args = [MqliteTaskContext(task_result=self.result, message=self.message), *args]
         return args, kwargs
+
+    def _decoded_call(self) -> Any:
+        try:
+            return decoded(self.typed_call)
+        except UnknownType:
+            postpone(self.message)
+            raise
+        except InstanceDoesNotExist as error:
+            if error.using == self.message._state.db:
+                raise
+            raise ObjectDoesNotExist(  # retried, because the call can commit before the row
+                f"{error.model} with the key {error.key} is not in database {error.using!r}: it "
+                "was deleted, or is not committed yet."
+            ) from None
 
     def succeeded(self, value: object) -> HandlerResult:
         """Store the return value, and send task_finished after commit."""

@@ -8,10 +8,11 @@ from ..exceptions import MqliteError, Reject
 class InstanceDoesNotExist(Reject, ObjectDoesNotExist):
     """The row of a model instance was deleted after it was passed to a task, or returned by one.
 
-    The task fails without a retry.
+    The task fails without a retry, unless the row belongs to another database than the queue.
     """
 
-    def __init__(self, model: str, key: str) -> None:
+    def __init__(self, model: str, key: str, using: str) -> None:
+        self.model, self.key, self.using = model, key, using
         super().__init__("InstanceDoesNotExist", f"{model} with the key {key} no longer exists.")
 
 

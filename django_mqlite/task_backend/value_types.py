@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 
 from django.apps import apps
 from django.db import router
-from django.db.models import Model
+from django.db.models.base import Model, ModelState
 from django.utils.dateparse import parse_duration
 from django.utils.duration import duration_iso_string
 
@@ -45,7 +45,13 @@ def _zone_name(value: datetime | time) -> str | None:
 
 def _datetime(text: str, zone: str | None = None) -> datetime:
     value = datetime.fromisoformat(text)
-    return value if zone is None else value.astimezone(ZoneInfo(zone))
+    if zone is None:
+        return value
+    for fold in (0, 1):  # astimezone() would move a skipped hour, and overflow for datetime.min
+        local = value.replace(tzinfo=ZoneInfo(zone), fold=fold)
+        if local.utcoffset() == value.utcoffset():
+            return local
+    return value.astimezone(ZoneInfo(zone))  # the rules of the zone have changed
 
 
 def _time(text: str, zone: str | None = None) -> time:
@@ -53,9 +59,13 @@ def _time(text: str, zone: str | None = None) -> time:
     return value if zone is None else value.replace(tzinfo=ZoneInfo(zone))
 
 
+def _path_for_workers(enum: type[Enum]) -> str | None:
+    path = f"{enum.__module__}:{enum.__qualname__}"
+    return path if enum.__module__ != "__main__" and _imported_enum(path) is enum else None
+
+
 def _enum_path(member: Enum) -> str:
-    path = f"{type(member).__module__}:{type(member).__qualname__}"
-    if path.startswith("__main__:") or _imported_enum(path) is not type(member):
+    if (path := _path_for_workers(type(member))) is None:
         raise ValueError("a worker cannot find its enum: define the enum in a module of an app")
     return path
 
@@ -104,26 +114,31 @@ def _loaded_instance(key: Any, detail: list[Any]) -> Model:
     model, alias = _model_and_database(*detail)
     instance = model._base_manager.using(alias).filter(pk=key).first()  # noqa: SLF001 - documented
     if instance is None:
-        raise InstanceDoesNotExist(model._meta.label, safe_repr(key))
+        raise InstanceDoesNotExist(model._meta.label, safe_repr(key), alias)
     return instance
 
 
 def deferred_instance(key: Any, detail: list[Any]) -> Model:
-    """Return an instance that has only its key, without a query."""
+    """Return an instance that has only its key, without a query.
+
+    Like pickle, skip `__init__()` and `post_init`: each field that they read would be a query.
+    """
     model, alias = _model_and_database(*detail)
-    parts = key if isinstance(key, tuple) else (key,)
-    values = dict(zip((field.attname for field in model._meta.pk_fields), parts, strict=True))
-    names = [field.attname for field in model._meta.concrete_fields if field.attname in values]
-    return model.from_db(alias, names, [values[name] for name in names])
+    instance = model.__new__(model)
+    instance._state = ModelState()
+    instance._state.db, instance._state.adding = alias, False
+    instance.pk = key
+    return instance
 
 
 MODEL = ValueType(
     name="model", cls=Model, encode=_saved_key, decode=_loaded_instance, detail=_model_detail
 )
+ENUM = ValueType(name="enum", cls=Enum, encode=lambda m: m.value, decode=_member, detail=_enum_path)
 
 BUILT_IN = (
     MODEL,
-    ValueType(name="enum", cls=Enum, encode=lambda m: m.value, decode=_member, detail=_enum_path),
+    ENUM,
     ValueType(
         name="datetime",
         cls=datetime,
@@ -186,6 +201,9 @@ def type_of(value: object) -> ValueType | None:
     for cls in type(value).__mro__:
         if cls in _registered:
             return _registered[cls]
+    if isinstance(value, str | int) and isinstance(value, Enum):
+        # Such as TextChoices("Medal", "GOLD") in a model. The plain value is equal to the member.
+        return ENUM if _path_for_workers(type(value)) else None
     return next((kind for kind in BUILT_IN if isinstance(value, kind.cls)), None)
 
 

@@ -14,6 +14,7 @@ from ..message.strict_json import hint_for
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text
+from .value_errors import InstanceDoesNotExist
 from .value_types import (
     MODEL,
     NOT_FINITE,
@@ -32,7 +33,7 @@ KEYS = "keys"
 
 SURROGATE = re.compile("[\ud800-\udfff]")
 
-TYPED_HINT = ", or set TYPED_ARGUMENTS to True in the OPTIONS of the tasks backend"
+TYPED_HINT = ". To pass it as it is, set TYPED_ARGUMENTS to True in the tasks backend's OPTIONS"
 REGISTER_HINT = ". To pass it as it is, call django_mqlite.task_backend.register_type()"
 
 Path = tuple[Any, ...]
@@ -136,15 +137,14 @@ class Encoder:
         return plain
 
     def _key_document(self, key: object, path: Path, depth: int) -> Any:
-        where = f"{path_text(self._name, path)} has the key {safe_repr(key)}"
         if self._conversion.strict and not self._conversion.typed and type(key) is not str:
-            raise TypeError(
-                f"{where}, which is not a str. Unsupported type: JSON would change it; pass str(…)"
-            )
-        document = self.document(key, path, depth + 1)
-        if isinstance(document, list):
-            raise TypeError(f"{where}, which would become a list; pass str(…){TYPED_HINT}")
-        return document
+            problem = "is not a str. Unsupported type: JSON would change it; pass str(…)"
+        elif isinstance(document := self.document(key, path, depth + 1), list):
+            problem = f"would become a list; pass str(…){TYPED_HINT}"
+        else:
+            return document
+        where = path_text(self._name, path)
+        raise TypeError(f"{where} has the key {safe_repr(key)}, which {problem}")
 
     def _converted(self, value: Any, path: Path) -> Any:
         """Return the value as one of JSON's own types."""
@@ -224,8 +224,14 @@ class StoredValue:
 
     def __init__(self, document: Any) -> None:
         self._document = document
+        self._missing: InstanceDoesNotExist | None = None
 
     @cached_property
     def value(self) -> Any:
-        """The value, with its model instances loaded."""
-        return decoded(self._document)
+        """The value, with its model instances loaded. A missing row is not queried again."""
+        if self._missing is None:
+            try:
+                return decoded(self._document)
+            except InstanceDoesNotExist as error:
+                self._missing = error
+        raise self._missing

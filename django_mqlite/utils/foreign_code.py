@@ -7,6 +7,7 @@ there would stop all handlers of the worker. The guards also catch SystemExit.
 """
 
 import contextlib
+import inspect
 import logging
 import signal
 import sys
@@ -43,6 +44,16 @@ def safe_repr(value: object) -> str:
 
 def _kind(value: object) -> str:
     return f"a value of type {type(value).__name__}"
+
+
+def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return the signature, even if an annotation needs a name that only type checkers import."""
+    options: dict[str, Any] = {}
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format  # noqa: PLC0415
+
+        options["annotation_format"] = Format.FORWARDREF
+    return inspect.signature(function, follow_wrapped=follow_wrapped, **options)
 
 
 def is_interrupt(error: BaseException) -> bool:

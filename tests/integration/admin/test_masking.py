@@ -92,6 +92,22 @@ def test_positional_argument_is_masked_by_its_name(viewer, settings, function, k
     assert SECRET not in text
 
 
+def test_bytes_argument_is_masked_in_an_error_that_quotes_it(viewer, settings, make_queue):
+    settings.MQLITE = {"ADMIN_MASKED_KEYS": ["value"]}
+    settings.TASKS = {
+        "default": {**settings.TASKS["default"], "OPTIONS": {"TYPED_ARGUMENTS": True}}
+    }
+    make_queue("default")
+    calls.echo.enqueue(secret := SECRET.encode())
+    message = claim_one("default")
+    message.abandon(error=ValueError(f"{secret!r} was refused"))
+
+    text = shown(viewer, message)
+
+    assert f"b'{MASK}' was refused" in text
+    assert SECRET not in text
+
+
 def test_arguments_of_an_unknown_task_are_masked_without_an_import(viewer, settings, monkeypatch):
     settings.MQLITE = BY_KEY
     monkeypatch.delitem(sys.modules, "colorsys", raising=False)

@@ -33,6 +33,12 @@ def test_task_is_shown_with_call_status_and_attempts(viewer, tasks):
     assert "<17>" not in text
 
 
+def test_call_with_types_is_shown_with_plain_values(viewer, tasks):
+    calls.echo.enqueue({1: 2})
+
+    assert "calls.echo(\n    {\n  &quot;1&quot;: 2" in page(viewer)
+
+
 def test_finished_task_shows_status_worker_and_result(viewer, tasks):
     calls.meaning_of_life.enqueue()
     drain("default")

@@ -4,6 +4,7 @@ import datetime as dt
 import enum
 import json
 import math
+import sys
 from collections import OrderedDict, defaultdict, deque
 from decimal import Decimal
 from types import MappingProxyType
@@ -22,9 +23,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_mqlite import MessageTooLarge
+from django_mqlite.handlers import get_known_tasks
 from django_mqlite.models import Message
+from django_mqlite.task_backend import catalog
 from django_mqlite.task_backend.codec import encoded_call
-from django_mqlite.task_backend.compat import normalize_json, task_backends
+from django_mqlite.task_backend.compat import normalize_json, task, task_backends
 from django_mqlite.task_backend.values import MAX_DEPTH, Conversion, decoded
 
 from . import calls
@@ -163,8 +166,24 @@ def test_converted_arguments_are_stored_as_earlier_releases_read_them(tasks_queu
     ids=repr,
 )
 def test_error_for_a_typed_value_names_the_option(tasks_queue, value):
-    with pytest.raises(TypeError, match=r"^args\[0\]\[0\] is .*, or set TYPED_ARGUMENTS to True"):
+    with pytest.raises(TypeError, match=r"^args\[0\]\[0\] is .* as it is, set TYPED_ARGUMENTS"):
         calls.note.enqueue((value,))
+
+
+def test_unique_format_gives_the_key_of_earlier_releases(tasks_queue, message_of):
+    result = calls.note.using(unique="{0} {args}").enqueue([1])
+
+    assert message_of(result).unique_key == "[1] ([1],)"
+
+
+def test_annotation_may_need_a_name_that_only_type_checkers_import(tasks_queue, monkeypatch):
+    hint = "Order" if sys.version_info >= (3, 14) else "'Order'"
+    exec(f"def ship(order: {hint}): ...", names := {"__name__": calls.__name__})
+    monkeypatch.setattr(calls, "ship", task()(names["ship"]), raising=False)
+    monkeypatch.setattr(catalog, "task_modules", lambda: [calls])
+
+    assert calls.ship.module_path in get_known_tasks()
+    assert calls.ship.enqueue(7).args == [7]
 
 
 @pytest.mark.parametrize("name", ["digits", "deep", "endless"])

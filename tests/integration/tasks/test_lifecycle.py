@@ -370,7 +370,7 @@ def endless():
     [
         (complex(1, 2), "Unsupported type"),
         ("x" * 2**20, "over the limit of 1,048,576"),
-        ({"a": {1}}, "or set TYPED_ARGUMENTS to True"),
+        ({"a": {1}}, "set TYPED_ARGUMENTS to True"),
         ({(1, 2): "one"}, "which would become a list"),
         (endless(), "RecursionError"),
     ],

@@ -14,7 +14,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group, Permission, User
 from django.core.checks import run_checks
-from django.db import connection, models
+from django.db import connection, connections, models
 from django.utils.functional import SimpleLazyObject
 from hypothesis import given
 from hypothesis import strategies as st
@@ -22,7 +22,14 @@ from hypothesis import strategies as st
 from django_mqlite.message import FROM_OUTSIDE, ORIGIN, TASK
 from django_mqlite.message.typed_json import TYPES
 from django_mqlite.models import Dedup, Message
-from django_mqlite.task_backend import Draft, InstanceDoesNotExist, register_type, value_types
+from django_mqlite.task_backend import (
+    Draft,
+    InstanceDoesNotExist,
+    register_type,
+    task_options,
+    value_types,
+)
+from django_mqlite.task_backend.compat import task
 from django_mqlite.task_backend.values import Conversion, Encoder, decoded
 from django_mqlite.task_facts import task_facts
 from django_mqlite.testing import assert_enqueued
@@ -78,6 +85,8 @@ def enqueue_document(document, **options):
 VALUES = {
     "aware": dt.datetime(2026, 1, 2, 3, 4, 5, 6, tzinfo=dt.UTC),
     "repeated hour": dt.datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=BERLIN),
+    "skipped hour": dt.datetime(2026, 3, 29, 2, 30, tzinfo=BERLIN),
+    "first moment": dt.datetime.min.replace(tzinfo=BERLIN),
     "naive": dt.datetime(2026, 1, 2),  # noqa: DTZ001
     "date": DAY,
     "time": [dt.time(12, 0, 0, 1), dt.time(8, tzinfo=BERLIN), dt.time(8, tzinfo=dt.UTC)],
@@ -224,13 +233,35 @@ def test_deleted_row_fails_the_task_without_a_retry(run_all, message_of):
     )
 
 
+def test_missing_row_of_another_database_is_retried(run_once, run_all, monkeypatch):
+    """The call was committed in the queue's database before the row in its own."""
+    monkeypatch.setattr(connections._connections, "shop", connections["default"], raising=False)
+    group = Group.objects.create(name="staff")
+    group._state.db = "shop"
+    result = calls.note.enqueue(group)
+    Group.objects.all().delete()
+
+    run_once()
+    group.save()
+    run_all()
+
+    result.refresh()
+    assert "not committed yet" in result.errors[0].traceback
+    assert calls.seen == [((group,), {})]
+
+
 @pytest.mark.parametrize("group", [Group(), Group(pk=7)], ids=["no key", "key"])
 def test_unsaved_instance_is_refused(group):
     with pytest.raises(ValueError, match=r"^argument 'group' is <Group.*: save it first"):
         calls.note.enqueue(group=group)
 
 
-def test_enqueue_and_result_load_no_arguments(django_assert_num_queries):
+def test_enqueue_and_result_load_no_arguments(django_assert_num_queries, monkeypatch):
+    def track_changes(self, *args):
+        models.Model.__init__(self, *args)
+        self.loaded = self.name, self.codename
+
+    monkeypatch.setattr(Permission, "__init__", track_changes)
     permissions = list(Permission.objects.all()[:3])
     result = calls.note.enqueue(permissions)
 
@@ -247,14 +278,16 @@ def test_returned_instance_can_be_read_in_a_coroutine(finish):
     assert async_to_sync(name)() == "staff"
 
 
-def test_returned_instance_that_was_deleted_raises_when_it_is_read(finish):
+def test_returned_instance_that_was_deleted_raises_when_it_is_read(
+    finish, django_assert_num_queries
+):
     result = finish(calls.echo, Group.objects.create(name="staff"))
     Group.objects.all().delete()
 
     result.refresh()
 
     assert result.status == "SUCCESSFUL"
-    with pytest.raises(InstanceDoesNotExist):
+    with django_assert_num_queries(0), pytest.raises(InstanceDoesNotExist):  # as in a coroutine
         _ = result.return_value
 
 
@@ -302,6 +335,16 @@ def test_unique_format_uses_the_key_of_an_instance(message_of):
     result = calls.note.using(unique="{0}-{0.name}-{day:%Y}").enqueue(group, day=DAY)
 
     assert message_of(result).unique_key == f"{group.pk}-staff-2026"
+
+
+@task()
+@task_options(unique="{user}-{access}")
+def grant(user, access=Access.READ):
+    pass
+
+
+def test_unique_format_treats_a_default_like_an_argument():
+    assert grant.enqueue(1).id == grant.enqueue(1, Access.READ).id
 
 
 # Types by name
@@ -361,6 +404,10 @@ def test_type_that_encodes_to_itself_is_refused():
 def test_enum_that_a_worker_cannot_find_is_refused():
     with pytest.raises(ValueError, match="define the enum in a module of an app"):
         calls.note.enqueue(enum.Enum("Local", "A").A)
+
+
+def test_choices_that_a_worker_cannot_find_are_converted_as_without_the_option(finish):
+    assert finish(calls.echo, models.TextChoices("Medal", "GOLD").GOLD).return_value == "GOLD"
 
 
 @pytest.mark.parametrize(
