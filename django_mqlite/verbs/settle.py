@@ -46,6 +46,8 @@ class Settlement:
     """The error as text, computed outside a transaction, because `__str__` is foreign code."""
     skips_row_in_use: bool = False
     """True once a wait for a lock was in vain. The check would cost every settle a statement."""
+    ended_ms: int | None = None
+    """When the handler ended, if a worker ran one."""
 
     @property
     def counts(self) -> bool:

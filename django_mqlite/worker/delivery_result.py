@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from .. import timing
 from ..handlers import Handler
 from ..handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ..models import Message
@@ -25,8 +26,10 @@ class DeliveryResult:
     details: ErrorDetails | None = field(init=False, default=None)
     """The text of the error. Errors are foreign code, so it is read in the thread or task of the
     handler, never by the consumer."""
+    ended_ms: int = field(init=False)
 
     def __post_init__(self) -> None:
+        self.ended_ms = timing.now_ms()
         if self.error is None:
             self.outcome = self.returned or COMPLETION
             return
@@ -43,7 +46,9 @@ class DeliveryResult:
         return self.message.state != State.LOCKED
 
     def settlement(self) -> Settlement:
-        return Settlement(self.message, self.outcome, self.error, self.details)
+        return Settlement(
+            self.message, self.outcome, self.error, self.details, ended_ms=self.ended_ms
+        )
 
 
 def failed(handler: Handler, message: Message, error: BaseException) -> DeliveryResult:

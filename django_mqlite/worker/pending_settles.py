@@ -62,7 +62,7 @@ class PendingSettles:
             if not finished.settled:
                 self.ready.append(finished.settlement())
                 continue
-            self._count(finished.message)
+            self._count(finished)
             if finished.error is not None:
                 _log_failed_after_settle(finished.message, finished.error)
 
@@ -119,15 +119,15 @@ class PendingSettles:
         elif not is_held:
             _log_lost_lease(settlement.message)
         elif isinstance(settlement.outcome, Completion):
-            self._count(settlement.message)
+            self._count(settlement)
         else:
             if settlement.counts:
-                self._count(settlement.message)
+                self._count(settlement)
             self._on_retry()
 
-    def _count(self, message: Message) -> None:
+    def _count(self, ended: DeliveryResult | Settlement) -> None:
         if self._entry is not None:
-            self._entry.count(message)
+            self._entry.count(ended.message, ended.ended_ms)
 
     def release_running(self, timed_out: Callable[[Message], DeliveryResult | None]) -> None:
         """Make the messages of running handlers claimable at once.

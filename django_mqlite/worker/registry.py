@@ -53,10 +53,13 @@ class WorkerEntry:
         self._options = replace(self._options, queues=queues)
         self._next_write = 0.0
 
-    def count(self, message: Message) -> None:
-        """Count a finished delivery by the state of its message, and the times that it took."""
+    def count(self, message: Message, ended_ms: int | None = None) -> None:
+        """Count a finished delivery by the state of its message, and the times that it took.
+
+        The run ends with the handler, so that a wait for the database does not make it look slow.
+        """
         task = (message.subject, message.id) if message.content_type in kind_content_types else None
-        now = timing.now_ms()
+        now = ended_ms or timing.now_ms()
         self._ended.append(
             (message.queue, message.state, message.visible_at, message.claimed_at, now, task)
         )

@@ -430,7 +430,7 @@ class FakeEntry:
     def __init__(self):
         self.states = []
 
-    def count(self, message):
+    def count(self, message, ended_ms):
         self.states.append((message.pk, message.state))
 
     def refresh(self, *, in_flight):

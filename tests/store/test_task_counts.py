@@ -2,6 +2,7 @@
 
 import json
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from django.db import connection
@@ -13,6 +14,9 @@ from django_mqlite.verbs import task_tally
 from django_mqlite.verbs.task_counts import DAY, HOUR, LAST_RUNS
 from django_mqlite.verbs.task_stats import counted_runs, task_stats
 from django_mqlite.verbs.task_tally import OTHER, TaskTally
+from django_mqlite.worker.delivery_result import DeliveryResult
+from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.pending_settles import PendingSettles
 from tests.integration.admin.pages import read_only
 from tests.support.task_runs import deliver, enqueue_call, new_entry, record, record_jump, write
 
@@ -56,6 +60,25 @@ def test_workers_add_up_runs_by_task(clock):
         (ids[0], "completed", 2_000, 100),
     ]
     assert (task.counts.last_failure.id, task.counts.run_ms) == (ids[1], 3_200)
+
+
+def test_wait_for_the_settle_is_not_run_time(clock):
+    enqueue_call("shop.mail")
+    (message,) = Message.objects.claim("jobs")
+    clock.advance(2)
+    entry, finished = new_entry(), [DeliveryResult(message, None)]
+    pool, options = (
+        SimpleNamespace(take_finished=lambda: finished),
+        WorkerOptions(using="default", queues=("jobs",)),
+    )
+    settles = PendingSettles(options, pool, entry=entry, on_retry=lambda: None)
+
+    clock.advance(5)
+    settles.collect()
+    settles.write()
+    entry.remove()
+
+    assert task_stats("default")[0].counts.run_ms == 2_000
 
 
 def test_plain_messages_and_idle_workers_touch_no_task(clock):
