@@ -175,6 +175,14 @@ def test_options_of_the_task_and_the_delay_apply(call, clock):
     assert message.properties["origin"] == "http"
 
 
+def test_half_an_emoji_is_replaced_as_in_other_texts(call, get):
+    id = call(task=ECHO, args=[{"\ud83d": "\ud83d"}])["id"]
+
+    drain("default")
+
+    assert get(id=id)["return_value"]["args"] == [{"\ufffd": "\ufffd"}]
+
+
 def test_task_enqueued_is_sent_once(call):
     sent = []
 
