@@ -4,7 +4,7 @@ Every hint contains the cure and names no page, because the manual is not instal
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 
 from django.core.exceptions import ImproperlyConfigured
@@ -13,6 +13,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import get_settings
 from ..routers import queue_alias
+from ..transactions.django_internals import is_test_run
+from ..transactions.own_connections import own_settings
 
 _checked: ContextVar[str | None] = ContextVar("mqlite_checked", default=None)
 
@@ -25,6 +27,19 @@ def checking(alias: str) -> Iterator[None]:
         yield
     finally:
         _checked.reset(token)
+
+
+@contextmanager
+def without_opening_pool() -> Iterator[None]:
+    """Decorate a check that queries: `test --parallel` forks after the checks.
+
+    Its processes would inherit an open pool, and share its connections to the wrong database.
+    """
+    connection = checked_connection("postgresql") if is_test_run() else None
+    with ExitStack() as stack:
+        if connection is not None and connection.settings_dict["OPTIONS"].get("pool"):
+            stack.enter_context(own_settings(connection))
+        yield
 
 
 def settings_are_valid() -> bool:

@@ -19,7 +19,7 @@ from ..types import OrderingMode, QueueConfig
 from ..utils.validation import suggestion
 from ..verbs.schedules import stored_definitions
 from ..verbs.workers import live_workers
-from . import queried_connection
+from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode
 
@@ -35,6 +35,7 @@ REPAIR_GROUPS = (
 
 
 @register("mqlite", Tags.database)
+@without_opening_pool()
 def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check that the database can be opened, and has the tables and queues that the code needs."""
     connection = queried_connection(databases, *VENDORS)
@@ -121,6 +122,7 @@ def _existing_queues(connection: BaseDatabaseWrapper) -> list[str]:
 
 
 @register("mqlite", Tags.database)
+@without_opening_pool()
 def check_drift(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check for settings that `migrate` cannot apply, or has not applied yet."""
     connection = queried_connection(databases, *VENDORS)

@@ -14,7 +14,7 @@ from ..doorbell.postgresql import Listener
 from ..store import for_connection
 from ..store.postgresql.storage import Storage
 from ..store.rows import ServerFacts
-from . import checked_connection, queried_connection
+from . import checked_connection, queried_connection, without_opening_pool
 
 if TYPE_CHECKING:
     from django.db.backends.postgresql.base import DatabaseWrapper
@@ -115,6 +115,7 @@ def _check_pooler(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
 
 
 @register("mqlite", Tags.database)
+@without_opening_pool()
 def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check the version of the server, its isolation level, durability and encoding."""
     connection = cast("DatabaseWrapper | None", queried_connection(databases, "postgresql"))

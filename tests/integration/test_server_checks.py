@@ -130,6 +130,20 @@ def test_pool_needs_a_connection_for_each_thread(monkeypatch, pool, threads, war
         assert ids() == ["mqlite.W023"] * warns
 
 
+def test_checks_open_no_pool_for_parallel_tests_to_inherit(transactional_db, reported, monkeypatch):
+    reported(fsync=False)
+    connection = connections["default"]
+    connection.close()
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "pool", {"min_size": 0, "max_size": 8})
+    try:
+        assert ids(["default"]) == ["mqlite.W008"]
+        assert connection.pool.closed
+    finally:
+        connection.close()
+        connection.close_pool()
+        connection.settings_dict["OPTIONS"]["pool"] = False  # before the tables are flushed
+
+
 def test_psycopg2_is_an_error(monkeypatch):
     monkeypatch.setattr(
         connections["default"], "Database", SimpleNamespace(__version__="2.9.10 (dt dec pq3 ext)")
