@@ -100,12 +100,23 @@ class Settings:
     cors: str | None = None
 
 
+TASK_FLAGS = ("TYPED_ARGUMENTS", "STRICT_ARGUMENTS", "EAGER")
+TASK_OPTIONS = ("RESULT_TTL", *TASK_FLAGS)
+"""The OPTIONS of the tasks backend."""
+
+
 @cache
 def get_settings() -> Settings:
     """Return the MQLITE setting; raise InvalidSettings, with all mistakes, if it is not valid."""
     raw = getattr(settings, "MQLITE", {})
     _check_names(raw, raw, "MQLITE")
-    mistakes = Mistakes(unknown_options(raw, SETTING_OPTIONS, "MQLITE"))
+    misplaced = [
+        f"MQLITE has no option {name!r}: put it in the OPTIONS of the backend in TASKS"
+        for name in TASK_OPTIONS
+        if name in raw
+    ]
+    others = [name for name in raw if name not in TASK_OPTIONS]
+    mistakes = Mistakes([*misplaced, *unknown_options(others, SETTING_OPTIONS, "MQLITE")])
     values: dict[str, Any] = {}
     for name, (attribute, read) in SETTING_OPTIONS.items():
         if name in raw:

@@ -8,6 +8,7 @@ from typing import Any
 
 from django.contrib import admin, messages
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
+from django.core.exceptions import BadRequest
 from django.db.models import Model, Q, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
@@ -129,6 +130,9 @@ class BaseMessageAdmin(MessageColumns):
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         """Show the list, with a button for each action on all matching messages."""
+        filters = (values for name, values in request.GET.lists() if name != SEARCH_VAR)
+        if any("\0" in value for values in filters for value in values):  # PostgreSQL refuses NUL
+            raise BadRequest("A filter contains a NUL character.")
         context = {
             "title": capfirst(self.opts.verbose_name_plural),
             "actions_for_all": self.offered_in_list(request),

@@ -71,7 +71,7 @@ class ScheduleForm(forms.Form):
     catch_up = forms.ChoiceField(
         label=_("Missed ticks"),
         choices=_choices(CATCH_UP),
-        help_text=_("Which ticks to enqueue after a time in which no worker has run."),
+        help_text=_("Which ticks to enqueue after worker downtime."),
     )
     overlap = forms.ChoiceField(
         label=_("Overlap"),

@@ -3,6 +3,7 @@
 import inspect
 import json
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -36,8 +37,25 @@ class JSONArgument(forms.CharField):
         try:
             return json.loads(text, cls=StrictDecoder) if text else None
         except ValueError as error:
-            text = gettext("This is not valid JSON: %(error)s") % {"error": error}
+            text = gettext("This is not valid JSON (text needs double quotes): %(error)s")
+            text %= {"error": error}
             raise ValidationError(text) from error
+
+
+class CollectionArgument(JSONArgument):
+    """A JSON array that becomes a set or a tuple."""
+
+    def __init__(self, collection: Callable[[Any], Any]) -> None:
+        super().__init__(help_text=_("A JSON array, such as [42]."))
+        self.collection = collection
+
+    def clean(self, value: Any) -> Any:
+        if (items := super().clean(value)) is None:
+            return None
+        if isinstance(items, list):
+            with suppress(TypeError):  # an item of a set is a list or a dict
+                return self.collection(items)
+        raise ValidationError(self.help_text)
 
 
 class ChoiceArgument(forms.ChoiceField):
@@ -128,6 +146,8 @@ def _field_of_type(hint: Any, *, typed: bool) -> forms.Field | None:
     if get_origin(hint) is Literal:
         return ChoiceArgument({repr(value): value for value in get_args(hint)})
     hint = getattr(hint, "__supertype__", hint)  # of a NewType
+    if typed and (collection := get_origin(hint) or hint) in (set, frozenset, tuple):
+        return CollectionArgument(collection)
     if not isinstance(hint, type):
         return None
     if make := PLAIN_FIELDS.get(hint) or (TYPED_FIELDS.get(hint) if typed else None):

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from django.conf import settings
 from django.core.checks import CheckMessage, Error, register
 from django.core.exceptions import ImproperlyConfigured
 
@@ -14,14 +15,24 @@ HINT = (
     "both. Middleware for HTTP requests belongs in Django's own MIDDLEWARE setting."
 )
 
+LOCALE = "django_mqlite.middleware.LocaleMiddleware"
+
 
 @register("mqlite")
 def check_middleware(**_: Any) -> list[CheckMessage]:
-    """Check that each middleware can be loaded."""
+    """Check that each middleware can be loaded, and is in the right setting."""
     errors: list[CheckMessage] = []
     for path in get_settings().middleware if settings_are_valid() else ():
         try:
             load_middleware(path)
         except ImproperlyConfigured as error:
             errors.append(Error(str(error), hint=HINT, id="mqlite.E020"))
+    if LOCALE in (settings.MIDDLEWARE or ()):
+        errors.append(
+            Error(
+                f"{LOCALE!r} is in MIDDLEWARE, but it wraps tasks and handlers, not requests.",
+                hint="Move it to MQLITE['MIDDLEWARE'].",
+                id="mqlite.E020",
+            )
+        )
     return errors

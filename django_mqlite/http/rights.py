@@ -17,7 +17,10 @@ RESERVED = "application/vnd.django-mqlite."
 def check_right(key: Key, right: Right, name: str | None = None) -> None:
     """Raise Refusal unless the key has the right on the queue or topic, or on every queue."""
     if not key.allows(right, name):
-        raise denied(key, right, "every queue" if name is None else repr(name))
+        where = "every queue" if name is None else repr(name)
+        if right == "call" and "." not in where:
+            where += ", which is not a dotted path such as 'shop.tasks.add'"
+        raise denied(key, right, where)
 
 
 def denied(key: Key, right: Right, where: str) -> Refusal:

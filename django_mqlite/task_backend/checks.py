@@ -7,14 +7,11 @@ from django.apps import apps
 from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
-from ..conf import get_settings
+from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
 from ..utils.validation import checked_name, suggestion_sentence
 
 if TYPE_CHECKING:
     from .backend import MqliteBackend
-
-FLAGS = ("TYPED_ARGUMENTS", "STRICT_ARGUMENTS", "EAGER")
-OPTIONS = ("RESULT_TTL", *FLAGS)
 
 
 def check_backend(backend: "MqliteBackend") -> list[CheckMessage]:
@@ -43,10 +40,10 @@ def check_installed() -> Iterator[CheckMessage]:
 
 def _check_options(backend: "MqliteBackend") -> Iterator[CheckMessage]:
     for name in backend.options:
-        if name not in OPTIONS:
+        if name not in TASK_OPTIONS:
             hint = (
-                suggestion_sentence(name, OPTIONS).strip()
-                or f"Remove it; the valid options are: {', '.join(OPTIONS)}."
+                suggestion_sentence(name, TASK_OPTIONS).strip()
+                or f"Remove it; the valid options are: {', '.join(TASK_OPTIONS)}."
             )
             yield Error(
                 f"TASKS[{backend.alias!r}]['OPTIONS'] has no option {name!r}.",
@@ -61,7 +58,7 @@ def _check_options(backend: "MqliteBackend") -> Iterator[CheckMessage]:
 
 
 def _check_flags(backend: "MqliteBackend") -> Iterator[CheckMessage]:
-    for name in FLAGS:
+    for name in TASK_FLAGS:
         try:
             backend.flag(name)
         except ImproperlyConfigured as error:

@@ -15,6 +15,9 @@ class InstanceDoesNotExist(Reject, ObjectDoesNotExist):
         self.model, self.key, self.using = model, key, using
         super().__init__("InstanceDoesNotExist", f"{model} with the key {key} no longer exists.")
 
+    def __str__(self) -> str:
+        return self.description  # tracebacks already show the reason, as the name of the class
+
 
 class UnknownType(MqliteError):
     """An argument or a result has a type that this version of the code does not have."""

@@ -340,7 +340,10 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
         )
     elif message.uncounted_retries > 0:
         code = "snoozed"
-        text = _("was put off without counting the delivery, and is due at %(due)s")
+        text = _(
+            "was postponed without counting the delivery, and is due at %(due)s; the worker's log "
+            "has the cause"
+        )
     elif message.has_failed:
         code, text = "redrive_paced", _("was redriven at a limited rate and is due at %(due)s")
     else:

@@ -95,12 +95,13 @@ def test_documented_rate_lets_through_what_the_page_says(make_queue, mqlite_cloc
         make_queue(name, **options)
     answers = [SimpleNamespace(status_code=429, headers={"Retry-After": "30"})]
     ok = SimpleNamespace(status_code=200)
-    names = {"enqueue_many": enqueue_many, "post": lambda data: answers.pop() if answers else ok}
+    names = {"post": lambda data: answers.pop() if answers else ok}
     exec(python_block("rates.md", "status_code == 429"), names)
-    exec(python_block("rates.md", "range(150)"), names)
+    enqueue_many("invoices", range(150))
 
-    names["test_a_hundred_invoices_a_minute"](mqlite_clock, mqlite_drain)
-
+    assert len(mqlite_drain(retries=False)) == 100
+    mqlite_clock.advance(6)
+    assert len(mqlite_drain(retries=False)) == 10
     assert Message.objects.filter(state="scheduled", uncounted_retries=1).count() == 1
 
 

@@ -175,6 +175,13 @@ def test_options_of_the_task_and_the_delay_apply(call, clock):
     assert message.properties["origin"] == "http"
 
 
+def test_short_name_is_refused_with_the_form_of_a_path(call):
+    refused = call(key=key_with(call=[ADD]), task="add")
+
+    assert refusal(refused) == (403, "permission_denied")
+    assert "not a dotted path" in refused["message"]
+
+
 def test_half_an_emoji_is_replaced_as_in_other_texts(call, get):
     id = call(task=ECHO, args=[{"\ud83d": "\ud83d"}])["id"]
 

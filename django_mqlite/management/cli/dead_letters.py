@@ -164,7 +164,7 @@ def kept_lines(count: BulkCount) -> str:
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("redrive",
-        "Put dead letters of a queue back to work: all, or by age, reason, error, task or id.",
+        "Requeue a queue's dead letters: all, or by age, reason, error, task or id.",
         _redrive, _add_redrive_arguments,
         "mqlite redrive orders --reason MaxDeliveryCountExceeded --rate 10"),
     Subcommand("purge", "Delete dead letters of a queue permanently.",

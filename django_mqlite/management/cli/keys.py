@@ -42,7 +42,7 @@ def _add_arguments(parser: ArgumentParser) -> None:
         "--expires",
         type=duration,
         metavar="DURATION",
-        help="the key ends after this long, such as 90d",
+        help="expire the key after this duration, such as 90d",
     )
 
 

@@ -142,7 +142,8 @@ def _read_any_text(using: str, read: Callable[[], None]) -> None:
 def _refuse_create(model: type[models.Model], how: str) -> NoReturn:
     """Raise a TypeError that names the verb that creates rows of the model."""
     name = _table_model_name(model)
-    raise TypeError(f"{name}: {how} would bypass the queue's rules. Use {CREATE_VERBS[name]}.")
+    shown = model.__name__ if name == "MetaEntry" else name
+    raise TypeError(f"{shown}: {how} would bypass the queue's rules. Use {CREATE_VERBS[name]}.")
 
 
 def _refuse_columns(model: type[models.Model], how: str, columns: Iterable[str]) -> None:

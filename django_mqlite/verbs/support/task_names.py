@@ -14,6 +14,7 @@ from ...message import TASK
 from ...store import for_connection
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_text, is_dotted_path, suggestion_sentence
+from .base import get_model
 
 MAX_SUBJECTS = 5_000
 """Maximum number of different subjects that one statement compares with a short name."""
@@ -73,7 +74,8 @@ def is_path(name: str) -> bool:
 def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> str | None:
     """Return the path of a Task, of a path or of a short name; None for None.
 
-    Raises ValueError for a short name that no task has, or that several have.
+    Raises ValueError for a short name that no task has, or that several have, and for a path that
+    looks misspelled.
     """
     if task is None:
         return None
@@ -82,6 +84,7 @@ def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> st
         raise TypeError(f"task must be a Task, its path or its short name, not {safe_repr(task)}")
     name = checked_text(name, "task")
     if is_path(name):
+        _refuse_misspelled_path(connection, name)
         return name
     if not name.isidentifier():
         raise ValueError(f"task must be a path or a short name without wildcards, not {name!r}.")
@@ -96,6 +99,17 @@ def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> st
             f"No task is named {name!r}, in the task modules or in a stored message.{similar}"
         )
     return paths[0]
+
+
+def _refuse_misspelled_path(connection: BaseDatabaseWrapper, path: str) -> None:
+    """Raise ValueError for a path that resembles a task's, and that no task or message has."""
+    known = get_known_tasks()
+    module, _, name = path.rpartition(".")
+    siblings = {other.rpartition(".")[2] for other in known if other.startswith(f"{module}.")}
+    if path not in known and (similar := suggestion_sentence(name, siblings)):
+        messages = get_model("Message").objects.using(connection.alias)
+        if not messages.filter(subject=path).exists():
+            raise ValueError(f"There is no task {path!r}, and no message for it.{similar}")
 
 
 def of_task(path: str) -> models.Q:

@@ -82,3 +82,8 @@ def log_in(
 @task_options(unique=True)
 def once():
     seen.append("once")
+
+
+@task()
+def collections(tags: set[int], pair: tuple[int, int] | None = None):
+    seen.append((tags, pair))

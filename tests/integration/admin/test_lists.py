@@ -82,6 +82,11 @@ def test_list_has_matching_messages_in_order(viewer, messages, url, query, names
     assert listed(viewer.get(f"{url}?{query}")) == [messages[name].pk for name in names.split()]
 
 
+@pytest.mark.parametrize("name", ["task", "reason"])
+def test_filter_with_a_nul_character_is_refused(viewer, name):
+    assert viewer.get(f"{DEAD_LETTERS}?{name}=%00").status_code == 400
+
+
 @pytest.mark.parametrize("query", ["", "queue=jobs", "state=active", "group=g", "q=same"])
 def test_pages_continue_without_counting_rows(viewer, queue, django_assert_max_num_queries, query):
     for number in range(120):

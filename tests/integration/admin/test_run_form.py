@@ -122,6 +122,14 @@ def test_typed_arguments_have_fields_of_their_types(runner, settings):
     )
 
 
+@pytest.mark.usefixtures("_typed_arguments")
+def test_typed_collections_are_entered_as_arrays(runner):
+    for text in ('"ab"', "[[1]]"):
+        assert "JSON array" in errors_of(runner, "collections", tags=text)["tags"]
+
+    assert call_of(runner, "collections", tags="[1, 1]", pair="[1, 2]") == ({1}, (1, 2))
+
+
 def test_other_types_are_json_without_typed_arguments(runner):
     texts = {name: f'"{text}"' for name, text in TYPED.items()}
 

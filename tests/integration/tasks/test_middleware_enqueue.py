@@ -240,6 +240,14 @@ MISTAKES = {
 }
 
 
+def test_check_reports_the_locale_middleware_in_the_setting_of_django(settings, db):
+    settings.MIDDLEWARE = ["django_mqlite.middleware.LocaleMiddleware"]
+
+    (error,) = [error for error in checks.run_checks(tags=["mqlite"]) if error.id == "mqlite.E020"]
+
+    assert error.hint == "Move it to MQLITE['MIDDLEWARE']."
+
+
 def test_check_reports_each_middleware_that_cannot_be_loaded(settings, db):
     settings.MQLITE = {"MIDDLEWARE": ["django_mqlite.middleware.LocaleMiddleware", *MISTAKES]}
 

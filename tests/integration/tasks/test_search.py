@@ -174,6 +174,7 @@ def test_unclear_task_changes_nothing(verb, known):
         ("send_mail", ValueError, f"Several tasks are named 'send_mail': {OTHER_MAIL}, {MAIL}"),
         ("report", ValueError, "old.tasks.report, shop.tasks.report. Pass one of these paths"),
         ("reprot", ValueError, "No task is named 'reprot'.* Did you mean 'report'"),
+        ("shop.tasks.reprot", ValueError, "no task 'shop.tasks.reprot'.* Did you mean 'report'"),
         ("placed", ValueError, "No task is named"),
         ("shop.tasks.*", ValueError, "without wildcards"),
         ("send%", ValueError, "without wildcards"),

@@ -14,6 +14,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group, Permission, User
 from django.core.checks import run_checks
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, connections, models
 from django.utils.functional import SimpleLazyObject
 from hypothesis import given
@@ -191,6 +192,13 @@ def test_option_must_be_true_or_false(set_tasks):
     (error,) = [check for check in run_checks() if check.id == "mqlite.E005"]
 
     assert "['TYPED_ARGUMENTS'] must be True or False, not 'sometimes'" in error.msg
+
+
+def test_option_in_the_wrong_setting_is_reported_with_the_right_one(settings):
+    settings.MQLITE = {"TYPED_ARGUMENTS": True}
+
+    with pytest.raises(ImproperlyConfigured, match="put it in the OPTIONS of the backend in TASKS"):
+        calls.note.enqueue()
 
 
 # Model instances
