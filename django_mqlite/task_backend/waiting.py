@@ -90,20 +90,19 @@ class Waiting:
 
     def run_inline(self, worker: InlineWorker) -> float:
         """Run what is due; return the seconds until the next attempt, or 0 if there is none."""
-        while (
-            message := worker.finish(self.result.id, self.queue)
-        ) and message.state in UNFINISHED:
-            left, due_in = self._deadline - time.monotonic(), _due_in(message)
+        while True:
+            started = timing.now_ms()
+            self.message = worker.finish(self.result.id, self.queue)
+            if self.message is None or self.message.state not in UNFINISHED:
+                return 0
+            left, due_in = self._deadline - time.monotonic(), _due_in(self.message, since=started)
             is_due_in_time = due_in is not None and due_in <= left
             advance = getattr(timing.clock_in_use(), "advance", None)  # of a FakeClock
             if not (due_in and is_due_in_time and advance):
-                self.message = message
                 can_change = is_due_in_time or not self._is_in_test_case
                 return max(0, min(left, INLINE_PAUSE)) if can_change else 0
             advance(due_in)
             self._deadline -= due_in
-        self.message = message
-        return 0
 
     def end(self) -> None:
         """Update the result from the message; raise unless the task has ended."""
@@ -127,14 +126,17 @@ class Waiting:
             )
 
 
-def _due_in(message: Message) -> float | None:
-    """Return the seconds until the message's run_after or its queue's rate lets it run, if any."""
+def _due_in(message: Message, *, since: int) -> float | None:
+    """Return the seconds until the message's run_after or its queue's rate lets it run, if any.
+
+    The result is 0 if that time has passed after `since`, when the worker last looked.
+    """
     if message.state == State.SCHEDULED and message.visible_at:
         due = epoch_ms(message.visible_at)
     else:
         limit = Message.objects.db_manager(message._state.db).claimable_limits().get(message.queue)
         due = limit.opens_at if limit and limit.free_leases > 0 else 0
-    return (due - now) / 1000 if due > (now := timing.now_ms()) else None
+    return max(0, due - timing.now_ms()) / 1000 if due > since else None
 
 
 def _test_has_worker(using: str) -> bool:

@@ -33,8 +33,8 @@ MAX_DELIVERIES = 10_000
 class InlineWorker:
     """Deliver the messages of a task's queue in their order, until that task has ended.
 
-    Retries do not wait for their backoff, except after many uncounted ones. Unlike drain(), this
-    leaves the clock alone, which the other threads of a development server share.
+    The retries of the task and its group skip their backoff, except after many uncounted ones.
+    Unlike drain(), this leaves the clock alone, which the threads of a development server share.
     """
 
     def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
@@ -55,7 +55,7 @@ class InlineWorker:
                 break
             self.deliveries_left -= 1
             deliver(claimed[0], handlers, using)
-            self._after_delivery(claimed[0])
+            self._after_delivery(claimed[0], awaited=message)
         return message
 
     @worker_connections()
@@ -68,8 +68,9 @@ class InlineWorker:
         return message
 
     @worker_connections()
-    def _after_delivery(self, message: Message) -> None:
-        self._skip_backoff(message)
+    def _after_delivery(self, message: Message, *, awaited: Message) -> None:
+        if message.pk == awaited.pk or (message.line is not None and message.line == awaited.line):
+            self._skip_backoff(message)
         if message.state == State.COMPLETED:
             self.completed[message.message_id, message.queue] = message
 

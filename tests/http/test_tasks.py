@@ -213,6 +213,7 @@ def test_called_task_is_known_to_a_process_that_has_not_imported_it(call, monkey
 
     signals.task_finished.connect(receiver)
     Message.objects.discard(id)
+    wait_until(lambda: finished, "the thread that imports the task")
     signals.task_finished.disconnect(receiver)
 
     assert finished == [id]

@@ -227,7 +227,7 @@ def remove_route(patch: pytest.MonkeyPatch) -> None:
             "setting DATABASES init_command",
         ),
         (
-            lambda patch: patch.setattr("django_mqlite.task_backend.checks.OPTIONS", ()),
+            lambda patch: patch.setattr("django_mqlite.task_backend.checks.TASK_OPTIONS", ()),
             "setting TASKS RESULT_TTL",
         ),
         (remove_route, "route POST /mqlite.v1.QueueService/Send"),

@@ -92,6 +92,15 @@ def test_retries_skip_their_backoff_and_leave_the_clock_alone(clock):
     assert clock.ms == start
 
 
+def test_unrelated_message_keeps_its_backoff(clock):
+    old = Message.objects.enqueue("default", "without a handler")
+
+    assert calls.note.enqueue().status == "SUCCESSFUL"
+
+    old.refresh_from_db()
+    assert (old.state, old.uncounted_retries) == ("scheduled", 1)
+
+
 def test_run_after_holds_the_call_and_unique_finds_it(clock):
     first = calls.report.using(run_after=60).enqueue(7)
 
