@@ -69,7 +69,7 @@ class QueueChoice:
         waits = {
             queue: limits[queue].opens_at - timing.now_ms()
             for queue in self._queues_in_order()
-            if queue in limits and queue not in full
+            if queue in limits and queue not in full and queue not in self.standby.waiting
         }
         queues = [queue for queue, wait in waits.items() if wait <= 0]
         self.may_have_work = bool(queues)

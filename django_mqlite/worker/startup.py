@@ -14,6 +14,7 @@ from ..store import for_connection
 from ..transactions import write_transaction
 from ..utils.foreign_code import get_logger
 from .database_errors import advice
+from .standby_queues import next_is_task
 
 logger = get_logger("django_mqlite.worker")
 
@@ -72,7 +73,10 @@ def served_queues(
         if queue not in known:
             raise NotReady(str(QueueNotFound(queue, known)))
     for queue in queues:
-        if queue not in handled | open_queues():
+        can_be_served = queue in handled or (
+            queue in open_queues() and next_is_task(using, queue) is not False
+        )
+        if not can_be_served:
             raise NotReady(
                 f"Queue {queue!r} has no handler. Write one with @handler({queue!r}) in the "
                 "`handlers` module of an installed app or one of MQLITE['HANDLERS'], or exclude "
@@ -88,10 +92,10 @@ def served_queues(
 
 
 def standby_queues(
-    served: Sequence[str], included: Sequence[str], excluded: Sequence[str]
+    handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
 ) -> tuple[str, ...]:
-    """Return the other declared queues that the patterns match; see standby_queues.py."""
-    names = open_queues().difference(served)
+    """Return the selected declared queues without a handler or known task; see StandbyQueues."""
+    names = open_queues() - handlers.keys() - queues_of_tasks()
     selected = {name for pattern in included or ["*"] for name in fnmatch.filter(names, pattern)}
     left_out = {name for pattern in excluded for name in fnmatch.filter(names, pattern)}
     return tuple(sorted(selected - left_out))

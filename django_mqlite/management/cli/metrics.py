@@ -1,6 +1,7 @@
 """The options of commands that serve metrics from a thread of their process."""
 
 from argparse import ArgumentParser
+from importlib import import_module
 
 from django.core.management.base import CommandError
 
@@ -23,11 +24,19 @@ def add_metrics(parser: ArgumentParser) -> None:
     )
 
 
+def check_metrics_extra(options: Options) -> None:
+    """Raise ImproperlyConfigured if metrics are requested without the extra [metrics].
+
+    Call it before the project's URLconf is imported, which could fail for the same reason.
+    """
+    if options["metrics_port"]:
+        import_module("django_mqlite.http.metrics")
+
+
 def serve_metrics(using: str, options: Options) -> None:
     """Serve the metrics if the options say so; the thread ends with the process.
 
-    Raises ImproperlyConfigured without the extra [metrics], and CommandError for an address that
-    cannot be used.
+    Raises CommandError for an address that cannot be used.
     """
     host, port = options["metrics_host"], options["metrics_port"]
     if not port:

@@ -24,7 +24,7 @@ from django_mqlite.worker.startup import check_writable, served_queues, standby_
 from django_mqlite.worker.subprocesses import fork_below_init
 
 from .arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
-from .metrics import add_metrics, serve_metrics
+from .metrics import add_metrics, check_metrics_extra, serve_metrics
 from .output import Output, as_command_error
 
 HELP = (
@@ -112,6 +112,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
     shutdown = Shutdown()
     with as_command_error(ArgumentTypeError), ExitStack() as signals:
         signals.enter_context(shutdown_on_signals(shutdown))
+        check_metrics_extra(options)
         handlers = get_handlers()
         log_broken_modules()
         using = options["database"] or queue_alias()
@@ -141,7 +142,7 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
     # call_command() passes options without parsing them.
     included, excluded = list(given), queue_names(options["exclude"])
     queues = served_queues(using, handlers, included, excluded)
-    standby = standby_queues(queues, included, excluded)
+    standby = standby_queues(handlers, included, excluded)
     own = threads_by_queue((*queues, *standby), given)
     return WorkerOptions(
         using=using,

@@ -6,7 +6,7 @@ from typing import Any
 from django_mqlite.checks import checking
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.management.cli.arguments import add_database, add_skip_checks
-from django_mqlite.management.cli.metrics import add_metrics, serve_metrics
+from django_mqlite.management.cli.metrics import add_metrics, check_metrics_extra, serve_metrics
 from django_mqlite.management.cli.output import as_command_error
 from django_mqlite.management.cli.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
@@ -37,6 +37,7 @@ class Command(ShellCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         configure_default_logging()
         with as_command_error():
+            check_metrics_extra(options)
             using = options["database"] or queue_alias()
             check_writable(using)
             if not options["skip_checks"]:

@@ -13,7 +13,7 @@ from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.process import run_worker_process
 from django_mqlite.worker.shutdown import Shutdown
-from django_mqlite.worker.startup import served_queues, standby_queues
+from django_mqlite.worker.startup import NotReady, served_queues, standby_queues
 
 from . import calls
 
@@ -31,9 +31,9 @@ def project(settings, monkeypatch):
     return module
 
 
-def work():
-    queues = served_queues("default", {}, (), ())
-    standby = standby_queues(queues, (), ())
+def work(*included):
+    queues = served_queues("default", {}, included, ())
+    standby = standby_queues({}, included, ())
     options = WorkerOptions(using="default", queues=queues, standby_queues=standby, burst=True)
     run_worker_process(options, {}, Shutdown())
 
@@ -55,8 +55,16 @@ def test_queue_of_a_known_task_is_served_from_the_start(project, monkeypatch):
     assert served_queues("default", {}, (), ()) == ("default", "mail")
 
 
-def test_declared_queue_can_be_named_on_the_command_line():
-    assert served_queues("default", {}, ["mail"], ()) == ("mail",)
+def test_named_queue_is_served_only_for_tasks(monkeypatch):
+    monkeypatch.setattr(calls, "action", lambda: enqueue("java", "for an HTTP client").pk)
+    calls.perform.using(queue_name="mail").enqueue()
+
+    work("java", "mail")
+
+    foreign = Message.objects.get(queue="java")
+    assert (foreign.state, foreign.uncounted_retries) == ("active", 0)
+    with pytest.raises(NotReady, match="'java' has no handler"):
+        work("java")
 
 
 @pytest.mark.parametrize("run", [work, drain])
@@ -97,4 +105,4 @@ def test_worker_registers_for_a_queue_that_it_adds(monkeypatch):
     ],
 )
 def test_standby_queues_follow_the_command_line(included, excluded, expected):
-    assert standby_queues(["default"], included, excluded) == expected
+    assert standby_queues({}, included, excluded) == expected

@@ -20,7 +20,7 @@ from . import calls
 
 pytestmark = pytest.mark.django_db
 
-FRAMEWORK_LOGGERS = ("django.tasks", "django_tasks")
+FRAMEWORK_LOGGER = signals.logger.name
 
 
 @contextmanager
@@ -147,7 +147,7 @@ def test_framework_logs_status_changes_and_exceptions(tasks_queue, finish, caplo
         result = finish(calls.note)
         failed = finish(calls.fail.using(max_attempts=1))
 
-    records = [record for record in caplog.records if record.name in FRAMEWORK_LOGGERS]
+    records = [record for record in caplog.records if record.name == FRAMEWORK_LOGGER]
     assert {(record.levelname, record.getMessage()) for record in records} >= {
         ("INFO", f"Task id={result.id} path={calls.note.module_path} state=RUNNING"),
         ("INFO", f"Task id={result.id} path={calls.note.module_path} state=SUCCESSFUL"),
@@ -165,7 +165,7 @@ def test_framework_logs_the_reason_of_a_task_that_did_not_run(tasks_queue, caplo
         Message.objects.discard(Message.objects.get(message_id=discarded.id).pk)
         sweeps.expire("default", limit=10)
 
-    records = [record for record in caplog.records if record.name in FRAMEWORK_LOGGERS]
+    records = [record for record in caplog.records if record.name == FRAMEWORK_LOGGER]
     assert [(record.exc_info[0], str(record.exc_info[1])) for record in records] == [
         (Discarded, "Discarded: while it was active"),
         (DeadLettered, "TTLExpired: its time to live was over"),
