@@ -11,7 +11,7 @@ from tests.support.task_runs import write
 from tests.support.worker_app.tasks import double, double_async
 from tests.support.workers import ALIAS, WorkerRouter
 
-WITHOUT_TASK_COUNTS = "d6a9dbd"
+WITHOUT_TASK_COUNTS = "51480c5"
 """The last release before migration 0004."""
 
 
