@@ -114,7 +114,7 @@ def day_chart(overview: QueueOverview) -> str:
 
 
 class Bar(NamedTuple):
-    """A period of a chart: two stacked values, and the text that it shows when it is pointed at."""
+    """A period of a chart: two stacked values, and its tooltip."""
 
     began_ms: int
     lower: int

@@ -30,7 +30,7 @@ def searched_tasks_of(request: HttpRequest) -> NamedTasks:
 
 
 def needs_task_filter(request: HttpRequest) -> bool:
-    """Return whether an action on all that match could change another task than the searched one.
+    """Return whether an action on all matches could affect a task that was not searched for.
 
     A search also finds tasks of other modules and longer paths, perhaps only on a later page.
     """

@@ -152,7 +152,7 @@ def check_schedules(**_: Any) -> list[CheckMessage]:
 
 
 def _other_backend(schedule: Schedule) -> str | None:
-    """Return the backend of the schedule's task, unless it is the one of this package."""
+    """Return the backend of the schedule's task, unless it is MqliteBackend."""
     try:
         backend = import_string(schedule.task or "").get_backend()
     except (Exception, SystemExit):  # noqa: BLE001 - not a task, which _check_target() reports

@@ -51,7 +51,7 @@ def ring(connection: "DatabaseWrapper") -> None:
 
 
 AWAITED_FOR = 10.0
-"""Seconds that a worker rings for results after it has heard an announcement."""
+"""Seconds that a worker rings for results after it has received an announcement."""
 
 _awaited_until: dict[str, float] = {}
 
@@ -64,7 +64,7 @@ def announce_waiting(connection: "DatabaseWrapper") -> None:
 
 
 def is_awaited(connection: "DatabaseWrapper") -> bool:
-    """Return whether a listener of this process has heard an announcement recently."""
+    """Return whether a listener of this process has received an announcement recently."""
     return time.monotonic() < _awaited_until.get(connection.alias, 0)
 
 

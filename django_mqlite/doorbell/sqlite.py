@@ -64,7 +64,7 @@ def ring(connection: BaseDatabaseWrapper) -> None:
 
 
 MISSING_FOR = 1.0
-"""Seconds until a worker looks again for a doorbell of results that it could not touch."""
+"""Seconds until a worker retries a results doorbell that it could not touch."""
 
 _missing_until: dict[str, float] = {}
 

@@ -68,7 +68,7 @@ class BrokenModule:
 
     @property
     def files(self) -> set[Path]:
-        """The files in which the mistake can be. The autoreloader knows only imported modules."""
+        """The files that may contain the error. The autoreloader knows only imported modules."""
         frames = traceback.walk_tb(self.error.__traceback__)
         names = {frame.f_code.co_filename for frame, _ in frames}
         if isinstance(self.error, SyntaxError) and self.error.filename:

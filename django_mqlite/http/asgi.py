@@ -77,7 +77,7 @@ class MqliteBroker:
             await self._respond(scope, path or scope["path"], receive, send)
 
     def end_polls(self) -> None:
-        """Answer the requests that wait for messages or results at once, also later ones."""
+        """End all current and future waits for messages or results."""
         self._closing = True
         if self._threads is not None:
             self._threads.end_polls()

@@ -90,7 +90,7 @@ class Threads:
         return await self.loop.run_in_executor(pool, _closing, self._using, call)
 
     def end_polls(self) -> None:
-        """Wake the requests that wait, also later ones; call it from any thread."""
+        """End all current and future waits. Any thread may call this."""
         self.polls.close()
         with suppress(RuntimeError):  # the loop is closed
             self.loop.call_soon_threadsafe(self.polls_ended.cancel)

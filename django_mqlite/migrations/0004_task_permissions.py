@@ -1,4 +1,4 @@
-"""Add the model behind the admin's page of tasks, for its permissions. No table changes."""
+"""Add the model behind the admin's Tasks page, for its permissions. No table changes."""
 
 from django.db import migrations
 

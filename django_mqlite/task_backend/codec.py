@@ -1,4 +1,4 @@
-"""A call of a task: its body, its fit with the signature, and its unique key."""
+"""A task's call: encode it, check it against the signature, and derive its unique key."""
 
 import inspect
 import json

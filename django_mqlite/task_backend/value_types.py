@@ -1,4 +1,4 @@
-"""The types of TYPED_ARGUMENTS: the plain form of each, and the way back.
+"""The types of TYPED_ARGUMENTS: how each is encoded and decoded.
 
 A message names a type only by a key of the tables here, or an enum that is already imported.
 """

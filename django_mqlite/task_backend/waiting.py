@@ -42,7 +42,7 @@ def wait(result: MqliteTaskResult, timeout: Duration | None) -> None:
 
 
 async def await_finished(result: MqliteTaskResult, timeout: Duration | None) -> None:  # noqa: ASYNC109
-    """Do the same in a coroutine. Its transaction is that of its synchronous thread."""
+    """Run wait() from a coroutine. Its transaction is that of its synchronous thread."""
     waiting = Waiting(result, timeout)
     if not await sync_to_async(waiting.begin)():
         return
@@ -129,7 +129,7 @@ class Waiting:
 def _due_in(message: Message, *, since: int) -> float | None:
     """Return the seconds until the message's run_after or its queue's rate lets it run, if any.
 
-    The result is 0 if that time has passed after `since`, when the worker last looked.
+    The result is 0 if the message became due after `since`, the time of the last claim.
     """
     if message.state == State.SCHEDULED and message.visible_at:
         due = epoch_ms(message.visible_at)

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from ..models import Message
 
 REMEMBERED_MS = 24 * 3_600_000
-"""The time for which a key is remembered, also after its message has been deleted."""
+"""The time for which a key is kept, even after its message has been deleted."""
 
 
 @verb(retries=True)

@@ -173,7 +173,7 @@ def _task_path(task: Any, where: str) -> Any:
 
 
 def prepared(schedule: Schedule, known_tasks: KnownTasks) -> Schedule:
-    """Return the schedule with its checked call; raise TypeError or ValueError for a wrong one."""
+    """Return the schedule with its checked call; raise TypeError or ValueError if invalid."""
     if schedule.task is None:
         return schedule
     tasks = known_tasks()

@@ -25,7 +25,7 @@ BATCH_SECONDS = 0.05
 """A batch ends early after this time, because claims and other writers wait for it."""
 
 POSTPONE_MS = 1_000
-"""Milliseconds until a tick is tried again that another transaction has held up."""
+"""Milliseconds until a tick is retried after another transaction has blocked it."""
 
 DECLARED_TOO = (
     "the project's code declares a schedule with the same name, which runs instead; delete the one "

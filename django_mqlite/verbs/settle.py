@@ -47,7 +47,7 @@ class Settlement:
     skips_row_in_use: bool = False
     """True once a wait for a lock was in vain. The check would cost every settle a statement."""
     ended_ms: int | None = None
-    """When the handler ended, if a worker ran one."""
+    """The time at which the handler ended, if a worker ran one."""
 
     @property
     def counts(self) -> bool:

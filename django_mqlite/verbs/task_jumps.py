@@ -54,7 +54,7 @@ class Jump:
 
 
 def jumps(periods: Sequence[Period]) -> list[Jump]:
-    """Return the jumps in a task's periods, which are in the order of time."""
+    """Return the jumps in a task's periods, which are in chronological order."""
     return [jump for jump in (_run_time_jump(periods), _failure_jump(periods)) if jump]
 
 

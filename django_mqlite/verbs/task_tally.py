@@ -112,7 +112,7 @@ def _as_run(ended: Ended) -> Run:
 
 
 class TaskTally:
-    """The runs of one worker that it has yet to write. It is true if there are any."""
+    """The runs of one worker that it has yet to write. The tally is truthy if there are any."""
 
     def __init__(self) -> None:
         self._unwritten: dict[Key, _Unwritten] = {}

@@ -1,8 +1,8 @@
 """Wait for tasks to end.
 
-One thread of the process reads for all who wait, so a waiter needs no thread, connection or file
+One thread of the process reads for all waiters, so a waiter needs no thread, connection or file
 watch of its own. The doorbell wakes that thread. It also polls, because a worker of an earlier
-release does not ring, and neither does one that has not heard of the waiters yet.
+release does not ring, and neither does one that has had no announcement yet.
 """
 
 import asyncio

@@ -139,7 +139,7 @@ class Reaper:
         return min(wait for wait in waits if wait is not None)
 
     def _dispatch_created(self, wait: float | None) -> float | None:
-        """Dispatch a batch of the schedules created at run time if `wait` is 0; return the next."""
+        """Dispatch a batch of due schedules created at run time; return the seconds to wait."""
         self.is_dispatching = False
         if self._dispatcher is None:
             return None

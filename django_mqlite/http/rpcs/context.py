@@ -30,7 +30,7 @@ class Context:
     """The results of filters, for the repetition of a postponed Send."""
 
     call: Enqueue | None = None
-    """The checked call, for the repetition of a postponed CallTask."""
+    """The validated call, kept in case CallTask is retried."""
 
     @property
     def messages(self) -> MessageManager[Message]:

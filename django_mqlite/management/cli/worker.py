@@ -185,7 +185,7 @@ def _name_and_threads(entry: str) -> tuple[str, int | None]:
 
 
 def check_worker_options(options: Options) -> None:
-    """Check the options together, and singly too, because call_command() does not parse them."""
+    """Check each option and their combination, because call_command() does not parse them."""
     _given_queues(options["queues"])
     for name, maximum in (("threads", MAX_THREADS), ("processes", MAX_PROCESSES)):
         if options[name] is not None and not 1 <= options[name] <= maximum:

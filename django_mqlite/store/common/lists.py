@@ -21,7 +21,7 @@ class Section(NamedTuple):
 
 
 LOWEST_CHARACTER = "\x01"
-"""Appended to a text, it gives the next text that can be stored."""
+"""The suffix that turns a string into its successor in sort order."""
 
 NEWEST_FIRST = (4, 5)
 """The sections of finished messages in a list by state."""

@@ -23,7 +23,7 @@ MATCHES_AS_TASK = """(content_type = %(content_type)s OR subject = %(text)s::tex
                 OR %(state)s = 'blocked' AND state = 'active' AND blocked)"""
 
 MANY = 2_000
-"""The number of messages from which a task's are first looked up among the RECENT newest of all."""
+"""A task with at least this many messages is first looked up among the RECENT newest rows."""
 RECENT = 20_000
 
 HELD_BACK_MS = 10_000
