@@ -27,6 +27,12 @@ def nothing() -> None:
     """Do nothing, as a task."""
 
 
+@task(queue_name="noop")
+def print_start() -> None:
+    """Print the start time of the task."""
+    print(time.time_ns(), flush=True)
+
+
 @handler("stamp")
 def stamp(message: Message) -> None:
     """Print the start time of the handler."""

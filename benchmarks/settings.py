@@ -63,7 +63,12 @@ TEMPLATES = [
 ROOT_URLCONF = "benchmarks.urls"
 ALLOWED_HOSTS = ["testserver"]
 STATIC_URL = "static/"
-TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
+TASKS = {
+    "default": {
+        "BACKEND": "django_mqlite.task_backend.MqliteBackend",
+        "QUEUES": ["default", "noop"],
+    }
+}
 if "MQLITE_BENCHMARK_SCHEDULES" in os.environ:
     MQLITE = {"SCHEDULES": json.loads(os.environ["MQLITE_BENCHMARK_SCHEDULES"])}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"

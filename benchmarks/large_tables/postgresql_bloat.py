@@ -1,79 +1,157 @@
-"""How large are the tables after 10 million messages, with a transaction open for 10 minutes?
+"""How fast is a worker beside a transaction that has been open while millions of messages passed?
 
-The messages are stored, claimed and completed in batches inside the server, which writes the same
-row versions as the verbs in a fraction of the time. The figures are sizes and counts, not times.
+Two databases get the same traffic, and one of them has a REPEATABLE READ transaction open, so that
+vacuum removes nothing from it. A worker with eight threads then serves each in alternating rounds.
+
+MQLITE_BENCHMARK_PASSED is the number of messages that pass; the default is ten minutes of traffic.
+MQLITE_BENCHMARK_BACKLOG is the number that a round drains. For a run of 20 s, set them to 100000
+and 4000, and MQLITE_BENCHMARK_ROUNDS to 1.
 """
 
+import os
+import statistics
 import time
+from collections import defaultdict
+from collections.abc import Callable
 from contextlib import closing
+from subprocess import Popen
+from typing import Any
 
 from django.db import connection
 
+from benchmarks.handlers import nothing
 from benchmarks.measure import Row
-from django_mqlite.models import Queue
-from django_mqlite.store.postgresql import claim
+from benchmarks.processes import count_workers, running_worker, wait_until
+from benchmarks.workers.latency import call_to_start
+from django_mqlite.models import Message, Queue
+from django_mqlite.task_backend import Draft
 
-MESSAGES = 10_000_000
-BEFORE = 1_000_000
-"""The messages that pass before the transaction is opened."""
+RATE = 4_000
+"""Messages per second of the simulated traffic."""
 
-OPEN_SECONDS = 600
+PASSED = int(os.environ.get("MQLITE_BENCHMARK_PASSED", 600 * RATE))
+BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", 15 * RATE))
+ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "3"))
 BATCH = 20_000
 
+MAX_SECONDS = 3 * BACKLOG / RATE
+"""The time after which a slow drain is cut short. Call to start is sampled for a third of it."""
+
+# These statements write the row versions and index entries of an enqueue, a claim and a completion,
+# in a fraction of the time. Receipts are left out: they are live for 30 minutes in either database.
 STORE = f"""
     INSERT INTO mqlite_messages (queue, enqueued_at, body)
-    SELECT 'jobs', 1, repeat('x', 256)::bytea FROM generate_series(1, {BATCH})
+    SELECT 'noop', mqlite_now() - ({PASSED} - number) * 1000 / {RATE}, repeat('x', 256)::bytea
+      FROM generate_series(%(first)s::bigint, %(last)s::bigint) AS number
 """
 LOCK = """
     UPDATE mqlite_messages
-       SET state = 'locked', lock_token = repeat('0', 48), locked_until = id, delivery_count = 1
-     WHERE id BETWEEN %s AND %s
+       SET state = 'locked', lock_token = lpad(to_hex(id), 48, '0'), locked_by = 'host:1234:abcd',
+           locked_at = enqueued_at, locked_until = enqueued_at + 30000, delivery_count = 1
+     WHERE id BETWEEN %(first)s AND %(last)s
 """
-DELETE = "DELETE FROM mqlite_messages WHERE id BETWEEN %s AND %s"
-EXPLAIN_POLL = f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {claim.Claim.CLAIMABLE.sql}"
-SIZES = "SELECT pg_table_size('mqlite_messages'), pg_indexes_size('mqlite_messages')"
+DELETE = "DELETE FROM mqlite_messages WHERE id BETWEEN %(first)s AND %(last)s"
+
+# The concatenation keeps the planner away from the indexes of the states and their dead entries.
+UNFINISHED = "id BETWEEN %(first)s AND %(last)s AND state || '' <> 'completed'"
+SIZE = "SELECT pg_total_relation_size('mqlite_messages') / 1e6"
 
 
 def run() -> list[Row]:
-    Queue.objects.create_queue("jobs")
-    passed = 0
-    while passed < BEFORE:
-        passed = pass_batch(passed)
-    rows = [row("before the transaction", passed)]
+    Queue.objects.create_queue("noop")
+    databases = ("without", "beside")
+    for name in databases:
+        execute(f"CREATE DATABASE {name} TEMPLATE postgres")
+    use("without")
+    pass_messages(vacuum=True)
+    use("beside")
+    measured = defaultdict(lambda: defaultdict(list))
     with closing(connection.copy()) as other:
         other.cursor().execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
-        ends_at = time.monotonic() + OPEN_SECONDS
-        while passed < MESSAGES and time.monotonic() < ends_at:
-            passed = pass_batch(passed)
-        time.sleep(max(0, ends_at - time.monotonic()))
-        rows.append(row("after it has been open for 10 minutes", passed))
-    while passed < MESSAGES:
-        passed = pass_batch(passed)
-    for command in ("VACUUM", "REINDEX TABLE CONCURRENTLY"):
-        with connection.cursor() as cursor:
-            cursor.execute(f"{command} mqlite_messages")
-        rows.append(row(f"after its end and `{command}`", passed))
-    return rows
+        pass_messages(vacuum=False)
+        for name in databases * ROUNDS:
+            use(name)
+            for figure, value in measure_worker().items():
+                measured[figure][name].append(value)
+    return [row(figure, **rounds) for figure, rounds in measured.items()]
 
 
-def pass_batch(passed: int) -> int:
-    with connection.cursor() as cursor:
-        cursor.execute(STORE)
-        for sql in (LOCK, DELETE):
-            cursor.execute(sql, [passed + 1, passed + BATCH])
-    return passed + BATCH
-
-
-def row(name: str, passed: int) -> Row:
-    with connection.cursor() as cursor:
-        table, indexes = cursor.execute(SIZES).fetchone()
-        for _ in range(2):  # the first read marks the entries of dead rows
-            cursor.execute(EXPLAIN_POLL, {"now": 1})
-        plan = cursor.fetchone()[0][0]["Plan"]
+def row(name: str, without: list[float], beside: list[float]) -> Row:
+    ratios = [old / usual for old, usual in zip(beside, without, strict=True)]
     return {
         "name": name,
-        "messages so far": f"{passed:,}",
-        "table, MB": round(table / 1e6),
-        "indexes, MB": round(indexes / 1e6),
-        "pages read by a poll": plan["Shared Hit Blocks"] + plan["Shared Read Blocks"],
+        "no open transaction": round(statistics.median(without), 1),
+        "old open transaction": round(statistics.median(beside), 1),
+        "ratio": round(statistics.median(ratios), 2),
     }
+
+
+def use(database: str) -> None:
+    """Point this process and new workers at the database."""
+    connection.close()
+    connection.settings_dict["NAME"] = os.environ["MQLITE_BENCHMARK_DATABASE"] = database
+
+
+def execute(sql: str, **values: int) -> Any:
+    """Run the statement, and return its first value if it has one."""
+    with connection.cursor() as cursor:
+        cursor.execute(sql, values or None)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+def pass_messages(*, vacuum: bool) -> None:
+    """Simulate the traffic; with `vacuum`, also autovacuum's run after each minute of it."""
+    execute("SET session_replication_role = replica")  # skips the check of the foreign key
+    for done in range(0, PASSED, BATCH):
+        for sql in (STORE, LOCK, DELETE):
+            execute(sql, first=done + 1, last=min(done + BATCH, PASSED))
+        if vacuum and (done + BATCH) % (60 * RATE) == 0:
+            execute("VACUUM mqlite_messages")
+    for sql in ("RESET session_replication_role", "VACUUM ANALYZE mqlite_messages", "CHECKPOINT"):
+        execute(sql)
+
+
+def measure_worker() -> dict[str, float]:
+    size = float(execute(SIZE))
+    with running_worker("--threads=8", "--queues=noop", quiet=False) as worker:
+        wait_until(count_workers, worker)
+        starts = sample_starts(worker)
+        return {
+            "messages/s": drain(enqueue_messages),
+            "tasks/s": drain(enqueue_tasks),
+            "call to start, median, ms": statistics.median(starts),
+            "call to start, maximum, ms": max(starts),
+            "table and indexes, MB": size,
+        }
+
+
+def sample_starts(worker: Popen[str]) -> list[float]:
+    call_to_start(worker)  # the first call opens connections
+    deadline = time.monotonic() + MAX_SECONDS / 3
+    starts = []
+    while time.monotonic() < deadline:
+        starts.append(call_to_start(worker))
+    return starts
+
+
+def enqueue_messages() -> None:
+    Message.objects.enqueue_many("noop", [b"x" * 256] * BACKLOG)
+
+
+def enqueue_tasks() -> None:
+    nothing.using(queue_name="noop").enqueue_many([Draft()] * BACKLOG)
+
+
+def drain(enqueue: Callable[[], None]) -> float:
+    """Enqueue a backlog, and return how many of its messages the worker finishes per second."""
+    enqueue()
+    started = time.monotonic()
+    last = execute("SELECT pg_sequence_last_value(pg_get_serial_sequence('mqlite_messages', 'id'))")
+    count = f"SELECT count(*) FROM mqlite_messages WHERE {UNFINISHED}"
+    while execute(count, first=last, last=last) and time.monotonic() < started + MAX_SECONDS:
+        time.sleep(0.02)
+    seconds = time.monotonic() - started
+    backlog = {"first": last - BACKLOG + 1, "last": last}
+    left = execute(count, **backlog)
+    execute(f"DELETE FROM mqlite_messages WHERE {UNFINISHED} AND lock_token IS NULL", **backlog)
+    return (BACKLOG - left) / seconds

@@ -61,3 +61,13 @@ def measure_start(worker: Popen[str]) -> float:
     if int(id) != message.pk:
         raise RuntimeError(f"got message {id}, expected {message.pk}")
     return (int(started) - committed[0]) / 1e6
+
+
+def call_to_start(worker: Popen[str]) -> float:
+    """Return the milliseconds from `enqueue()` until an idle worker of "noop" starts the task."""
+    from benchmarks.handlers import print_start  # noqa: PLC0415 - the import registers handlers
+
+    Event().wait(0.02)  # until the worker has settled the previous task
+    called = time.time_ns()
+    print_start.enqueue()
+    return (int(worker.stdout.readline()) - called) / 1e6
