@@ -1,7 +1,6 @@
 """The decorator @periodic, and every schedule of the project: from settings and decorators."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any, TypeVar, Unpack
 
 from django.core.exceptions import ImproperlyConfigured
@@ -9,6 +8,7 @@ from django.utils.module_loading import import_string
 
 from ..conf import configured_schedule, get_settings
 from ..schedules import Schedule, ScheduleOptions
+from ..utils.lazy_dataclass import dataclass
 from . import SourceLocation, get_handlers, is_reload, registering_location
 from .discovery import broken_modules
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import tzinfo
 from zoneinfo import ZoneInfo, available_timezones
 
 from ..timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
 from ..utils.foreign_code import safe_repr
+from ..utils.lazy_dataclass import dataclass
 from .cron_spellings import advice, standard_form
 
 SHORTEST_PERIOD_MS = 1_000

@@ -2,7 +2,8 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+
+from ..utils.lazy_dataclass import dataclass
 
 MACROS = {
     "@yearly": "0 0 1 1 *",

@@ -3,7 +3,7 @@
 explain() reads the message's status and its context; the other functions are pure.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -19,6 +19,7 @@ from ..store.rows import LastSettlement, MessageStatus
 from ..store.rules import COUNT_AHEAD_TO, RECEIPT_LIFE_MS
 from ..timing import iso
 from ..types import Explanation, State, WorkerRecord
+from ..utils.lazy_dataclass import dataclass
 from ..utils.validation import checked_id
 from .slots import leases_in_slots, slots_for
 from .support.base import get_model

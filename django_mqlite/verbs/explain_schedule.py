@@ -1,6 +1,5 @@
 """Explain when a recurring schedule runs next, or why it does not run. Decides purely."""
 
-from dataclasses import dataclass
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -9,6 +8,7 @@ from ..formatting import format_time, state_label
 from ..schedules import Schedule
 from ..timing import iso
 from ..types import Explanation, ScheduleRecord
+from ..utils.lazy_dataclass import dataclass
 from .explain import ExplainContext, reaper_runs, reaper_text
 
 

@@ -1,7 +1,7 @@
 """The health of the queues: what an operator has to act on, and what to keep an eye on."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import islice
 from typing import Any
 
@@ -14,6 +14,7 @@ from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..timing import epoch_ms
 from ..types import QueueOverview, ScheduleRecord, State, WorkerRecord
+from ..utils.lazy_dataclass import dataclass
 from .match_counts import match_counts
 from .schedule_records import stored_schedules
 from .schedule_statuses import runtime_findings

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, fields
 from typing import Any
 
 from django.db import connections
@@ -13,6 +13,7 @@ from ..message import stored_timeout_ms
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import Lease, Tallies, WorkerRecord
+from ..utils.lazy_dataclass import dataclass
 from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
 from .task_tally import TaskTally
 

@@ -1,12 +1,12 @@
 """The overview: a status line, the queues with their figures, and the workers."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from django.utils.timezone import localtime
 
 from ...timing import EPOCH, moment
+from ...utils.lazy_dataclass import dataclass
 from .queue_table import Row, queue_row
 from .situation import Fact, Situation, Urls
 from .status_line import status_line

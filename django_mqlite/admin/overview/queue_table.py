@@ -1,7 +1,6 @@
 """The table of queues: the status and the figures of each queue."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from django.utils.html import format_html, format_html_join
@@ -9,6 +8,7 @@ from django.utils.translation import gettext
 
 from ...formatting import format_duration, format_precise_duration, state_label
 from ...types import DeliveryTimes, QueueOverview, State
+from ...utils.lazy_dataclass import dataclass
 from ...verbs.find import BLOCKED, RETRYING
 from ...verbs.health import LATE, STUCK, UNSERVED
 from ..charts import grouped, sparkline
