@@ -24,16 +24,6 @@ from rich.table import Table
 import benchmarks
 from example_project.postgresql import running_server
 
-BY_NAME_ONLY = {
-    "peers",
-    "postgresql_bloat",
-    "postgresql_peers",
-    "postgresql_revisions",
-    "revisions",
-    "slow_disk",
-}
-"""Scenarios that need the network, PostgreSQL or Git."""
-
 MAX_LOAD = 0.5
 QUIET_TIMEOUT = 180
 """Seconds that `--docs` waits for the load to fall."""
@@ -49,6 +39,12 @@ def scenarios() -> dict[str, Path]:
     """Return the file of each scenario by its name, without importing it."""
     paths = sorted(Path(benchmarks.__file__).parent.glob("*/*.py"))
     return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
+
+
+BY_NAME_ONLY = {"peers", "revisions", "slow_disk"} | {
+    name for name in scenarios() if name.startswith("postgresql")
+}
+"""Scenarios that need the network, PostgreSQL or Git."""
 
 
 def question(path: Path) -> str:
@@ -73,7 +69,7 @@ def show(name: str, rows: list[dict[str, object]]) -> None:
         table.add_column(heading, justify="left" if heading == "name" else "right")
     for row in rows:
         table.add_row(*map(str, row.values()))
-    Console(width=None if sys.stdout.isatty() else 120).print(table)
+    Console(width=None if sys.stdout.isatty() else 160).print(table)
 
 
 def markdown(rows: list[dict[str, object]]) -> str:
@@ -185,7 +181,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.command == "list":
         for name, path in scenarios().items():
-            print(f"{name:20} {question(path)}")
+            print(f"{name:22} {question(path)}")
     else:
         names = expand_names(arguments.names, compare=arguments.compare)
         if arguments.here and len(names) > 1:

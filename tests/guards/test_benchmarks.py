@@ -25,7 +25,7 @@ from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_k
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
-SHARED = {"django_drain", "django_jobs", "django_project", "on_postgresql"}
+SHARED = {"django_drain", "django_jobs", "django_project"}
 CELLS = ("default, jobs/s", "FULL, jobs/s", "NORMAL, jobs/s")
 
 

@@ -58,7 +58,7 @@ def print_rate(*command):
     print((jobs - first) / spent)
 
 
-def wait_until(count, interval=0.002):
+def wait_until(count):
     """Wait until `count` jobs have run; return their number."""
     changed_at = time.monotonic()
     last_count = 0
@@ -67,7 +67,7 @@ def wait_until(count, interval=0.002):
             last_count, changed_at = ran, time.monotonic()
         if time.monotonic() - changed_at > STALL_TIMEOUT:
             raise SystemExit(f"only {ran} of {jobs} jobs have run")
-        time.sleep(interval)
+        time.sleep(0.002)
     return ran
 
 

@@ -7,11 +7,6 @@ try:
 except ImportError:  # before Django 6.0
     from django_tasks import task
 
-if "procrastinate.contrib.django" in django_project.INSTALLED_APPS:
-    from procrastinate.contrib.django import app
-
-    task = app.task
-
 
 @task()
 def noop(body):

@@ -20,22 +20,12 @@ if TUNED:
         },
         "CONN_MAX_AGE": None,
     }
-if LEVEL == "postgresql":
-    DATABASES["default"] = {
-        "ENGINE": "django.db.backends.postgresql",
-        "HOST": os.environ["MQLITE_BENCHMARK_POSTGRESQL"],
-        "NAME": "peer",
-        "USER": "mqlite",
-        "CONN_MAX_AGE": None,
-    }
 INSTALLED_APPS = os.environ["PEER_APPS"].split(",")
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 SECRET_KEY = "not a secret"
 USE_TZ = True
 
 TASKS = {"default": {"BACKEND": os.environ["PEER_BACKEND"], "QUEUES": []}}
-MQLITE = {"QUEUES": {"default": {}}}
-PROCRASTINATE_IMPORT_PATHS = ["django_jobs"]
 Q_CLUSTER = {"orm": "default", "workers": 1, "timeout": 60, "retry": 120}
 if TUNED:
     Q_CLUSTER |= {"poll": 0.01, "bulk": 10, "save_limit": -1}

@@ -1,0 +1,1 @@
+"""The app with the job, for the contenders that use Django."""

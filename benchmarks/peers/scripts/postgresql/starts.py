@@ -1,0 +1,53 @@
+"""The job of every contender: count its start in memory that the measuring process can read.
+
+A job makes no system call and keeps the GIL. Each process maps a file of its own.
+"""
+
+import mmap
+import os
+import struct
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+BODY = "x" * 256
+DIRECTORY = Path(os.environ["PEER_DIRECTORY"])
+LAYOUT = struct.Struct("ddd")
+
+
+class Starts(NamedTuple):
+    """The number of started jobs, and the monotonic times of the first and the last start."""
+
+    count: float
+    first: float
+    last: float
+
+
+def map_file():
+    global shared
+    with open(DIRECTORY / f"{os.getpid()}.starts", "w+b") as file:
+        file.truncate(LAYOUT.size)
+        shared = memoryview(mmap.mmap(file.fileno(), 0)).cast("d")
+
+
+def record_start():
+    now = time.monotonic()
+    # CPython switches threads only at calls and loops, so the rest needs no lock.
+    shared[1] = shared[1] or now
+    shared[2] = now
+    shared[0] += 1
+
+
+def read_starts():
+    """Return the starts of all processes."""
+    contents = (path.read_bytes() for path in DIRECTORY.glob("*.starts"))
+    processes = [Starts(*LAYOUT.unpack(content)) for content in contents if content]
+    return Starts(
+        count=sum(starts.count for starts in processes),
+        first=min((starts.first for starts in processes if starts.count), default=0.0),
+        last=max(starts.last for starts in processes),
+    )
+
+
+map_file()
+os.register_at_fork(after_in_child=map_file)

@@ -1,0 +1,46 @@
+"""PgQueuer on asyncpg, with its default, durable tables. `pgq run` uses uvloop."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import asyncpg
+import uvloop
+from pgqueuer import PgQueuer
+from pgqueuer.db import AsyncpgDriver
+from pgqueuer.queries import Queries
+from starts import BODY, record_start
+
+PAYLOAD = BODY.encode()
+
+
+@asynccontextmanager
+async def create_worker():
+    worker = PgQueuer(AsyncpgDriver(await asyncpg.connect()))
+
+    @worker.entrypoint("noop")
+    async def noop(job):
+        record_start()
+
+    yield worker
+
+
+class Jobs:
+    def __init__(self, concurrency):
+        self.worker = f"pgqueuer run with_pgqueuer:create_worker --batch-size={concurrency}"
+        self.run = asyncio.Runner(loop_factory=uvloop.new_event_loop).run
+        self.connection = self.run(asyncpg.connect())
+        self.queries = Queries(AsyncpgDriver(self.connection))
+        self.run(self.queries.install())
+
+    def enqueue(self, count):
+        async def enqueue_each():
+            for _ in range(count):
+                await self.queries.enqueue("noop", PAYLOAD)
+
+        self.run(enqueue_each())
+
+    def fill(self, count):
+        self.run(self.queries.enqueue(["noop"] * count, [PAYLOAD] * count, [0] * count))
+
+    def count_unfinished(self):
+        return self.run(self.connection.fetchval("SELECT count(*) FROM pgqueuer"))
