@@ -6,7 +6,11 @@ import sys
 from contextlib import suppress
 from contextvars import ContextVar
 from traceback import format_exception
+from types import FunctionType
 from typing import TYPE_CHECKING, NamedTuple, Self
+
+from django.conf import settings
+from django.utils.log import RequireDebugTrue
 
 from .formatting import printable
 
@@ -90,6 +94,45 @@ def escaped_traceback(parts: list[str]) -> str:
         else printable(part[:-1]) + "\n"
         for part in parts
     ).rstrip()
+
+
+def is_logged(logger: logging.Logger, level: int) -> bool:
+    """Return whether a record of this level may be written, or be seen by code of the project.
+
+    The level is not enough: by default, Django's loggers create INFO records and discard them in a
+    filter unless DEBUG is on.
+    """
+    if not logger.isEnabledFor(level):
+        return False
+    if type(logger) is not logging.Logger or not _OWN_FILTERS.issuperset(map(id, logger.filters)):
+        return True
+    has_handlers = False
+    current: logging.Logger | None = logger
+    while current is not None:
+        for handler in current.handlers:
+            if level >= handler.level and not _is_silent_console(handler):
+                return True
+            has_handlers = True
+        current = current.parent if current.propagate else None
+    return not has_handlers or _is_logging_patched()
+
+
+_OWN_FILTERS = frozenset(map(id, (_escape_traceback, _escape_arguments)))
+
+
+def _is_silent_console(handler: logging.Handler) -> bool:
+    """Return whether this is a handler like Django's `console`, and DEBUG is off."""
+    is_plain = type(handler) is logging.StreamHandler
+    return is_plain and [*map(type, handler.filters)] == [RequireDebugTrue] and not settings.DEBUG
+
+
+def _is_logging_patched() -> bool:
+    """Return whether a tool such as Sentry reads records without a handler."""
+    for name in ("makeRecord", "handle", "callHandlers"):
+        method = getattr(logging.Logger, name)
+        if type(method) is not FunctionType or method.__globals__ is not vars(logging):
+            return True
+    return logging.getLogRecordFactory() is not logging.LogRecord
 
 
 def configure_default_logging() -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
+from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
 from .message import TASK, decode
@@ -62,24 +63,35 @@ class Failure:
     failed_at: datetime | None = None
 
 
-@dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create
-class TaskFacts:
-    """The facts about a message's task. `worker_ids` has one entry per attempt, in order.
+@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+class CallFacts:
+    """The facts about a task's message that are needed to run it.
 
     `options` are the call's own options beyond the framework's, as the backend stored them.
-    `args`, `kwargs` and `return_value` are plain JSON. If they have types that JSON lacks,
-    `typed_call` and `typed_result` are the stored documents, and otherwise None.
+    `args` and `kwargs` are plain JSON. If they have types that JSON lacks, `typed_call` is the
+    stored document, and otherwise None.
+    """
+
+    args: list[Any]
+    kwargs: dict[str, Any]
+    typed_call: Any
+    backend: str
+    run_after: datetime | None
+    options: dict[str, Any]
+
+
+@dataclass(slots=True, kw_only=True)
+class TaskFacts(CallFacts):
+    """All facts about a message's task. `worker_ids` has one entry per attempt, in order.
+
+    `return_value` is plain JSON. If it has types that JSON lacks, `typed_result` is the stored
+    document, and otherwise None.
     """
 
     id: str
     path: str
-    args: list[Any]
-    kwargs: dict[str, Any]
     queue: str
-    backend: str
     priority: int
-    run_after: datetime | None
-    options: dict[str, Any]
     status: Status
     enqueued_at: datetime | None
     started_at: datetime | None
@@ -89,7 +101,6 @@ class TaskFacts:
     errors: list[Failure]
     return_value: Any
     progress: Any
-    typed_call: Any
     typed_result: Any
 
     @property
@@ -103,42 +114,8 @@ def is_task(message: "Message") -> bool:
     return message.content_type == TASK
 
 
-def task_facts(message: "Message") -> TaskFacts:
-    """Return the facts of a task's message. Raises NotATask."""
-    document = _call_document(message)
-    call = plain_value(document)
-    properties = _properties(message)
-    run_after, options = _options(message, properties)
-    failures = [_failure(error) for error in stored_failures(message.errors)]
-    starts = [failure.started_at for failure in failures if failure.started_at]
-    if message.locked_at:
-        starts.append(message.locked_at)
-    return TaskFacts(
-        id=message.message_id or "",
-        path=message.subject or "",
-        args=call["args"],
-        kwargs=call["kwargs"],
-        queue=message.queue,
-        backend=properties.get("backend", "default"),
-        priority=message.priority,
-        run_after=run_after,
-        options=options,
-        status=STATUSES[message.state],
-        enqueued_at=message.enqueued_at,
-        started_at=starts[0] if starts else None,
-        last_attempted_at=starts[-1] if starts else None,
-        finished_at=message.finished_at,
-        worker_ids=_worker_ids(message, failures),
-        errors=[*failures, *_unattempted_end(message, failures)],
-        return_value=plain_value(message.result),
-        typed_call=document if call is not document else None,
-        typed_result=message.result if has_notes(message.result) else None,
-        # A claim does not read it, and a delivery does not need it.
-        progress=vars(message).get("progress"),
-    )
-
-
-def _call_document(message: "Message") -> Any:
+def call_facts(message: "Message") -> CallFacts:
+    """Return the call that a task's message stores. Raises NotATask."""
     try:
         document = decode(bytes(message.body), message.content_type)
     except (ValueError, RecursionError) as error:
@@ -147,18 +124,53 @@ def _call_document(message: "Message") -> Any:
     if not (
         is_task(message)
         and isinstance(call, dict)
-        and isinstance(call.get("args"), list)
-        and isinstance(call.get("kwargs"), dict)
+        and isinstance(args := call.get("args"), list)
+        and isinstance(kwargs := call.get("kwargs"), dict)
     ):
         raise NotATask(f"{message} is not a task: its content type is {message.content_type}")
-    return document
+    properties = _properties(message)
+    run_after, options = _options(message, properties)
+    typed_call = None if call is document else document
+    backend = properties.get("backend", "default")
+    return CallFacts(args, kwargs, typed_call, backend, run_after, options)
+
+
+def task_facts(message: "Message", call: CallFacts | None = None) -> TaskFacts:
+    """Return all facts of a task's message; pass its `call` if it is known. Raises NotATask."""
+    call = call or call_facts(message)
+    failures = [_failure(error) for error in stored_failures(message.errors)]
+    starts = [failure.started_at for failure in failures if failure.started_at]
+    if message.locked_at:
+        starts.append(message.locked_at)
+    return TaskFacts(
+        id=message.message_id or "",
+        path=message.subject or "",
+        args=call.args,
+        kwargs=call.kwargs,
+        queue=message.queue,
+        backend=call.backend,
+        priority=message.priority,
+        run_after=call.run_after,
+        options=call.options,
+        status=STATUSES[message.state],
+        enqueued_at=message.enqueued_at,
+        started_at=starts[0] if starts else None,
+        last_attempted_at=starts[-1] if starts else None,
+        finished_at=message.finished_at,
+        worker_ids=_worker_ids(message, failures),
+        errors=[*failures, *_unattempted_end(message, failures)],
+        return_value=plain_value(message.result),
+        typed_call=call.typed_call,
+        typed_result=message.result if has_notes(message.result) else None,
+        # A claim does not read it, and a delivery does not need it.
+        progress=vars(message).get("progress"),
+    )
 
 
 def _properties(message: "Message") -> dict[str, str]:
     properties = {} if message.properties is None else message.properties
     if not (
-        isinstance(properties, dict)
-        and all(isinstance(value, str) for value in properties.values())
+        isinstance(properties, dict) and all(map(isinstance, properties.values(), repeat(str)))
     ):
         raise NotATask(f"The properties of {message} are not a mapping of texts")
     return properties

@@ -71,6 +71,16 @@ def decode_own_json(text: str) -> Any:
     return _DECODER.raw_decode(text)[0]
 
 
+def decode_json(document: str | bytes) -> Any:
+    """Do what json.loads() does, but faster for UTF-8 without white space around it."""
+    try:
+        text = document if isinstance(document, str) else document.decode()
+        value, end = _DECODER.raw_decode(text)
+    except ValueError:
+        return json.loads(document)
+    return value if end == len(text) else json.loads(document)
+
+
 def _check_keys(value: object, name: str) -> None:
     """Raise TypeError for keys that are not strings: json.dumps would change 1 to "1"."""
     for path, item in walk(value, once=True):

@@ -34,6 +34,7 @@ from .compat import (
     InvalidTask,
     TaskResultDoesNotExist,
     UnknownTask,
+    is_observed,
     send_signal,
 )
 from .eager import run_when_committed, when_committed
@@ -78,11 +79,10 @@ class MqliteBackend(BaseTaskBackend):
     supports_get_result = True
     supports_priority = True
 
-    _last_valid: AnyTask | None = None
-    """The task that was validated last. Tasks are frozen, and often used many times in a row."""
-
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
+        self._valid: dict[int, AnyTask] = {}
+        """By the id() of each function, its task that was validated last. Tasks are frozen."""
         self._drafters: dict[object, tuple[AnyTask, Drafter]] = {}
         """For each function, the task that was enqueued last and its drafter."""
 
@@ -120,9 +120,9 @@ class MqliteBackend(BaseTaskBackend):
 
     def validate_task(self, task: AnyTask) -> None:
         """Raise InvalidTask with the reason if the task cannot be enqueued with this backend."""
-        if task is not self._last_valid:
+        if task is not self._valid.get(id(task.func)):
             self._validate(task)
-            self._last_valid = task
+            self._valid[id(task.func)] = task
 
     def _validate(self, task: AnyTask) -> None:
         self._apply_rules_of_framework(task)
@@ -278,8 +278,9 @@ class MqliteBackend(BaseTaskBackend):
         return [self._first_result(manager, m) if m.duplicate else new[m.id] for m in messages]
 
     def _send_enqueued(self, results: Iterable[MqliteTaskResult]) -> None:
-        for result in results:
-            run_guarded(partial(send_signal, "task_enqueued", type(self), result))
+        if is_observed("task_enqueued"):
+            for result in results:
+                run_guarded(partial(send_signal, "task_enqueued", type(self), result))
 
     def _first_result(
         self, manager: "MessageManager[Message]", duplicate: "Message"

@@ -4,6 +4,7 @@ This is the only module that imports either of them. Apps such as Wagtail use dj
 Django 6 too, so its signals are sent and its exceptions match there as well.
 """
 
+import logging
 import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.dispatch import Signal
 
 from ..exceptions import MqliteError, Reject
+from ..logs import is_logged
 from ..utils.deprecation import renamed_argument
 
 
@@ -105,6 +107,35 @@ def _signals_named(name: str) -> tuple[Signal, ...]:
     return (signal,) if twin is signal else (signal, twin)
 
 
+LOGGING_RECEIVERS = {
+    "task_enqueued": ("log_task_enqueued", logging.DEBUG),
+    "task_started": ("log_task_started", logging.INFO),
+    "task_finished": ("log_task_finished", logging.INFO),
+}
+"""For each signal, the receiver that the framework connects, and its level unless a task failed."""
+
+
+def is_observed(name: str) -> bool:
+    """Return whether anyone would notice this signal for a task that has not failed.
+
+    Nobody does if its only receiver is the framework's own, and the log record is discarded.
+    """
+    if _is_observed_in(signals, name):
+        return True
+    twins = sys.modules.get("django_tasks.signals", signals)
+    return twins is not signals and hasattr(twins, name) and _is_observed_in(twins, name)
+
+
+def _is_observed_in(module: Any, name: str) -> bool:
+    receivers = getattr(module, name).receivers[:]  # another thread may disconnect one
+    if len(receivers) != 1:
+        return bool(receivers)
+    logging_receiver, level = LOGGING_RECEIVERS[name]
+    receiver_id, _sender_id = receivers[0][0]
+    is_own = receiver_id == id(getattr(module, logging_receiver, None))
+    return not is_own or is_logged(module.logger, level)
+
+
 def send_signal(name: str, sender: type, result: object) -> None:
     """Send a signal of the framework. The exceptions of receivers are logged."""
     for signal in _signals_named(name):
@@ -132,6 +163,7 @@ __all__ = [
     "TaskResultMismatch",
     "TaskResultStatus",
     "asend_signal",
+    "is_observed",
     "normalize_json",
     "send_signal",
     "signals",

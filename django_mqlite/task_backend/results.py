@@ -17,8 +17,8 @@ from django.utils.module_loading import import_string
 from .. import timing
 from ..handlers.discovery import task_modules
 from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
-from ..message.typed_json import has_notes, plain_value
-from ..task_facts import TaskFacts, task_facts
+from ..message.typed_json import plain_value
+from ..task_facts import CallFacts, TaskFacts, task_facts
 from .compat import (
     TASK_REFRESH_ATTRS,
     AnyTask,
@@ -111,7 +111,7 @@ def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) 
     stored = {
         "func": function,
         "takes_context": False,
-        **_framework_options(facts),
+        **_framework_options(message, facts),
         **decode_options(facts.options),
     }
     task = object.__new__(MqliteTask)  # the constructor would raise InvalidTask
@@ -129,26 +129,40 @@ def _missing_function(unknown: UnknownTask) -> Callable[..., None]:
     return missing
 
 
-def task_of(message: "Message", facts: TaskFacts) -> AnyTask:
+def task_of(message: "Message", call: CallFacts) -> AnyTask:
     """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it."""
-    task = named_task(message)
-    if facts.typed_call is not None and _is_from_outside(message):
-        raise UnknownTask(facts.path, "a task that is sent over HTTP takes only plain JSON")
-    if facts.backend not in task_backends:
-        raise UnknownTask(facts.path, f"its backend {facts.backend!r} is not in TASKS")
-    backend = shared_backend(facts.backend)
-    if not hasattr(backend, "result_ttl_ms"):
-        raise UnknownTask(facts.path, f"its backend {facts.backend!r} is no longer MqliteBackend")
-    options = _framework_options(facts)
-    if isinstance(task, MqliteTask):
-        options |= decode_options(facts.options)
+    path, named = message.subject or "", named_task(message)
+    if call.typed_call is not None and _is_from_outside(message):
+        raise UnknownTask(path, "a task that is sent over HTTP takes only plain JSON")
+    properties = message.properties or {}
+    texts = properties.get("run_after"), properties.get("options")
+    stored = call.backend, message.queue, message.priority, texts
+    last_named, last_stored, task = _last_tasks.get(named.func, (None, None, named))
     try:
-        if any(getattr(task, name) != value for name, value in options.items()):
-            return replace(task, **options)
-        backend.validate_task(task)
-        return task
+        if last_named is not named or last_stored != stored:
+            task = _with_stored_options(named, message, call)
+            _last_tasks[named.func] = named, stored, task
+        shared_backend(call.backend).validate_task(task)
     except InvalidTask as error:
-        raise UnknownTask(facts.path, str(error)) from error
+        raise UnknownTask(path, str(error)) from error
+    return task
+
+
+_last_tasks: dict[object, tuple[AnyTask, object, AnyTask]] = {}
+"""For each function, its task, the options of its last call, and the task with these options."""
+
+
+def _with_stored_options(task: AnyTask, message: "Message", call: CallFacts) -> AnyTask:
+    path = message.subject or ""
+    if call.backend not in task_backends:
+        raise UnknownTask(path, f"its backend {call.backend!r} is not in TASKS")
+    if not hasattr(shared_backend(call.backend), "result_ttl_ms"):
+        raise UnknownTask(path, f"its backend {call.backend!r} is no longer MqliteBackend")
+    options = _framework_options(message, call)
+    if isinstance(task, MqliteTask):
+        options |= decode_options(call.options)
+    is_changed = any(getattr(task, name) != value for name, value in options.items())
+    return replace(task, **options) if is_changed else task
 
 
 @cache
@@ -160,14 +174,15 @@ def shared_backend(alias: str) -> Any:
 @receiver(setting_changed)
 def _forget_backends(**kwargs: Any) -> None:
     shared_backend.cache_clear()
+    _last_tasks.clear()
 
 
-def _framework_options(facts: TaskFacts) -> dict[str, Any]:
+def _framework_options(message: "Message", call: CallFacts) -> dict[str, Any]:
     return {
-        "backend": facts.backend,
-        "queue_name": facts.queue,
-        "priority": facts.priority,
-        "run_after": facts.run_after,
+        "backend": call.backend,
+        "queue_name": message.queue,
+        "priority": message.priority,
+        "run_after": call.run_after,
     }
 
 
@@ -280,23 +295,32 @@ def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskRes
         started_at=None,
         last_attempted_at=None,
         finished_at=None,
-        args=call["args"],
-        kwargs=call["kwargs"],
+        args=_SET_LATER,
+        kwargs=_SET_LATER,
         backend=backend,
         errors=[],
         worker_ids=[],
     )
-    if has_notes(document):
+    _set_arguments(result, call["args"], call["kwargs"])
+    if call is not document:
         _restore_arguments(result, document)
     return result
+
+
+_SET_LATER: Any = None
+"""Stands for the arguments in the constructor, which would copy them although they are JSON."""
+
+
+def _set_arguments(result: MqliteTaskResult, args: list[Any], kwargs: dict[str, Any]) -> None:
+    object.__setattr__(result, "args", args)
+    object.__setattr__(result, "kwargs", kwargs)
 
 
 def _restore_arguments(result: MqliteTaskResult, document: Any) -> None:
     """Give the arguments their types, which the constructor refuses, without a query."""
     with suppress(Exception):  # a result stays readable, with plain values, in other code
         call = decoded(document, load_models=False)
-        object.__setattr__(result, "args", call["args"])
-        object.__setattr__(result, "kwargs", call["kwargs"])
+        _set_arguments(result, call["args"], call["kwargs"])
 
 
 def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
@@ -310,8 +334,8 @@ def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
         started_at=facts.started_at,
         last_attempted_at=facts.last_attempted_at,
         finished_at=facts.finished_at,
-        args=facts.args,
-        kwargs=facts.kwargs,
+        args=_SET_LATER,
+        kwargs=_SET_LATER,
         backend=facts.backend,
         errors=[
             TaskError(
@@ -324,6 +348,7 @@ def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
     # Not an argument of the constructor; the framework's own backends set it this way too.
     value = facts.return_value if facts.typed_result is None else StoredValue(facts.typed_result)
     object.__setattr__(result, "_return_value", value)
+    _set_arguments(result, facts.args, facts.kwargs)
     if facts.typed_call is not None:
         _restore_arguments(result, facts.typed_call)
     return result

@@ -1,6 +1,5 @@
 """The handler of task messages: run the task, store its result and send its signals."""
 
-import json
 import logging
 import sys
 from contextlib import suppress
@@ -20,10 +19,10 @@ from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
-from ..message import TASK, encode_json
+from ..message import TASK, decode_own_json, encode_json
 from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
-from ..task_facts import NotATask, task_facts
+from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import call_guarded
 from .codec import check_shape
@@ -32,6 +31,7 @@ from .compat import (
     ReturnValueRefused,
     UnknownTask,
     asend_signal,
+    is_observed,
     normalize_json,
     send_signal,
 )
@@ -80,6 +80,11 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
         send()
     else:
         send()
+
+
+def _send_succeeded(message: "Message") -> None:
+    if is_observed("task_finished"):
+        send_task_finished(message)
 
 
 @receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")
@@ -131,17 +136,17 @@ def handler_of(message: "Message") -> Handler:
 
 def _handler_of(message: "Message") -> Handler:
     task = named_task(message)
-    if stored := stored_options(message):
-        return _new_handler(task, message.queue, replace(options_of(task), **stored))
-    known, handler = _handlers.get(task.func, (None, None))
-    if handler is None or known is not task or handler.queue != message.queue:
-        handler = _new_handler(task, message.queue, options_of(task))
-        _handlers[task.func] = task, handler
+    stored = message.queue, (message.properties or {}).get("options")
+    last_task, last_stored, handler = _last_handlers.get(task.func, (None, None, None))
+    if handler is None or last_task is not task or last_stored != stored:
+        options = replace(options_of(task), **stored_options(message))
+        handler = _new_handler(task, message.queue, options)
+        _last_handlers[task.func] = task, stored, handler
     return handler
 
 
-_handlers: dict[object, tuple[AnyTask, Handler]] = {}
-"""For each function, its task and the handler of calls that have no options of their own."""
+_last_handlers: dict[object, tuple[AnyTask, object, Handler]] = {}
+"""For each function, its task, the queue and the options of its last call, and their handler."""
 
 
 def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
@@ -161,7 +166,8 @@ def run(message: "Message") -> HandlerResult:
         postpone(message)
         raise
     args, kwargs = attempt.arguments()
-    send_signal("task_started", attempt.sender, attempt.result)
+    if is_observed("task_started"):
+        send_signal("task_started", attempt.sender, attempt.result)
     value = attempt.task.func(*args, **kwargs)
     check_has_run(value)
     return attempt.succeeded(value)
@@ -174,25 +180,26 @@ async def run_async(message: "Message") -> HandlerResult:
     except Exception:
         await sync_to_async(postpone)(message)
         raise
-    is_typed = attempt.typed_call is not None
+    is_typed = attempt.call.typed_call is not None
     args, kwargs = await sync_to_async(attempt.arguments)() if is_typed else attempt.arguments()
-    await asend_signal("task_started", attempt.sender, attempt.result)
+    if is_observed("task_started"):
+        await asend_signal("task_started", attempt.sender, attempt.result)
     value = await attempt.task.func(*args, **kwargs)
     check_has_run(value)
     return attempt.succeeded(value)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
 class Attempt:
     """One run of a task, from its message to the outcome."""
 
     message: "Message"
+    call: CallFacts
     task: AnyTask
-    result: MqliteTaskResult
     sender: type
     retain_ms: int
     typed_results: bool
-    typed_call: Any
+    _result: MqliteTaskResult | None = None
 
     @classmethod
     def of(cls, message: "Message") -> "Attempt":
@@ -200,27 +207,27 @@ class Attempt:
 
         Invalid settings raise here, before the task runs.
         """
-        facts = task_facts(message)
-        task = task_of(message, facts)
+        call = call_facts(message)
+        task = task_of(message, call)
         try:
-            check_shape(task.func, len(facts.args), tuple(facts.kwargs), task.takes_context)
+            check_shape(task.func, len(call.args), tuple(call.kwargs), task.takes_context)
         except TypeError as error:
-            raise UnknownTask(facts.path, str(error)) from error
-        backend = shared_backend(facts.backend)
-        return cls(
-            message=message,
-            task=task,
-            result=result_from(facts, task),
-            sender=type(backend),
-            retain_ms=backend.result_ttl_ms,
-            typed_results=backend.conversion.typed,
-            typed_call=facts.typed_call,
-        )
+            raise UnknownTask(message.subject or "", str(error)) from error
+        backend = shared_backend(call.backend)
+        retain_ms, typed_results = backend.result_ttl_ms, backend.conversion.typed
+        return cls(message, call, task, type(backend), retain_ms, typed_results)
+
+    @property
+    def result(self) -> MqliteTaskResult:
+        """The result, built on first use. Read it before the task can change its arguments."""
+        if self._result is None:
+            self._result = result_from(task_facts(self.message, self.call), self.task)
+        return self._result
 
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments of the function, with their model instances loaded."""
-        args, kwargs = self.result.args, self.result.kwargs
-        if self.typed_call is not None:
+        args, kwargs = self.call.args, self.call.kwargs
+        if self.call.typed_call is not None:
             call = self._decoded_call()
             args, kwargs = call["args"], call["kwargs"]
         if self.task.takes_context:
@@ -229,7 +236,7 @@ class Attempt:
 
     def _decoded_call(self) -> Any:
         try:
-            return decoded(self.typed_call)
+            return decoded(self.call.typed_call)
         except UnknownType:
             postpone(self.message)
             raise
@@ -248,14 +255,16 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        self.message.result = json.loads(encoded)
-        self.message.on_completed = partial(send_task_finished, self.message)
+        self.message.result = None if value is None else decode_own_json(encoded)
+        self.message.on_completed = partial(_send_succeeded, self.message)
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
 
 
 def _result_as_json(value: object, *, typed: bool) -> str:
     name = "the return value"
-    if not typed or value is None:
+    if value is None:
+        return "null"
+    if not typed:
         with suppress(TypeError, ValueError):  # the encoder can store it, or names the part
             return encode_json(document_of(normalize_json(value), []), name)
     return encode_json(Encoder(Conversion(typed=typed), name).document(value), name)

@@ -92,13 +92,14 @@ def _settle_as(message: Message, returned: object) -> None:
 def call(handler: Handler, message: Message) -> object:
     """Call the handler and return its result; awaitables are run to completion."""
     result = end_forked_children(_call, handler, message)
-    check_has_run(result)
+    if type(result) is not HandlerResult:
+        check_has_run(result)
     return result
 
 
 def _call(handler: Handler, message: Message) -> object:
     result = handler.function(message)
-    if result is not None and inspect.isawaitable(result):
+    if result is not None and type(result) is not HandlerResult and inspect.isawaitable(result):
         return async_to_sync(_wait_for)(result)
     return result
 

@@ -1,16 +1,20 @@
 """The undocumented parts of django.tasks and django-tasks that the task backend uses."""
 
+import logging
 from dataclasses import fields
 
+import django_tasks.signals
 import pytest
 
 from django_mqlite.task_backend import MqliteBackend, MqliteTask
 from django_mqlite.task_backend.compat import (
+    LOGGING_RECEIVERS,
     TASK_REFRESH_ATTRS,
     InvalidTask,
     Task,
     TaskResult,
     normalize_json,
+    signals,
     task,
     task_backends,
 )
@@ -68,3 +72,18 @@ def test_backend_has_its_queues_and_options_as_attributes():
 
 def test_task_backends_iterates_over_the_aliases(settings):
     assert list(task_backends) == list(settings.TASKS)
+
+
+@pytest.mark.parametrize("module", [signals, django_tasks.signals], ids=["framework", "package"])
+@pytest.mark.parametrize("name", LOGGING_RECEIVERS)
+def test_own_receiver_of_a_signal_logs_one_record_at_its_level(make_queue, caplog, module, name):
+    make_queue("default")
+    result = answer.enqueue()
+    receiver, level = LOGGING_RECEIVERS[name]
+    caplog.set_level(logging.DEBUG, module.logger.name)
+    caplog.clear()
+
+    getattr(module, receiver)(sender=MqliteBackend, task_result=result)
+
+    assert [record[:2] for record in caplog.record_tuples] == [(module.logger.name, level)]
+    assert getattr(module, name).receivers[0][0][0] == id(getattr(module, receiver))

@@ -383,3 +383,22 @@ def test_json_ignores_the_charset(charset):
 
     assert body == '{"a":"é"}'.encode()
     assert decode(body, content_type) == {"a": "é"}
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        '["é"]'.encode(),
+        ' ["é"]'.encode(),
+        '["é"]\n'.encode(),
+        *('["é"]'.encode(charset) for charset in ("utf-8-sig", "utf-16", "utf-16-le", "utf-32-be")),
+    ],
+)
+def test_json_of_other_programs_is_decoded(body):
+    assert decode(body, "application/json") == ["é"]
+
+
+@pytest.mark.parametrize("body", [b"", b"[1] 2", b"[1", b'"\xff"'])
+def test_body_that_is_not_one_json_value_is_refused(body):
+    with pytest.raises(ValueError, match=r"Expecting|Extra data|can't decode"):
+        decode(body, "application/json")

@@ -1,6 +1,5 @@
 """The base class of the verbs, and the conversion of rows to instances."""
 
-import json
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 from operator import attrgetter
@@ -13,7 +12,7 @@ from django.db.models.base import ModelState
 from django.db.models.signals import post_init, pre_init
 
 from ...exceptions import QueueNotFound
-from ...message import decode_own_json
+from ...message import decode_json, decode_own_json
 from ...schema import check_schema
 from ...store import Store, for_connection
 from ...store.rows import MessageRow, Stored
@@ -51,7 +50,7 @@ def from_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]
 def parsed(document: str | None) -> Any:
     """Return the document, or its text if SQLite accepted it and Python cannot parse it."""
     try:
-        return None if document is None else json.loads(document)
+        return None if document is None else decode_json(document)
     except (ValueError, RecursionError):
         return document
 

@@ -189,6 +189,19 @@ def test_task_without_a_backoff_uses_the_queues(tasks_queue):
     assert handler_of(message).retries.delay_ms(1) is None
 
 
+def test_each_call_of_a_task_has_its_own_options(tasks_queue, make_queue, set_tasks):
+    set_tasks(QUEUES=["default", make_queue("other").name])
+    variants = [{"priority": 1}, {"queue_name": "other"}, {"run_after": LATER}, {"backoff": 7}]
+
+    for task_ in (calls.note.using(**options) for variant in variants for options in ({}, variant)):
+        result = task_.enqueue()
+        handler = handler_of(Message.objects.get(message_id=result.id))
+
+        assert calls.note.get_result(result.id).task == task_
+        assert handler.queue == task_.queue_name
+        assert (handler.retries.delay_ms(1) is None) == (task_.backoff is None)
+
+
 def test_tasks_of_a_group_run_one_after_the_other(tasks_queue, run_once):
     grouped = calls.fail.using(group_id="customer-7")
     grouped.enqueue()
