@@ -12,19 +12,16 @@ import os
 import statistics
 import time
 from collections import defaultdict
-from collections.abc import Callable
 from contextlib import closing
 from subprocess import Popen
-from typing import Any
 
 from django.db import connection
 
-from benchmarks.handlers import nothing
 from benchmarks.measure import Row
 from benchmarks.processes import count_workers, running_worker, wait_until
+from benchmarks.workers.backlogs import drain_rate, enqueue_messages, enqueue_tasks, execute
 from benchmarks.workers.latency import call_to_start
-from django_mqlite.models import Message, Queue
-from django_mqlite.task_backend import Draft
+from django_mqlite.models import Queue
 
 RATE = 4_000
 """Messages per second of the simulated traffic."""
@@ -51,9 +48,6 @@ LOCK = """
      WHERE id BETWEEN %(first)s AND %(last)s
 """
 DELETE = "DELETE FROM mqlite_messages WHERE id BETWEEN %(first)s AND %(last)s"
-
-# The concatenation keeps the planner away from the indexes of the states and their dead entries.
-UNFINISHED = "id BETWEEN %(first)s AND %(last)s AND state || '' <> 'completed'"
 SIZE = "SELECT pg_total_relation_size('mqlite_messages') / 1e6"
 
 
@@ -92,13 +86,6 @@ def use(database: str) -> None:
     connection.settings_dict["NAME"] = os.environ["MQLITE_BENCHMARK_DATABASE"] = database
 
 
-def execute(sql: str, **values: int) -> Any:
-    """Run the statement, and return its first value if it has one."""
-    with connection.cursor() as cursor:
-        cursor.execute(sql, values or None)
-        return cursor.fetchone()[0] if cursor.description else None
-
-
 def pass_messages(*, vacuum: bool) -> None:
     """Simulate the traffic; with `vacuum`, also autovacuum's run after each minute of it."""
     execute("SET session_replication_role = replica")  # skips the check of the foreign key
@@ -117,8 +104,8 @@ def measure_worker() -> dict[str, float]:
         wait_until(count_workers, worker)
         starts = sample_starts(worker)
         return {
-            "messages/s": drain(enqueue_messages),
-            "tasks/s": drain(enqueue_tasks),
+            "messages/s": drain_rate(enqueue_messages, BACKLOG, max_seconds=MAX_SECONDS),
+            "tasks/s": drain_rate(enqueue_tasks, BACKLOG, max_seconds=MAX_SECONDS),
             "call to start, median, ms": statistics.median(starts),
             "call to start, maximum, ms": max(starts),
             "table and indexes, MB": size,
@@ -132,26 +119,3 @@ def sample_starts(worker: Popen[str]) -> list[float]:
     while time.monotonic() < deadline:
         starts.append(call_to_start(worker))
     return starts
-
-
-def enqueue_messages() -> None:
-    Message.objects.enqueue_many("noop", [b"x" * 256] * BACKLOG)
-
-
-def enqueue_tasks() -> None:
-    nothing.using(queue_name="noop").enqueue_many([Draft()] * BACKLOG)
-
-
-def drain(enqueue: Callable[[], None]) -> float:
-    """Enqueue a backlog, and return how many of its messages the worker finishes per second."""
-    enqueue()
-    started = time.monotonic()
-    last = execute("SELECT pg_sequence_last_value(pg_get_serial_sequence('mqlite_messages', 'id'))")
-    count = f"SELECT count(*) FROM mqlite_messages WHERE {UNFINISHED}"
-    while execute(count, first=last, last=last) and time.monotonic() < started + MAX_SECONDS:
-        time.sleep(0.02)
-    seconds = time.monotonic() - started
-    backlog = {"first": last - BACKLOG + 1, "last": last}
-    left = execute(count, **backlog)
-    execute(f"DELETE FROM mqlite_messages WHERE {UNFINISHED} AND lock_token IS NULL", **backlog)
-    return (BACKLOG - left) / seconds
