@@ -26,6 +26,7 @@ CONDA = "micromamba|mamba|conda"
 
 NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_result_can_be_pickled"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
+PARTITION_TESTS = "tests/crash/test_partition.py"
 
 NEIGHBORS = ("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0")
 
@@ -137,7 +138,7 @@ def latest_python(session: nox.Session) -> None:
     ("python", "django", "server", "options"),
     [
         (*OLDEST, "14", [QUICK, PROCESSES, f"--deselect={NEEDS_DJANGO_6_1}"]),
-        ("3.14", NEWEST[1], "18", []),
+        ("3.14", NEWEST[1], "18", [f"--ignore={PARTITION_TESTS}"]),
     ],
     ids=["14", "18"],
 )
@@ -146,6 +147,13 @@ def postgresql_versions(session: nox.Session, django: str, server: str, options:
     session.conda_install(f"postgresql={server}", channel="conda-forge")
     install(session, django)
     pytest(session, *options, "--no-skips", env=POSTGRESQL)
+
+
+@nox.session(python=NEWEST[0], tags=["all"])
+def partition(session: nox.Session) -> None:
+    """Cut workers off from PostgreSQL in network namespaces; the tests are skipped without root."""
+    install(session, NEWEST[1])
+    pytest(session, PARTITION_TESTS, env=POSTGRESQL)
 
 
 @nox.session(name="django-engine", python="3.12", tags=["all"])
