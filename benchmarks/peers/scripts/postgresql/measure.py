@@ -16,6 +16,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from tempfile import TemporaryFile
 
 import psycopg
 from starts import read_starts
@@ -42,11 +43,14 @@ def running_worker(contender):
         connection.execute("VACUUM ANALYZE")
         connection.execute("CHECKPOINT")
     command = [sys.executable, "-m", *contender.worker.split()]
-    with subprocess.Popen(command, stdout=sys.stderr) as worker:
+    # The caller of this script kills the worker's children. They must not inherit its pipes.
+    with TemporaryFile("w+") as log, subprocess.Popen(command, stdout=log, stderr=log) as worker:
         try:
             yield
         finally:
-            worker.kill()  # the caller of this script kills the worker's children
+            worker.kill()
+            log.seek(0)
+            sys.stderr.write(log.read())
 
 
 def enqueue_rate(contender):
