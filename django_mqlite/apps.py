@@ -10,7 +10,6 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections, router
 from django.db.migrations import Migration
-from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.module_loading import import_string
@@ -27,7 +26,7 @@ class MqliteConfig(AppConfig):
 
     def ready(self) -> None:
         # Importing the checks registers them.
-        from .checks import declarations, drift, middleware, postgresql, sqlite  # noqa: F401, PLC0415
+        from .checks import registry  # noqa: F401, PLC0415
         from .models import Message  # noqa: PLC0415
         from .signals import connect_logging  # noqa: PLC0415 - only when the apps are ready
         from .verbs.loaddata import keep_ids  # noqa: PLC0415
@@ -74,6 +73,8 @@ def create_schema_without_migrations(*, using: str, **_: Any) -> None:
 
 
 def _has_migrations() -> bool:
+    from django.db.migrations.loader import MigrationLoader  # noqa: PLC0415
+
     module, _is_explicit = MigrationLoader.migrations_module(MqliteConfig.name)
     return module is not None
 

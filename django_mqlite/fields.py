@@ -7,7 +7,6 @@ from django import forms
 from django.core.exceptions import ValidationError
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models.sql.compiler import SQLCompiler
 from django.utils.text import capfirst, format_lazy
 
 from .timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
@@ -20,7 +19,7 @@ class DocumentField(models.JSONField):
     document must not make a list of rows fail.
     """
 
-    def select_format(self, compiler: SQLCompiler, sql: str, params: Any) -> tuple[str, Any]:
+    def select_format(self, compiler: "SQLCompiler", sql: str, params: Any) -> tuple[str, Any]:
         """Read the text: psycopg would parse a JSON column, and Django parses the result again."""
         if compiler.connection.features.has_native_json_field:
             sql = f"({sql})::text"
@@ -36,6 +35,8 @@ class DocumentField(models.JSONField):
 
 
 if TYPE_CHECKING:
+    from django.db.models.sql.compiler import SQLCompiler
+
     NullableTextField = models.TextField[str | None, str | None]
 else:
     NullableTextField = models.TextField

@@ -12,14 +12,13 @@ from django.contrib.admin.models import CHANGE, DELETION
 from django.db.models import Q
 from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext_lazy as _
-from django.utils.translation import ngettext_lazy
 
 from ..models import DeadLetter, Message
 from ..types import UNFINISHED, BulkCount, State
 from ..utils.lazy_dataclass import dataclass
 from ..verbs.support.batches import BATCH
 from ..verbs.support.references import referenced
-from .formatting import LazyText
+from .formatting import LazyText, Plural, ngettext_lazy
 from .model_admin import BaseAdmin
 
 
@@ -68,12 +67,12 @@ class Action:
     label: LazyText
     label_for_selected: LazyText
     label_for_all: LazyText
-    question: LazyText
+    question: Plural
     confirm: LazyText
     """The label of the button that confirms the question."""
     confirm_single: bool = True
     """True if the action on one message needs a confirmation; bulk actions always do."""
-    done: LazyText
+    done: Plural
     done_single: LazyText
     refused: LazyText
     log_flag: int = CHANGE
@@ -143,13 +142,10 @@ REDRIVE = Action(
     question=ngettext_lazy(
         "Redrive %(count)d dead letter? Its delivery count starts again at 0.",
         "Redrive %(count)d dead letters? Their delivery counts start again at 0.",
-        "count",
     ),
     confirm=_("Redrive"),
     confirm_single=False,
-    done=ngettext_lazy(
-        "%(count)d dead letter redriven.", "%(count)d dead letters redriven.", "count"
-    ),
+    done=ngettext_lazy("%(count)d dead letter redriven.", "%(count)d dead letters redriven."),
     done_single=_("%(message)s was redriven."),
     refused=_("Nothing was redriven: the dead letters no longer exist."),
     log_text=_redrive_log_text,
@@ -167,10 +163,9 @@ PURGE = Action(
     question=ngettext_lazy(
         "Purge %(count)d dead letter? It is deleted permanently.",
         "Purge %(count)d dead letters? They are deleted permanently.",
-        "count",
     ),
     confirm=_("Purge"),
-    done=ngettext_lazy("%(count)d dead letter purged.", "%(count)d dead letters purged.", "count"),
+    done=ngettext_lazy("%(count)d dead letter purged.", "%(count)d dead letters purged."),
     done_single=_("%(message)s was purged."),
     refused=_("Nothing was purged: the dead letters no longer exist."),
     log_flag=DELETION,
@@ -189,11 +184,10 @@ RUN_NOW = Action(
     question=ngettext_lazy(
         "Make %(count)d scheduled message due now?",
         "Make %(count)d scheduled messages due now?",
-        "count",
     ),
     confirm=_("Run now"),
     confirm_single=False,
-    done=ngettext_lazy("%(count)d message is due now.", "%(count)d messages are due now.", "count"),
+    done=ngettext_lazy("%(count)d message is due now.", "%(count)d messages are due now."),
     done_single=_("%(message)s is due now."),
     refused=_("Nothing was changed: no message is scheduled any more."),
     log_text=lambda _options: "Made due now.",
@@ -212,13 +206,11 @@ CANCEL = Action(
     question=ngettext_lazy(
         "Cancel %(count)d scheduled message? It is deleted and never delivered.",
         "Cancel %(count)d scheduled messages? They are deleted and never delivered.",
-        "count",
     ),
     confirm=_("Delete permanently"),
     done=ngettext_lazy(
         "%(count)d message cancelled and deleted.",
         "%(count)d messages cancelled and deleted.",
-        "count",
     ),
     done_single=_("%(message)s was cancelled and deleted."),
     refused=_(
@@ -242,10 +234,9 @@ RELEASE = Action(
         "delivered again while the first delivery is running.",
         "Release %(count)d leases? If their workers are still processing the messages, the "
         "messages are delivered again while the first deliveries are running.",
-        "count",
     ),
     confirm=_("Release"),
-    done=ngettext_lazy("%(count)d lease released.", "%(count)d leases released.", "count"),
+    done=ngettext_lazy("%(count)d lease released.", "%(count)d leases released."),
     done_single=_("The lease of %(message)s was released."),
     refused=_("Nothing was released: the leases shown on the page have already ended."),
     log_text=lambda _options: "Lease released.",
@@ -260,11 +251,11 @@ ACTIVATE = Action(
     label_for_selected=_("Activate selected messages"),
     label_for_all=_("Activate all matching"),
     question=ngettext_lazy(
-        "Activate %(count)d deferred message?", "Activate %(count)d deferred messages?", "count"
+        "Activate %(count)d deferred message?", "Activate %(count)d deferred messages?"
     ),
     confirm=_("Activate"),
     confirm_single=False,
-    done=ngettext_lazy("%(count)d message activated.", "%(count)d messages activated.", "count"),
+    done=ngettext_lazy("%(count)d message activated.", "%(count)d messages activated."),
     done_single=_("%(message)s was activated."),
     refused=_("Nothing was activated: the messages are no longer deferred."),
     log_text=lambda _options: "Activated.",
@@ -283,10 +274,9 @@ DISCARD = Action(
         "cancelled or loses its lease.",
         "Discard %(count)d messages? They become dead letters. Handlers that are running are "
         "cancelled or lose their leases.",
-        "count",
     ),
     confirm=_("Discard"),
-    done=ngettext_lazy("%(count)d message discarded.", "%(count)d messages discarded.", "count"),
+    done=ngettext_lazy("%(count)d message discarded.", "%(count)d messages discarded."),
     done_single=_("%(message)s was discarded."),
     refused=_("Nothing was discarded: the messages have already ended."),
     log_text=lambda _options: "Discarded.",
@@ -303,11 +293,10 @@ PRUNE = Action(
     question=ngettext_lazy(
         "Prune %(count)d completed message? It is deleted permanently, with its result.",
         "Prune %(count)d completed messages? They are deleted permanently, with their results.",
-        "count",
     ),
     confirm=_("Prune"),
     done=ngettext_lazy(
-        "%(count)d completed message pruned.", "%(count)d completed messages pruned.", "count"
+        "%(count)d completed message pruned.", "%(count)d completed messages pruned."
     ),
     done_single=_("%(message)s was pruned."),
     refused=_("Nothing was pruned: there are no such completed messages."),
@@ -328,10 +317,9 @@ EMPTY = Action(
         "messages are kept.",
         "Delete %(count)d waiting messages and dead letters permanently? Locked and completed "
         "messages are kept.",
-        "count",
     ),
     confirm=_("Delete permanently"),
-    done=ngettext_lazy("%(count)d message deleted.", "%(count)d messages deleted.", "count"),
+    done=ngettext_lazy("%(count)d message deleted.", "%(count)d messages deleted."),
     done_single=_("%(message)s was deleted."),
     refused=_("Nothing was deleted: the queue has no waiting messages and no dead letters."),
     log_flag=DELETION,

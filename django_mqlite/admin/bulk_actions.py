@@ -33,12 +33,11 @@ from ..verbs.support.batches import BATCH
 from ..verbs.support.references import format_ids
 from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
 from .actions import Action, Options, is_permitted
-from .model_admin import BaseAdmin
+from .model_admin import SELECT_ACROSS, BaseAdmin, selects_all
 
 MAX_SECONDS = 2.0
 """Seconds that the batches of one request may take, so that the user sees progress and can stop."""
 
-SELECT_ACROSS = "select_across"
 """Django's form field for an action on all matching rows instead of the selection."""
 
 
@@ -342,8 +341,3 @@ def _same_messages(request: HttpRequest, action: Action) -> list[tuple[str, obje
     across = [(SELECT_ACROSS, 1)] if selects_all(request) else []
     ids = request.POST.getlist(ACTION_CHECKBOX_NAME)
     return [("action", action.name), *across, *((ACTION_CHECKBOX_NAME, id) for id in ids)]
-
-
-def selects_all(request: HttpRequest) -> bool:
-    """Return whether the action is on all matching messages instead of a selection."""
-    return request.POST.get(SELECT_ACROSS) == "1"

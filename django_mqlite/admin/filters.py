@@ -23,9 +23,8 @@ from ..timing import moment
 from ..types import State
 from ..verbs.find import BLOCKED, PARTS, RETRYING
 from ..verbs.support.task_names import of_task
-from .bulk_actions import selects_all
 from .formatting import LazyText
-from .model_admin import BaseAdmin
+from .model_admin import BaseAdmin, selects_all
 
 CONTAINS = "contains"
 """The parameter of the filter by contents, which no query set applies."""

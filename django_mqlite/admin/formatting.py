@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from django.utils import translation
 from django.utils.html import conditional_escape, format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
 from django.utils.text import Truncator
@@ -27,6 +28,23 @@ MAX_CHARACTERS = 20_000
 MAX_HEX_BYTES = 4_096
 BYTES_PER_LINE = 16
 PREVIEW_CHARACTERS = 60
+
+
+class Plural:
+    """A text with a singular and a plural, which `text % {"count": 2}` translates and fills in.
+
+    Django's ngettext_lazy() does the same, but creates two classes for each text at import.
+    """
+
+    def __init__(self, singular: str, plural: str) -> None:
+        self.forms = singular, plural
+
+    def __mod__(self, values: Mapping[str, int]) -> str:
+        return translation.ngettext(*self.forms, values["count"]) % values
+
+
+ngettext_lazy = Plural
+"""The name by which makemessages finds these texts."""
 
 
 def printable(text: str) -> str:

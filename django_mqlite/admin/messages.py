@@ -26,7 +26,6 @@ from ..utils.validation import MAX_INTEGER, clamped
 from ..verbs.find import PARTS, RETRYING
 from ..verbs.support.task_names import is_path
 from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
-from .bulk_actions import act_on_many, selects_all
 from .filters import (
     CONTAINS,
     ContentsFilter,
@@ -45,6 +44,7 @@ from .message_columns import MessageColumns
 from .message_content import content_of, has_masks
 from .message_forms import enqueue, may_enqueue, redrive_edited
 from .message_page import sequence_number
+from .model_admin import selects_all
 from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
 
@@ -67,6 +67,8 @@ def _bulk_action(action: Action) -> Any:
     def run(
         model_admin: "BaseMessageAdmin", request: HttpRequest, queryset: QuerySet[Message]
     ) -> HttpResponseBase | None:
+        from .bulk_actions import act_on_many  # noqa: PLC0415
+
         if selects_all(request) and needs_task_filter(request):
             text = _(
                 "Nothing was changed, because a search can find several tasks. Use the filter by "

@@ -24,6 +24,8 @@ from .permissions import RestrictedAdmin
 P = ParamSpec("P")
 T = TypeVar("T")
 
+SELECT_ACROSS = "select_across"
+
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
 
@@ -218,3 +220,8 @@ def log(request: HttpRequest, objects: Sequence[Model], action_flag: int, text: 
         action_flag=action_flag,
         change_message=text,
     )
+
+
+def selects_all(request: HttpRequest) -> bool:
+    """Return whether the action is on all matching messages instead of a selection."""
+    return request.POST.get(SELECT_ACROSS) == "1"

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import fields
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin, messages
 from django.contrib.admin.models import CHANGE
@@ -24,14 +24,13 @@ from ..models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..transactions import write_transaction
 from ..types import QueueConfig, State
 from .actions import EMPTY, PRUNE, Action, is_permitted
-from .charts import day_chart, hour_chart
 from .formatting import LazyText
 from .model_admin import BaseAdmin, log, nothing_changed
-from .overview import Filter, overview_context
-from .overview.queue_table import queue_row, time_rows
-from .overview.situation import Situation, Urls
 from .queue_form import QueueForm
 from .tasks import TaskAdmin
+
+if TYPE_CHECKING:
+    from .overview.situation import Urls
 
 DELIVERY = (
     "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
@@ -109,6 +108,9 @@ class QueueAdmin(BaseAdmin):
         return TemplateResponse(request, "admin/django_mqlite/overview_tables.html", context)
 
     def _overview(self, request: HttpRequest) -> dict[str, Any]:
+        from .overview.context import Filter, overview_context  # noqa: PLC0415
+        from .overview.situation import Situation  # noqa: PLC0415
+
         chosen = Filter.from_query(request.GET)
         queues = list(self.get_queryset(request))
         visible = [queue for queue in queues if self.has_view_permission(request, queue)]
@@ -127,7 +129,9 @@ class QueueAdmin(BaseAdmin):
             },
         }
 
-    def _urls(self, request: HttpRequest) -> Urls:
+    def _urls(self, request: HttpRequest) -> "Urls":
+        from .overview.situation import Urls  # noqa: PLC0415
+
         return Urls(
             messages=self._url_of(request, Message, "changelist"),
             dead_letters=self._url_of(request, DeadLetter, "changelist"),
@@ -184,6 +188,10 @@ class QueueAdmin(BaseAdmin):
 
     def _facts_of(self, request: HttpRequest, queue: Queue) -> dict[str, Any]:
         """Return the queue's figures and its chart, of the last hour or of the last day."""
+        from .charts import day_chart, hour_chart  # noqa: PLC0415
+        from .overview.queue_table import queue_row, time_rows  # noqa: PLC0415
+        from .overview.situation import Situation  # noqa: PLC0415
+
         situation = Situation.read({queue.name}, restricted=False)
         if not situation.overviews:  # the queue has just been deleted
             return {}

@@ -1,7 +1,7 @@
 """Admin of tasks: the runs, failures and times of each task function."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.contrib.admin.utils import quote, unquote
 from django.core.exceptions import PermissionDenied
@@ -13,15 +13,14 @@ from django.utils.translation import gettext_lazy as _
 from .. import timing
 from ..handlers.known_tasks import KnownTask
 from ..models import DeadLetter, Message, Queue, Task
-from ..verbs.task_counts import DAY, HOUR, Window
-from ..verbs.task_stats import TaskStats, defined_tasks, task_stats
 from .formatting import printable
 from .model_admin import BaseAdmin
-from .overview.situation import Fact
 from .permissions import RestrictedAdmin
-from .task_figures import charts_of, figures_of, jump_facts, unnamed_jump_facts
-from .task_form import run_view
-from .task_runs import error_classes, runs_of
+
+if TYPE_CHECKING:
+    from ..verbs.task_counts import Window
+    from ..verbs.task_stats import TaskStats
+    from .overview.situation import Fact
 
 KEY_PREFIX = "task:"
 
@@ -74,8 +73,10 @@ class TaskAdmin(BaseAdmin):
         *,
         known: Iterable[KnownTask] = (),
         only: str | None = None,
-    ) -> list[TaskStats]:
+    ) -> "list[TaskStats]":
         """Return the tasks that the user may view, with their runs in these queues."""
+        from ..verbs.task_stats import task_stats  # noqa: PLC0415
+
         keys = None
         if self.is_restricted(request):
             keys = set(self.get_queryset(request).values_list("key", flat=True))
@@ -98,8 +99,10 @@ class TaskAdmin(BaseAdmin):
             return True
         return queues.hides_rows(request) or self.hides_rows(request)
 
-    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> list[Fact]:
+    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> "list[Fact]":
         """Return the jumps of tasks in these queues, for the overview's status line."""
+        from .task_figures import jump_facts, unnamed_jump_facts  # noqa: PLC0415
+
         tasks = [task for task in self._visible_tasks(request, queues) if task.jumps]
         if not self.has_view_permission(request):
             return unnamed_jump_facts(len(tasks))
@@ -109,6 +112,11 @@ class TaskAdmin(BaseAdmin):
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         """Show every task, those with a jump first."""
+        from ..verbs.task_counts import HOUR  # noqa: PLC0415
+        from ..verbs.task_stats import defined_tasks  # noqa: PLC0415
+        from .task_figures import figures_of  # noqa: PLC0415
+        from .task_runs import error_classes  # noqa: PLC0415
+
         if not self.has_view_permission(request):
             raise PermissionDenied
         known, queues = defined_tasks(), self.queue_names(request)
@@ -146,6 +154,11 @@ class TaskAdmin(BaseAdmin):
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
         """Show one task. The admin log links here with the prefix of its key."""
+        from ..verbs.task_counts import HOUR  # noqa: PLC0415
+        from ..verbs.task_stats import defined_tasks  # noqa: PLC0415
+        from .task_figures import charts_of, figures_of  # noqa: PLC0415
+        from .task_runs import runs_of  # noqa: PLC0415
+
         known, queues = defined_tasks(), self.queue_names(request)
         name = unquote(object_id).removeprefix(KEY_PREFIX)
         task = self._task_or_404(request, name, known, queues)
@@ -165,6 +178,9 @@ class TaskAdmin(BaseAdmin):
 
     def run_view(self, request: HttpRequest, object_id: str) -> HttpResponse:
         """Show the form that enqueues a task. Its name is looked up, never imported."""
+        from ..verbs.task_stats import defined_tasks  # noqa: PLC0415
+        from .task_form import run_view  # noqa: PLC0415
+
         if not self.has_run_permission(request):
             raise PermissionDenied
         known, queues, name = defined_tasks(), self.queue_names(request), unquote(object_id)
@@ -181,7 +197,7 @@ class TaskAdmin(BaseAdmin):
         name: str,
         known: Mapping[str, KnownTask],
         queues: Collection[str],
-    ) -> TaskStats:
+    ) -> "TaskStats":
         if not self.has_view_permission(request):
             raise PermissionDenied
         tasks = self._visible_tasks(request, queues, known=known.values(), only=name)
@@ -199,5 +215,7 @@ class TaskAdmin(BaseAdmin):
         return f"{other.url('changelist')}?{urlencode({'task': task})}" if other else ""
 
 
-def _window(request: HttpRequest) -> Window:
+def _window(request: HttpRequest) -> "Window":
+    from ..verbs.task_counts import DAY, HOUR  # noqa: PLC0415
+
     return HOUR if request.GET.get("period") == "hour" else DAY

@@ -16,7 +16,7 @@ from sys import modules
 from typing import Any, NamedTuple
 
 from django.apps import apps
-from django.core.checks import CheckMessage, Info, Warning, register
+from django.core.checks import CheckMessage, Info, Warning
 
 from ..handlers import get_handlers, get_known_tasks, queues_of_kinds
 from ..handlers.discovery import broken_modules, is_excluded, module_names
@@ -49,7 +49,6 @@ class Declaration(NamedTuple):
         return f"{self.module}.{self.function}"
 
 
-@register("mqlite")
 def check_declarations(**_: Any) -> list[CheckMessage]:
     """Name the handlers and schedules that workers miss, and tasks outside the task modules."""
     if not handlers_can_be_read() or broken_modules():

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields
 from typing import Any
 
-from django.core.checks import CheckMessage, Error, Tags, Warning, register
+from django.core.checks import CheckMessage, Error, Warning
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import OperationalError
 
@@ -34,7 +34,6 @@ REPAIR_GROUPS = (
 """The statement that an operator runs on SQLite to give each group a claimable message again."""
 
 
-@register("mqlite", Tags.database)
 @without_opening_pool()
 def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check that the database can be opened, and has the tables and queues that the code needs."""
@@ -121,7 +120,6 @@ def _existing_queues(connection: BaseDatabaseWrapper) -> list[str]:
     return store.queues.queue_names()
 
 
-@register("mqlite", Tags.database)
 @without_opening_pool()
 def check_drift(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check for settings that `migrate` cannot apply, or has not applied yet."""

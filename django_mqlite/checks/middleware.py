@@ -3,7 +3,7 @@
 from typing import Any
 
 from django.conf import settings
-from django.core.checks import CheckMessage, Error, register
+from django.core.checks import CheckMessage, Error
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import get_settings
@@ -18,7 +18,6 @@ HINT = (
 LOCALE = "django_mqlite.middleware.LocaleMiddleware"
 
 
-@register("mqlite")
 def check_middleware(**_: Any) -> list[CheckMessage]:
     """Check that each middleware can be loaded, and is in the right setting."""
     errors: list[CheckMessage] = []

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, cast
 
-from django.core.checks import CheckMessage, Error, Tags, Warning, register
+from django.core.checks import CheckMessage, Error, Warning
 from django.db import connections
 from django.db.utils import OperationalError
 
@@ -45,7 +45,6 @@ def checking_threads(threads: int) -> Iterator[None]:
         _threads.reset(token)
 
 
-@register("mqlite")
 def check_pools(**_: Any) -> list[CheckMessage]:
     """Check that the connection pool of each database has room for all handlers of a worker."""
     threads = _threads.get()
@@ -73,7 +72,6 @@ def _pool_size(settings: dict[str, Any]) -> int | None:
     return size if isinstance(size, int) else None
 
 
-@register("mqlite")
 def check_postgresql(**_: Any) -> list[CheckMessage]:
     """Check the configuration of a PostgreSQL database, without opening it."""
     connection = cast("DatabaseWrapper | None", checked_connection("postgresql"))
@@ -114,7 +112,6 @@ def _check_pooler(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     )
 
 
-@register("mqlite", Tags.database)
 @without_opening_pool()
 def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Check the version of the server, its isolation level, durability and encoding."""

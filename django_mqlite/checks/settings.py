@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from django.apps import AppConfig, apps
-from django.core.checks import CheckMessage, Error, Warning, register
+from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import find_commands, get_commands
 from django.utils.module_loading import import_string
@@ -25,7 +25,6 @@ from ..store import VENDORS
 from . import checked_connection, settings_are_valid
 
 
-@register("mqlite")
 def check_settings(**_: Any) -> list[CheckMessage]:
     """Check that MQLITE is valid."""
     hint = "Correct this entry of MQLITE in your settings, or remove it to use the default."
@@ -38,7 +37,6 @@ def check_settings(**_: Any) -> list[CheckMessage]:
     return []
 
 
-@register("mqlite")
 def check_database_choice(**_: Any) -> list[CheckMessage]:
     """Check that the queue's database is supported, and is the one that MQLITE names."""
     connection = checked_connection()
@@ -67,7 +65,6 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
     ]
 
 
-@register("mqlite")
 def check_commands(**_: Any) -> list[CheckMessage]:
     """Check for commands that another app has as well, such as Channels' runworker."""
     if not settings_are_valid():
@@ -100,7 +97,6 @@ def _shared_command(name: str, own: AppConfig, other: AppConfig) -> CheckMessage
     )
 
 
-@register("mqlite")
 def check_handlers(**_: Any) -> list[CheckMessage]:
     """Check that the modules can be imported; a warning, because `migrate` does not need them."""
     if not settings_are_valid():
@@ -125,7 +121,6 @@ def check_handlers(**_: Any) -> list[CheckMessage]:
     ]
 
 
-@register("mqlite")
 def check_schedules(**_: Any) -> list[CheckMessage]:
     """Check that schedules have unique names, and that their targets can be enqueued."""
     if not handlers_can_be_read():
@@ -193,7 +188,6 @@ def _check_target(schedule: Schedule) -> Iterator[CheckMessage]:
         )
 
 
-@register("mqlite")
 def check_cron_expressions(**_: Any) -> list[CheckMessage]:
     """Check for valid cron expressions that probably do not mean what their author meant."""
     if not schedules_are_valid():

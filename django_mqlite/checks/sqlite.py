@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from django.conf import settings
-from django.core.checks import CheckMessage, Error, Tags, Warning, register
+from django.core.checks import CheckMessage, Error, Warning
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.sqlite3.base import DatabaseWrapper
@@ -56,7 +56,6 @@ USE_ENGINE = (
 )
 
 
-@register("mqlite")
 def check_sqlite(**_: Any) -> list[CheckMessage]:
     """Check the configuration of a SQLite database, without opening it."""
     connection = cast(DatabaseWrapper | None, checked_connection("sqlite"))
@@ -72,7 +71,6 @@ def check_sqlite(**_: Any) -> list[CheckMessage]:
     ]
 
 
-@register("mqlite", Tags.database)
 def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     """Warn if an acknowledged commit may not be on the disk."""
     connection = queried_connection(databases, "sqlite")

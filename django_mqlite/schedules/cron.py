@@ -8,7 +8,6 @@ from zoneinfo import ZoneInfo, available_timezones
 from ..timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
 from ..utils.foreign_code import safe_repr
 from ..utils.lazy_dataclass import dataclass
-from .cron_spellings import advice, standard_form
 
 SHORTEST_PERIOD_MS = 1_000
 
@@ -31,6 +30,8 @@ class Cron:
     @classmethod
     def parse(cls, expression: object, timezone: object, where: str) -> "Cron":
         """Return the validated expression; raise TypeError or ValueError that names `where`."""
+        from .cron_spellings import advice, standard_form  # noqa: PLC0415
+
         if not isinstance(expression, str):
             raise TypeError(f"{where}['cron'] must be a str, not {safe_repr(expression)}")
         cron = cls(standard_form(expression), _checked_timezone(timezone, where))

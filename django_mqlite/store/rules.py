@@ -13,6 +13,9 @@ M_TEXTS = ", ".join(f"m.{name}" for name in TEXT_OPTIONS)
 TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)
 """The text options of a message: as columns, as columns of the table `m`, and as parameters."""
 
+RUNTIME_PREFIX = "runtime-schedule:"
+"""The beginning of the key of a schedule created at run time."""
+
 ATTEMPT_LIFE_MS = 30 * 60_000
 """The time during which a repeated attempt gets the same messages."""
 

@@ -25,7 +25,6 @@ from ..utils.validation import (
     encode_text,
     optional_text,
 )
-from .explain import explain
 from .support.base import M, Verbs, from_rows, parsed, require_queue
 from .support.decorator import async_twin, verb
 from .support.message_ids import sequence_number
@@ -152,6 +151,8 @@ class FindVerbs(Verbs[M]):
         if number is None:
             return _explain_unknown()
         id = number if isinstance(id, str) else id  # the explanation names any number unchanged
+        from .explain import explain  # noqa: PLC0415
+
         return explain(self.connection, id, quote_errors=quote_errors)
 
     aexplain = async_twin(explain)  # type: ignore[arg-type]

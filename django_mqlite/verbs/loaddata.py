@@ -11,8 +11,6 @@ from typing import Any
 from django.core.management.color import no_style
 from django.db import connections
 
-from ..store.move import without_sequence_reset
-
 
 def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
     """Replace the reset of the sequence that follows a raw save. A receiver of pre_save."""
@@ -25,4 +23,6 @@ def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
 
 
 def _replace_reset(resets: list[str], execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
+    from ..store.move import without_sequence_reset  # noqa: PLC0415
+
     return execute(without_sequence_reset(sql, resets), *rest)

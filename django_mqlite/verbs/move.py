@@ -10,8 +10,8 @@ from ..exceptions import MoveUnfinished
 from ..schema import check_schema, schema_differences
 from ..store import for_connection
 from ..store import move as store
-from ..store.common.schedules import RUNTIME_PREFIX
 from ..store.move import Row, Table
+from ..store.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
 from .database_file import NotPossible
 from .workers import live_workers

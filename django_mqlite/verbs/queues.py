@@ -18,12 +18,9 @@ from ..transactions import write_transaction
 from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, QueueStats, WorkerRecord
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_name, checked_text
-from .delivery_stats import delivery_times, periods
-from .slots import BusySlots, slots_for
 from .support.base import M, Verbs, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
-from .workers import counted_deliveries, live_workers
 
 if TYPE_CHECKING:
     from ..models import Queue
@@ -224,6 +221,10 @@ class QueueVerbs(Verbs[M]):
         caller has read them already. With `queue`, only that queue is counted; raises
         QueueNotFound.
         """
+        from .delivery_stats import delivery_times, periods  # noqa: PLC0415
+        from .slots import BusySlots, slots_for  # noqa: PLC0415
+        from .workers import counted_deliveries, live_workers  # noqa: PLC0415
+
         if workers is not None and not (
             isinstance(workers, Sequence)
             and all(isinstance(worker, WorkerRecord) for worker in workers)

@@ -15,16 +15,13 @@ from .. import timing
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..store import for_connection
-from ..store.common.schedules import RUNTIME_PREFIX
+from ..store.rules import RUNTIME_PREFIX
 from ..timing import moment
 from ..types import ScheduleRecord, ScheduleStatus, WorkerRecord
 from ..utils.validation import checked_text
-from .explain import explain
-from .explain_schedule import ScheduleContext, explain_schedule, explain_unreadable
 from .runtime_schedules import DAMAGED, read_entry
 from .schedule_records import StoredSchedules, stored_schedules
 from .schedule_ticks import error_text, unfinished_state
-from .workers import registered_workers
 
 NAMES_PER_QUERY = 500
 
@@ -64,6 +61,8 @@ def _created_names(rows: QuerySet[Any], after: str) -> Iterator[str]:
 
 def statuses_of(connection: BaseDatabaseWrapper, names: Sequence[str]) -> list[ScheduleStatus]:
     """Return the statuses of those schedules that exist."""
+    from .workers import registered_workers  # noqa: PLC0415
+
     declared = all_schedules()
     stored = stored_schedules(connection.alias) if declared.keys() & set(names) else None
     workers = tuple(registered_workers(connection.alias)) if names else ()
@@ -98,6 +97,8 @@ def _created_status(
 
 
 def _unreadable(name: str, options: Mapping[str, Any], error: str) -> ScheduleStatus:
+    from .explain_schedule import explain_unreadable  # noqa: PLC0415
+
     return ScheduleStatus(
         name=name,
         definition="",
@@ -118,6 +119,9 @@ def _status(
     record: ScheduleRecord | None,
     workers: tuple[WorkerRecord, ...],
 ) -> ScheduleStatus:
+    from .explain import explain  # noqa: PLC0415
+    from .explain_schedule import ScheduleContext, explain_schedule  # noqa: PLC0415
+
     context = ScheduleContext(
         now=timing.now_ms(),
         workers=workers,

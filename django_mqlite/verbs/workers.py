@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, fields
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -15,7 +15,9 @@ from ..transactions import write_transaction
 from ..types import Lease, Tallies, WorkerRecord
 from ..utils.lazy_dataclass import dataclass
 from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
-from .task_tally import TaskTally
+
+if TYPE_CHECKING:
+    from .task_tally import TaskTally
 
 LIVE_WITHIN_MS = 60_000
 """A worker updates its record every 15 s, so a worker that is not live missed four updates."""
@@ -125,7 +127,7 @@ def register(
     deliveries: Tallies | None = None,
     *,
     previous: Tallies | None = None,
-    tasks: TaskTally | None = None,
+    tasks: "TaskTally | None" = None,
     is_last: bool = False,
 ) -> None:
     """Write the record with the current time, and the deliveries that the worker has counted.

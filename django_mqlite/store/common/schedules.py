@@ -17,10 +17,9 @@ Only the first row decides what is enqueued. It is locked before the others are 
 from abc import abstractmethod
 from typing import Protocol
 
+from ..rules import RUNTIME_PREFIX
 from ..statement import Statement
 from .meta import MetaRows
-
-RUNTIME_PREFIX = "runtime-schedule:"
 
 FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
                      WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""

@@ -1,0 +1,45 @@
+"""The context of the overview's template, and the filter of its queues."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from django.utils.timezone import localtime
+
+from ...timing import EPOCH, moment
+from ...utils.lazy_dataclass import dataclass
+from .queue_table import Row, queue_row
+from .situation import Fact, Situation, Urls
+from .status_line import status_line
+from .worker_table import worker_row
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Filter:
+    """The queues and figures that the user has chosen to see."""
+
+    name: str = ""
+    problems_only: bool = False
+
+    @classmethod
+    def from_query(cls, query: Mapping[str, str]) -> "Filter":
+        return cls(name=query.get("q", "").strip(), problems_only=bool(query.get("problems")))
+
+    def matches(self, row: Row) -> bool:
+        is_named = self.name.casefold() in row.name.casefold()
+        return is_named and (row.has_problem or not self.problems_only)
+
+
+def overview_context(
+    situation: Situation, urls: Urls, request_filter: Filter, jumps: Sequence[Fact]
+) -> dict[str, Any]:
+    """Return the context of the overview's tables; `jumps` are the status line's tasks."""
+    rows = [queue_row(overview, situation, urls) for overview in situation.overviews]
+    workers = [*situation.workers, *reversed(situation.dead)]
+    return {
+        "facts": status_line(situation, urls, jumps),
+        "rows": [row for row in rows if request_filter.matches(row)],
+        "queues": len(rows),
+        "workers": [worker_row(worker, situation, urls) for worker in workers],
+        "has_workers": bool(situation.workers),
+        "as_of": localtime(moment(situation.now) or EPOCH),
+    }
