@@ -27,8 +27,8 @@ SERVER = "10.77.0.1"
 CLIENT = "10.77.0.2"
 WORKERS = tuple(f"10.77.0.{number}" for number in range(11, 15))
 
-DELAY = 0.0004
-"""Seconds that the relay holds a packet. Waking the relay takes another 0.1 ms."""
+DELAY = 0.0003
+"""Seconds that the relay holds a packet. Waking the relay and the hosts takes about 0.2 ms more."""
 
 CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
