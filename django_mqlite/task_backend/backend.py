@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from django.apps import apps
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 from django.utils import timezone
 
 from ..conf import get_settings, read_flag
@@ -273,9 +274,16 @@ class MqliteBackend(BaseTaskBackend):
         """
         new = {m.id: new_result(m, task, self.alias) for m in messages if not m.duplicate}
         if new:
-            later = when_committed if self.eager else after_commit
-            later(str(messages[0]._state.db), partial(self._send_enqueued, new.values()))
+            self._send_when_committed(str(messages[0]._state.db), new.values())
+        if len(new) == len(messages):
+            return list(new.values())
         return [self._first_result(manager, m) if m.duplicate else new[m.id] for m in messages]
+
+    def _send_when_committed(self, using: str, results: Iterable[MqliteTaskResult]) -> None:
+        # In a transaction, a receiver may still connect before the commit.
+        if connections[using].in_atomic_block or is_observed("task_enqueued"):
+            later = when_committed if self.eager else after_commit
+            later(using, partial(self._send_enqueued, results))
 
     def _send_enqueued(self, results: Iterable[MqliteTaskResult]) -> None:
         if is_observed("task_enqueued"):
@@ -305,13 +313,12 @@ def _message_of_call(
     kwargs: Mapping[str, Any],
 ) -> NewMessage:
     max_bytes = get_settings().max_body_bytes
-    return template._replace(
-        body=encoded_call(task, args, kwargs, conversion=conversion, max_bytes=max_bytes),
-        message_id=template.message_id or new_result_id(),
-        unique_key=optional_text(
-            unique_key(task, options.unique, args, kwargs, conversion=conversion), "unique_key"
-        ),
-    )
+    body = encoded_call(task, args, kwargs, conversion=conversion, max_bytes=max_bytes)
+    message = template._replace(body=body, message_id=template.message_id or new_result_id())
+    if not options.unique:
+        return message
+    key = unique_key(task, options.unique, args, kwargs, conversion=conversion)
+    return message._replace(unique_key=optional_text(key, "unique_key"))
 
 
 def message_manager() -> "MessageManager[Message]":

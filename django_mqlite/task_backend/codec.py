@@ -9,7 +9,7 @@ from functools import lru_cache
 from hashlib import sha256
 from inspect import Parameter
 from string import Formatter
-from typing import Any
+from typing import Any, Literal
 
 from ..exceptions import MessageTooLarge
 from ..message.strict_json import encode_json
@@ -117,20 +117,18 @@ def _bind(
 
 def unique_key(
     task: AnyTask,
-    unique: bool | str | None,
+    unique: Literal[True] | str,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     *,
     conversion: Conversion,
-) -> str | None:
-    """Return the unique key of a call, or None if it has none.
+) -> str:
+    """Return the unique key of a call.
 
     For `unique=True` it is the path of the task and a hash of the arguments; otherwise `unique` is
     a format string for the arguments. Passing an argument by name makes no difference. Raises
     InvalidTask if the format string does not fit the call.
     """
-    if unique is None or unique is False:
-        return None
     bound = _bind(task.func, args, kwargs, takes_context=task.takes_context)
     first = 1 if task.takes_context else 0
     if unique is True:

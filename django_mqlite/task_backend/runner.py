@@ -83,6 +83,7 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
 
 
 def _send_succeeded(message: "Message") -> None:
+    message.on_completed = None  # the cycle would keep the message until a garbage collection
     if is_observed("task_finished"):
         send_task_finished(message)
 

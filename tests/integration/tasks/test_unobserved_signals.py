@@ -1,7 +1,9 @@
 """A signal is skipped only if neither a receiver nor the log would notice it."""
 
+import gc
 import logging
 import sys
+import weakref
 from logging.handlers import BufferingHandler
 
 import pytest
@@ -9,8 +11,10 @@ from django.db import transaction
 from django.dispatch import Signal
 from django_tasks import signals as package_signals
 
+from django_mqlite.models import Message
 from django_mqlite.task_backend import results
 from django_mqlite.task_backend.compat import signals, task
+from django_mqlite.task_backend.runner import run
 
 from . import calls
 
@@ -219,3 +223,16 @@ def test_task_finished_has_the_arguments_from_before_the_run(tasks_queue, finish
     signals.task_finished.disconnect(receive)
 
     assert received == [([[1, 2]], 2)]
+
+
+def test_completed_message_is_freed_without_a_garbage_collection(tasks_queue, request):
+    calls.note.enqueue()
+    (message,) = Message.objects.claim("default")
+    reference = weakref.ref(message)
+    request.addfinalizer(gc.enable)
+    gc.disable()
+
+    Message.objects.settle(message, run(message).outcome)
+    del message
+
+    assert reference() is None
