@@ -42,13 +42,14 @@ class Contender:
     class_name: str
     concurrency: int = 8
     measurement: str = "basics"
-    backlog: int = 800
+    backlog: int = 700
     """The minimum number of jobs to drain, enough for about two seconds."""
 
     def version(self) -> str:
-        if self.package == "django-mqlite":
-            return versions(sys.executable, self.package).partition(",")[0]
-        return versions(ENVIRONMENT.python, self.package)
+        """Return the package's version; for Django, also that of Python."""
+        python = sys.executable if self.package == "django-mqlite" else ENVIRONMENT.python
+        own, _, others = versions(python, self.package).partition(", ")
+        return others if self.package == "django" else own
 
 
 # The contenders of a ratio are neighbors, so that they run at nearly the same time.
@@ -58,25 +59,26 @@ CONTENDERS = {
         package="psycopg",
         class_name="floor.Jobs",
         measurement="throughput",
-        backlog=20_000,
+        backlog=30_000,
     ),
     "messages": Contender(
         name="messages, 8 threads",
         package="django-mqlite",
         class_name="with_django.Messages",
-        backlog=10_000,
+        backlog=8_000,
     ),
     "pgqueuer": Contender(
         name="PgQueuer, batches of 8",
         package="pgqueuer",
         class_name="with_pgqueuer.Jobs",
-        backlog=10_000,
+        backlog=8_000,
     ),
     "messages-64": Contender(
         name="messages, 64 threads",
         package="django-mqlite",
         class_name="with_django.Messages",
         concurrency=64,
+        measurement="throughput",
         backlog=20_000,
     ),
     "pgqueuer-64": Contender(
@@ -84,6 +86,7 @@ CONTENDERS = {
         package="pgqueuer",
         class_name="with_pgqueuer.Jobs",
         concurrency=64,
+        measurement="throughput",
         backlog=20_000,
     ),
     "celery": Contender(

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -22,6 +23,8 @@ from benchmarks.__main__ import (
 )
 from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
 from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
+from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
+from benchmarks.peers.postgresql_peers import RATIOS, ratio_rows
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
@@ -74,6 +77,7 @@ def test_scenario_all_has_no_peers_unless_compared(listed):
     everything = expand_names(["all"], compare=False)
 
     assert set(everything) == listed - BY_NAME_ONLY
+    assert not [name for name in everything if name.startswith("postgresql")]
     assert expand_names(["all", "cycle", "peers"], compare=True) == [*everything, "peers"]
     assert expand_names(["cycle", "enqueue", "cycle"], compare=False) == ["cycle", "enqueue"]
     assert expand_names(["cycle"], compare=True) == ["cycle", "peers"]
@@ -227,6 +231,56 @@ def test_rate_is_shown_with_its_spread():
         contender.measure("NORMAL")
 
     assert contender.row()["NORMAL, jobs/s"] == "20 (10–30)"
+
+
+def test_ratios_are_calculated_within_rounds():
+    measured = {
+        "tasks": [{"enqueues/s": rate, "jobs/s": 1.0} for rate in (10.0, 20.0, 90.0)],
+        "create": [{"enqueues/s": rate} for rate in (20.0, 80.0, 30.0)],
+    }
+
+    assert ratio_rows(measured) == [
+        {
+            "name": "tasks / Model.objects.create()",
+            "version": "",
+            "enqueues/s": "0.50 (0.25–3.00)",
+            "jobs/s": "–",
+            "call to start, ms": "–",
+        }
+    ]
+
+
+def test_ratios_name_known_contenders():
+    assert {key for pair in RATIOS.values() for key in pair} <= set(CONTENDERS)
+
+
+@pytest.mark.parametrize(
+    ("selection", "keys"), [("", list(CONTENDERS)), ("tasks,celery", ["celery", "tasks"])]
+)
+def test_environment_selects_contenders(monkeypatch, selection, keys):
+    monkeypatch.setenv("MQLITE_BENCHMARK_CONTENDERS", selection)
+
+    assert list(select(CONTENDERS)) == keys
+
+
+def test_unknown_contender_is_refused(monkeypatch):
+    monkeypatch.setenv("MQLITE_BENCHMARK_CONTENDERS", "tasks,celeri")
+
+    with pytest.raises(SystemExit, match="'celeri' is not a contender"):
+        select(CONTENDERS)
+
+
+@pytest.mark.exhaustive
+def test_postgresql_floor_enqueues_and_drains(subprocesses, monkeypatch):
+    module = "benchmarks.peers.postgresql_contenders"
+    monkeypatch.setattr(f"{module}.ENVIRONMENT", SimpleNamespace(python=sys.executable))
+    monkeypatch.setattr(f"{module}.prepare", lambda _: "")
+
+    with running_servers(redis=False) as servers:
+        figures = servers.measure(replace(CONTENDERS["floor"], backlog=100))
+
+    assert set(figures) == {"enqueues/s", "jobs/s"}
+    assert min(figures.values()) > 0
 
 
 @pytest.fixture

@@ -1,4 +1,8 @@
-"""PgQueuer on asyncpg, with its default, durable tables. `pgq run` uses uvloop."""
+"""PgQueuer on asyncpg, with its default, durable tables. `pgq run` uses uvloop.
+
+The worker has a pool, so that it stores completions while it claims. With the single connection
+of PgQueuer's README, it is slower.
+"""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -15,7 +19,7 @@ PAYLOAD = BODY.encode()
 
 @asynccontextmanager
 async def create_worker():
-    worker = PgQueuer(AsyncpgDriver(await asyncpg.connect()))
+    worker = PgQueuer.from_asyncpg_pool(await asyncpg.create_pool())
 
     @worker.entrypoint("noop")
     async def noop(job):
