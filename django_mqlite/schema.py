@@ -10,11 +10,11 @@ from django.db.migrations.recorder import MigrationRecorder
 
 from . import migrations
 from .exceptions import MigrationRequired, SchemaVersionMismatch
+from .migrations import _0003_postgresql, _0005_postgresql
 from .migrations._0002_format_1 import is_format_1
-from .migrations._0003_postgresql import FUNCTIONS
 from .migrations._vendor_sql import RunVendorSQL
 from .store import for_connection
-from .store.postgresql.schema import lacks_locks
+from .store.postgresql.schema import lacks_functions
 from .store.rows import Fact
 from .store.rules import SCHEMA
 
@@ -43,10 +43,10 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
 
 
 def _create_functions_early(connection: BaseDatabaseWrapper) -> None:
-    """Let a migration of the project use the queue, although it runs before migration 0003."""
+    """Let a migration of the project use the queue, although it runs before the queue's own."""
     if connection.vendor == "postgresql" and needs_migration(connection):
         with connection.cursor() as cursor:
-            for function in FUNCTIONS:
+            for function in (*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS):
                 cursor.execute(function)
 
 
@@ -56,7 +56,7 @@ def needs_migration(connection: BaseDatabaseWrapper) -> bool:
         return is_format_1(connection)
     connection.ensure_connection()
     with connection.wrap_database_errors:
-        return lacks_locks(connection)
+        return lacks_functions(connection)
 
 
 def check_migrated(connection: BaseDatabaseWrapper) -> None:

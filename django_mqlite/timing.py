@@ -33,11 +33,19 @@ class SystemClock:
 
         A difference within the duration of the round trip is ignored.
         """
-        before = time.time_ns() // 1_000_000
+        sent_at = machine_ms()
         now = read()
-        after = time.time_ns() // 1_000_000
-        self.offset_ms = min(max(self.offset_ms, now - after), now - before)
+        self.adjust(now, sent_at=sent_at)
         return now
+
+    def adjust(self, now: int, *, sent_at: int) -> None:
+        """Adjust the offset to the time in a server's answer that has just arrived."""
+        self.offset_ms = min(max(self.offset_ms, now - machine_ms()), now - sent_at)
+
+
+def machine_ms() -> int:
+    """Return this machine's time in epoch milliseconds."""
+    return time.time_ns() // 1_000_000
 
 
 _clock: Clock = SystemClock()

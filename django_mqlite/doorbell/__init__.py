@@ -39,6 +39,9 @@ class Doorbell(Protocol):
 
     def fileno(self) -> int: ...
 
+    def expect(self, *, messages: bool) -> float:
+        """Say whether enqueues should ring; return the most seconds to wait. Raises OSError."""
+
     def drain(self) -> None:
         """Discard pending events. Raises OSError if the doorbell no longer works."""
 

@@ -5,9 +5,13 @@ notification commit at a time, and would make the project's transactions wait fo
 
 A process that waits has a connection of its own to listen. Through a pooler that gives each
 transaction another connection, it hears nothing and polls; MQLITE["LISTEN"] can name the server.
+
+An enqueue sends no notification unless a listener asks for it by sharing an advisory lock. A busy
+worker gives up that lock, because it claims again anyway.
 """
 
 import contextlib
+import math
 import time
 from typing import TYPE_CHECKING
 
@@ -16,6 +20,8 @@ from django.db import Error
 from ..conf import get_settings
 from ..store.postgresql.transactions import (
     CHANNEL,
+    DECLINE_NOTIFICATIONS,
+    REQUEST_NOTIFICATIONS,
     RESULTS_CHANNEL,
     WAITING,
     notify,
@@ -74,11 +80,20 @@ def ring_results(connection: "DatabaseWrapper") -> None:
         notify_results(connection)
 
 
+MUTE_AFTER = 0.1
+"""Seconds that a process must be busy before it declines the notifications of enqueues."""
+
+FIRST_PAUSE = 0.002
+"""Seconds until a process that has just asked for notifications again looks for messages."""
+
+
 class Listener:
     """A connection that becomes readable when a notification arrives."""
 
     def __init__(self, connection: "DatabaseWrapper", *, results: bool = False) -> None:
         self._alias = connection.alias
+        self._is_muted = self._awaits_answer = False
+        self._busy_since, self._unmuted_at = math.inf, -math.inf
         self._errors = connection.Database.Error
         parameters = {
             "connect_timeout": CONNECT_TIMEOUT,
@@ -93,6 +108,9 @@ class Listener:
             self._connection.execute(f"LISTEN {CHANNEL}")
             if results:
                 self._connection.execute(f"LISTEN {RESULTS_CHANNEL}")
+            ((_, pid),) = self._connection.execute(f"{REQUEST_NOTIFICATIONS}, pg_backend_pid()")
+            # A pooler has ids of its own, and may pass the next statement to another session.
+            self._can_mute = pid == self._connection.info.backend_pid
             self._descriptor = int(self._connection.fileno())
         except BaseException:
             self._connection.close()
@@ -102,11 +120,35 @@ class Listener:
         """Return the descriptor of the socket, for selectors, also after the connection broke."""
         return self._descriptor
 
+    def expect(self, *, messages: bool) -> float:
+        """Ask for the notifications of enqueues or decline them; return the seconds to rely on it.
+
+        A transaction that has enqueued while the listener was muted commits without a
+        notification. The pauses therefore start short and double. The answer of the server is not
+        awaited here: it ends the next wait. Raises OSError if the connection is broken.
+        """
+        now = time.monotonic()
+        self._busy_since = math.inf if messages else min(self._busy_since, now)
+        mute = self._can_mute and now >= self._busy_since + MUTE_AFTER
+        if mute != self._is_muted and not self._awaits_answer:
+            self._is_muted, self._awaits_answer, self._unmuted_at = mute, True, now
+            statement = DECLINE_NOTIFICATIONS if mute else REQUEST_NOTIFICATIONS
+            try:
+                self._connection.pgconn.send_query(statement.encode())
+            except self._errors as error:
+                raise OSError(str(error)) from error
+        return max(FIRST_PAUSE, now - self._unmuted_at) if messages else math.inf
+
     def drain(self) -> None:
         """Discard pending notifications. Raises OSError if the connection is broken."""
         driver = self._connection.pgconn
         try:
             driver.consume_input()
+            while self._awaits_answer and not driver.is_busy():
+                if (answer := driver.get_result()) is None:
+                    self._awaits_answer = False
+                elif answer.error_message:
+                    raise OSError(answer.error_message.decode(errors="replace"))
             while (notification := driver.notifies()) is not None:
                 if notification.extra.decode(errors="replace") == WAITING:
                     _awaited_until[self._alias] = time.monotonic() + AWAITED_FOR

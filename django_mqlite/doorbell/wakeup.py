@@ -43,10 +43,19 @@ class Wakeup:
         with contextlib.suppress(OSError):  # closed already
             self._writer.send(b"!")
 
-    def wait(self, seconds: float) -> None:
-        """Wait for an event, at most this many seconds."""
+    def wait(self, seconds: float, *, for_messages: bool = True) -> None:
+        """Wait for an event, at most this many seconds.
+
+        Without `for_messages`, the caller looks for new messages anyway, so they need not ring.
+        """
         if self._doorbell is None and time.monotonic() >= self._reopen_at:
             self._open_doorbell()
+        if self._doorbell is not None:
+            try:
+                seconds = min(seconds, self._doorbell.expect(messages=for_messages))
+            except OSError:
+                self._drop_doorbell()
+                seconds = 0
         for key, _ in self._selector.select(seconds):
             if key.fileobj is self._reader:
                 with contextlib.suppress(BlockingIOError):
@@ -77,9 +86,13 @@ class Wakeup:
         if self._doorbell is not None:
             try:
                 self._doorbell.drain()
-            except OSError:  # the database server has closed the connection
-                self._close_doorbell()
-                self.poll_interval = doorbell.poll_interval(self._using, None)
+            except OSError:
+                self._drop_doorbell()
+
+    def _drop_doorbell(self) -> None:
+        """Poll instead, because the database server has closed the connection."""
+        self._close_doorbell()
+        self.poll_interval = doorbell.poll_interval(self._using, None)
 
     def _close_doorbell(self) -> None:
         if self._doorbell is not None:

@@ -59,6 +59,8 @@ class Stored(NamedTuple):
     line: str | None
     enqueued_at: int
     expires_at: int
+    is_awaited: bool = True
+    """False if no process waits for the doorbell."""
 
 
 class Route(NamedTuple):

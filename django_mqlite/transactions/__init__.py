@@ -37,6 +37,7 @@ __all__ = [
     "in_callers_transaction",
     "is_in_transaction",
     "leave_standby",
+    "one_statement",
     "service_connection",
     "short_lock_waits",
     "write_lock",
@@ -100,6 +101,15 @@ def write_lock(using: str) -> Transaction:
     connection = connections[using]
     check_schema(connection)
     begun: Transaction = _module(connection.vendor).write_lock(connection)
+    return begun
+
+
+def one_statement(using: str) -> AbstractContextManager[tuple[int | None, float | None]]:
+    """Prepare for a PostgreSQL statement that is its own transaction, and applies the settings.
+
+    Yields the time of a clock that is not the system's, and the lock timeout of a service.
+    """
+    begun: AbstractContextManager[Any] = _module("postgresql").one_statement(connections[using])
     return begun
 
 

@@ -74,6 +74,15 @@ def write_lock(connection: "Connection") -> Iterator[tuple["Connection", int]]:
 
 
 @contextmanager
+def one_statement(connection: "Connection") -> Iterator[tuple[int | None, float | None]]:
+    """Yield what _now() would set for a transaction: the time and the lock timeout, or None."""
+    clock = timing.clock_in_use()
+    now = None if isinstance(clock, timing.SystemClock) else clock.now_ms()
+    with _translated_errors():
+        yield now, getattr(connection, "service_lock_timeout", None)
+
+
+@contextmanager
 def _translated_errors() -> Iterator[None]:
     try:
         yield

@@ -14,12 +14,15 @@ from ..doorbell import ring_after_commit
 from ..exceptions import QueueNotFound, TransactionRefused
 from ..limits import NO_LIMIT, QueueLimits
 from ..store import for_connection
+from ..store.lanes import Demand, Lane
 from ..store.rows import MessageRow
 from ..store.statement import NotUtf8
 from ..timing import Duration
 from ..transactions import in_callers_transaction, write_transaction
 from ..types import Rejection
 from ..utils.validation import checked_integer, checked_text, optional_text
+from .exchanges import claim_from_positions, complete_and_claim
+from .positions import Positions
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
 from .support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
 from .support.decorator import async_twin, verb
@@ -178,6 +181,37 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
     return Claimed(rows=rows, in_flight_limited=in_flight_limited)
 
 
+def _demand(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> Demand:
+    """Return the demand of one statement, which takes no more than may fit into `max_bytes`."""
+    limit = min(claim.limit, claim.max_bytes // get_settings().max_body_bytes + 1)
+    return Demand(lanes, limit, shares, secrets.token_hex(16), claim.worker, claim.at_least_ms)
+
+
+def _claim_in_order(  # noqa: PLR0913 - the arguments of settle_and_claim()
+    connection: BaseDatabaseWrapper,
+    queues: Sequence[str],
+    claim: Claim,
+    shares: Shares,
+    positions: Positions,
+    *,
+    now: int,
+) -> Iterator[Claimed]:
+    """Claim from each queue what its share and the earlier queues leave of the limit."""
+    total, left = claim.limit, dict(shares)
+    for queue in queues:
+        share = queue if queue in left else None
+        if (limit := min(total, left[share])) <= 0:
+            continue
+        part, rows = claim._replace(limit=limit), None
+        if positions.covers(queue):
+            demand = _demand(positions.lanes([queue]), part, {None: limit})
+            rows = claim_from_positions(connection, demand, positions)
+        claimed = claim_rows(connection, queue, part, now=now) if rows is None else Claimed(rows)
+        total -= len(claimed.rows)
+        left[share] -= len(claimed.rows)
+        yield claimed
+
+
 UNREADABLE = Rejection(
     reason="Unreadable",
     description="properties is not a JSON object, errors is not a JSON array, "
@@ -316,10 +350,15 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         """
         return {queue for queue, limits in self.claimable_limits().items() if limits.room > 0}
 
-    def claimable_limits(self) -> dict[str, QueueLimits]:
-        """Return the queues whose messages could be claimed but for their limits. Reads only."""
-        connection = self.connection
-        return for_connection(connection).claim.claimable_queues(now=timing.now_ms())
+    def claimable_limits(self, lanes: Sequence[Lane] | None = None) -> dict[str, QueueLimits]:
+        """Return the queues whose messages could be claimed but for their limits. Reads only.
+
+        With `lanes`, a database server reads nothing else.
+        """
+        store = self._store
+        if lanes is None or store.exchanges is None:
+            return store.claim.claimable_queues(now=timing.now_ms())
+        return store.exchanges.claimable_queues(lanes, now=timing.now_ms())
 
     @verb(deletes=True)
     def settle_and_claim(
@@ -331,19 +370,22 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         worker: str,
         at_least_ms: int = 0,
         shares: Shares | None = None,
+        positions: Positions | None = None,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
         Claims from the queues in the given order; a lease lasts at least `at_least_ms`. Returns for
         each settlement whether its lease was still held, and the claimed messages. None means that
         a long transaction holds the message's group: the lease was renewed, so try again later.
-        `shares` limits single queues within `limit`.
+        `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
 
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.
         """
         claim = Claim(limit=limit, worker=worker, at_least_ms=at_least_ms, wait=False)
-        return self._settle_and_claim(settlements, list(queues), claim, shares)
+        return self._settle_and_claim(
+            settlements, list(queues), claim, shares or {None: limit}, positions or Positions()
+        )
 
     @verb(retries=True)
     def _settle_and_claim(
@@ -351,20 +393,17 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         settlements: Sequence[Settlement],
         queues: Sequence[str],
         claim: Claim,
-        shares: Shares | None,
+        shares: Shares,
+        positions: Positions,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
-        claims: list[Claimed] = []
-        total = claim.limit
-        left: dict[str | None, int] = dict(shares) if shares else {None: total}
-        with restoring_states(settlements), write_transaction(self.database) as (connection, now):
+        connection = self.connection
+        if for_connection(connection).exchanges and positions.declined.isdisjoint(queues):
+            demand = _demand(positions.lanes(queues), claim, shares)
+            if (rows := complete_and_claim(connection, settlements, demand, positions)) is not None:
+                return [True] * len(settlements), self._readable(connection, Claimed(rows))
+        with restoring_states(settlements), write_transaction(self.database) as (_, now):
             held = settle_or_postpone(connection, settlements, now=now)
-            for queue in queues:
-                share = queue if queue in left else None
-                if (limit := min(total, left[share])) > 0:
-                    claimed = claim_rows(connection, queue, claim._replace(limit=limit), now=now)
-                    claims.append(claimed)
-                    total -= len(claimed.rows)
-                    left[share] -= len(claimed.rows)
+            claims = list(_claim_in_order(connection, queues, claim, shares, positions, now=now))
         return held, self._readable(connection, *claims)
 
     def _readable(self, connection: BaseDatabaseWrapper, *claims: Claimed) -> list[MessageT]:

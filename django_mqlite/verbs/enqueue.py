@@ -193,7 +193,8 @@ class EnqueueVerbs(Verbs[MessageT]):
         if stored is None:
             with write_transaction(self.database) as (connection, now):
                 stored = store_unless_duplicate(connection, new, now=now)
-        ring_after_commit(connection)
+        if not isinstance(stored, Stored) or stored.is_awaited:
+            ring_after_commit(connection)
         return self._instance(connection.alias, new, stored)
 
     @verb(sends=True)

@@ -111,14 +111,11 @@ def settle(
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
     settle that succeeded returns True and sends no signal.
     """
-    leases, completions, makes_room, has_task = [], {}, False, False
+    leases, completions = [], {}
     for settlement in settlements:
-        message = settlement.message
-        leases.append(lease := message.lease)
+        leases.append(lease := settlement.message.lease)
         if lease is not None and isinstance(settlement.outcome, Completion):
             completions[lease] = settlement
-        makes_room = makes_room or message.line is not None or message.in_flight_limited
-        has_task = has_task or message.content_type == TASK
     if len(settlements) > max(1, len(completions)):  # several statements follow
         # In one order, so that two such batches cannot deadlock.
         for_connection(connection).settle.lock_messages([s.message.id for s in settlements])
@@ -132,11 +129,21 @@ def settle(
             else lease is not None and _settle_one(connection, settlement, lease, now=now)
             for settlement, lease in zip(settlements, leases, strict=True)
         ]
-    if makes_room:  # another message may have become claimable
-        ring_after_commit(connection)
-    elif has_task:  # those who wait for results listen to both doorbells
-        ring_results_after_commit(connection)
+    ring_for_settled(connection, settlements)
     return held
+
+
+def ring_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Settlement]) -> None:
+    """Wake the processes that may wait for the end of these deliveries."""
+    has_task = False
+    for settlement in settlements:
+        message = settlement.message
+        if message.line is not None or message.in_flight_limited:  # another may be claimable now
+            ring_after_commit(connection)  # those who wait for results listen to both doorbells
+            return
+        has_task = has_task or message.content_type == TASK
+    if has_task:
+        ring_results_after_commit(connection)
 
 
 POSTPONED_LEASE_MS = 5_000
@@ -174,12 +181,18 @@ def _complete(
 ) -> dict[Lease, SettleResult]:
     completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
     results = for_connection(connection).settle.complete(completions, now=now)
+    new = [settlements[lease].message for lease, result in results.items() if not result.repeated]
+    report_completed(connection, new, now=now)
+    return results
+
+
+def report_completed(
+    connection: BaseDatabaseWrapper, messages: Iterable["Message"], *, now: int
+) -> None:
+    """Update the instances of completed messages, and send their signals after the commit."""
     using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
     has_listeners = bool(signals.message_completed.receivers)
-    for lease, result in results.items():
-        if result.repeated:
-            continue
-        message = settlements[lease].message
+    for message in messages:
         message.state, message.finished_at = state, finished_at
         if message.newest_progress:
             keep_newest_progress(connection, message, now=now)
@@ -193,7 +206,6 @@ def _complete(
             )
         if message.on_completed is not None:
             after_commit(using, message.on_completed)
-    return results
 
 
 def _settle_one(

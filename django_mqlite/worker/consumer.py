@@ -90,10 +90,10 @@ class Consumer:
         """
         gather, self._gather_seconds = self._gather_seconds, 0.0
         if not (gather > 0 and self._pool.wait_for_all(gather)):
-            self._wakeup.wait(seconds)
+            self._wakeup.wait(seconds, for_messages=seconds > 0 and self._free > 0)
         elif time.monotonic() >= self._drain_at:  # unread notifications pile up on PostgreSQL
             self._drain_at = time.monotonic() + DRAIN_INTERVAL
-            self._wakeup.wait(0)
+            self._wakeup.wait(0, for_messages=False)
 
     def _finish_running(self) -> None:
         """Wait for running handlers. The shutdown timeout counts from the shutdown request."""
@@ -155,12 +155,7 @@ class Consumer:
         if self._skipped and not self._skipped <= self._full_queues():
             self._queues.may_have_work = True
         try:
-            queues = self._next_queues(claim=claim)
-            if not (queues and self._sweeps.may_wait):
-                self._sweep_and_register()
-                queues = queues or (self._claimable_queues() if claim else [])
-            if self._settles.ready or queues:
-                self._settle_and_claim(queues, limit=self._free)
+            queues = (claim and self._claim_guessed()) or self._claim_chosen(claim=claim)
             if claim:
                 self._claim_suspect()
         except QueueNotFound:
@@ -172,6 +167,30 @@ class Consumer:
         has_work = queues or is_busy or self._sweeps.has_ticks_left
         self._idle = self._queues.is_exhausted and not has_work
         return self._seconds_to_wait(can_claim=claim and self._free > 0)
+
+    def _claim_guessed(self) -> list[str]:
+        """Settle and claim without a query first; return the queues if they had messages."""
+        queues = self._queues.guess(self._full_queues()) if self._free else []
+        if not queues:
+            return []
+        if not self._sweeps.may_wait:
+            self._sweep_and_register()
+        before = self.claimed
+        self._settle_and_claim(queues, limit=self._free, is_guess=True)
+        if self.claimed == before:
+            return []
+        self._sweeps.run_soon()
+        return queues
+
+    def _claim_chosen(self, *, claim: bool) -> list[str]:
+        """Settle, and claim from the queues that have messages; return them."""
+        queues = self._next_queues(claim=claim)
+        if not (queues and self._sweeps.may_wait):
+            self._sweep_and_register()
+            queues = queues or (self._claimable_queues() if claim else [])
+        if self._settles.ready or queues:
+            self._settle_and_claim(queues, limit=self._free)
+        return queues
 
     def _seconds_to_wait(self, *, can_claim: bool) -> float:
         if can_claim and self._queues.may_have_work:
@@ -209,13 +228,19 @@ class Consumer:
         if self._entry is not None:
             self._entry.refresh(in_flight=len(self._pool.running))
 
-    def _settle_and_claim(self, queues: list[str], *, limit: int) -> None:
+    def _settle_and_claim(self, queues: list[str], *, limit: int, is_guess: bool = False) -> None:
         at_least_ms = 0 if self._renewer is None else self._renewer.minimum_lease_ms
         started = time.monotonic()
         has_settles = bool(self._settles.ready)
         messages = self._settles.write(
-            queues, limit=limit, at_least_ms=at_least_ms, shares=self._shares
+            queues,
+            limit=limit,
+            at_least_ms=at_least_ms,
+            shares=self._shares,
+            positions=self._queues.positions,
         )
+        if is_guess and not (messages or has_settles):
+            return
         self._queues.record_claim(is_empty=not (messages or has_settles))
         if suspects := self._isolation.set_aside(messages, is_busy=self._pool.is_busy):
             self._settles.ready += map(give_back, suspects)

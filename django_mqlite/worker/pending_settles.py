@@ -17,6 +17,7 @@ from ..types import Abandonment, Completion, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails
 from ..utils.foreign_code import get_logger
 from ..verbs.claim import Shares
+from ..verbs.positions import Positions
 from ..verbs.settle import POSTPONED_LEASE_MS, Settlement
 from ..verbs.sweeps import interrupt
 from .database_errors import concerns_some_rows, summary
@@ -73,6 +74,7 @@ class PendingSettles:
         limit: int = 0,
         at_least_ms: int = 0,
         shares: Shares | None = None,
+        positions: Positions | None = None,
     ) -> list[Message]:
         """Write the ready settlements and claim in one transaction; return the claimed messages."""
         try:
@@ -84,6 +86,7 @@ class PendingSettles:
                     worker=self._options.name,
                     at_least_ms=at_least_ms,
                     shares=shares,
+                    positions=positions,
                 )
         except (Error, MessageReferenced) as error:
             if not (self.ready and concerns_some_rows(error)):

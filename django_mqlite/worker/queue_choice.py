@@ -4,8 +4,12 @@ import math
 import time
 from collections.abc import Container, Sequence
 
+from django.db import connections
+
 from .. import timing
+from ..limits import UNLIMITED, QueueLimits
 from ..models import Message
+from ..verbs.positions import Positions
 from .options import WorkerOptions
 from .reaper import MAX_POLL_INTERVAL
 from .standby_queues import StandbyQueues
@@ -13,6 +17,9 @@ from .standby_queues import StandbyQueues
 EMPTY_CLAIM_PAUSE = 0.005
 MAX_EMPTY_CLAIM_PAUSE = 0.1
 """Seconds by which the pause grows with each empty claim in a row, and its maximum."""
+
+MAX_GUESSED_QUEUES = 16
+"""A worker with more queues always asks which of them have messages."""
 
 
 class QueueChoice:
@@ -23,7 +30,10 @@ class QueueChoice:
         self.limits_open_at = math.inf
         """The monotonic time at which queues that have reached a limit are checked again."""
         self.standby = StandbyQueues(options)
+        self.positions = Positions()
         self._options = options
+        self._is_remote = connections[options.using].vendor != "sqlite"
+        self._guess_until = 0.0
         self._version = -1
         self._rotation = 0
         self._empty_claims = 0
@@ -50,12 +60,27 @@ class QueueChoice:
 
     def notice_commit(self) -> bool:
         """Return True if another connection has committed since the last call."""
+        self._guess_until = time.monotonic() + 2 * MAX_POLL_INTERVAL
         version = self._messages.data_version()
         if version == self._version:
             return False
         self._version = version
         self.may_have_work = True
         return True
+
+    def guess(self, full: Container[str]) -> list[str]:
+        """Return the queues to claim from without a query, or [] if claimable() must be asked.
+
+        On a server, a claim that finds nothing writes nothing, and costs no more than the query.
+        A worker whose guesses succeed still asks now and then, to notice its standby queues.
+        """
+        served = self.standby.served
+        if not self._is_remote or len(served) > MAX_GUESSED_QUEUES:
+            return []
+        if time.monotonic() >= self._guess_until or not self.positions.declined.isdisjoint(served):
+            return []
+        queues = self._queues_in_order()
+        return [q for q in queues if q not in full and q not in self.standby.waiting]
 
     def claimable(self, full: Container[str] = ()) -> list[str]:
         """Return the served queues with claimable messages, in order, except the `full` ones.
@@ -64,7 +89,7 @@ class QueueChoice:
         as a settle by another worker, or once the limit has a token or a lease has expired.
         Without this read, every idle worker would take the write lock for other queues' messages.
         """
-        limits = self._messages.claimable_limits()
+        limits = self._claimable_limits()
         self.standby.add_those_with_tasks(limits)
         waits = {
             queue: limits[queue].opens_at - timing.now_ms()
@@ -76,6 +101,20 @@ class QueueChoice:
         self._empty_claims = self._empty_claims if queues else 0
         self._wait_for_limits([wait for wait in waits.values() if wait > 0])
         return queues
+
+    def _claimable_limits(self) -> dict[str, QueueLimits]:
+        if not self._is_remote:
+            return self._messages.claimable_limits()
+        positions, own = self.positions, (*self.standby.served, *self.standby.waiting)
+        lanes = positions.lanes(own)
+        unread = {queue for queue in own if positions.is_at_beginning(queue)}  # a claim reads them
+        limits = self._messages.claimable_limits([one for one in lanes if one.queue not in unread])
+        if self._options.burst and not (limits or unread) and any(map(positions.covers, own)):
+            limits = self._messages.claimable_limits()  # do not end while a message is behind them
+            positions.start_again()
+        positions.declined -= limits.keys()
+        positions.declined.update(queue for queue in limits if limits[queue].is_set)
+        return dict.fromkeys(unread, UNLIMITED) | limits
 
     def _wait_for_limits(self, waits_ms: list[int]) -> None:
         """Check limited queues again after the shortest wait, and each second for clock changes."""

@@ -16,6 +16,7 @@ from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
 from .enqueue import Enqueue
+from .exchanges import Exchanges
 from .explain import Explain
 from .find import Find
 from .keys import Keys
@@ -46,6 +47,7 @@ class Store(Protocol):
     discard: Discard
     duplicates: Duplicates
     enqueue: Enqueue
+    exchanges: Exchanges | None
     explain: Explain
     find: Find
     keys: Keys

@@ -98,7 +98,10 @@ class Claim(Subject, Protocol):
 
         Queues without limits cost nothing more.
         """
-        rows = self.CLAIMABLE.all(self.connection, now=now)
+        return self.with_limits(self.CLAIMABLE.all(self.connection, now=now), now=now)
+
+    def with_limits(self, rows: Sequence[tuple[Any, ...]], *, now: int) -> dict[str, QueueLimits]:
+        """Return the limits for rows of a queue's name and whether it has any."""
         limited = [name for name, is_limited in rows if is_limited]
         limits = self.store.limits.limits_of(limited, now=now) if limited else {}
         return {name: limits.get(name, UNLIMITED) for name, _ in rows}

@@ -37,7 +37,7 @@ class Enqueue(Subject, Protocol):
         params = message._asdict()
         params.update(now=now, deduplicated=deduplicated, visible_from=message.visible_from(now))
         rows = self.ENQUEUE.rows(self.connection, params)
-        return Stored._make(rows[0]) if rows else None
+        return Stored(*rows[0]) if rows else None
 
     def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> bool:
         """Return whether the queue has a deduplication window, which must be checked first.

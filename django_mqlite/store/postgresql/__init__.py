@@ -5,7 +5,8 @@ concerns rows that another transaction may be about to store.
 
 Statements that find rows by id write their guard as `state || '' = …`. The statistics of a queue
 are often out of date, and the planner would walk a partial index that it believes to be empty.
-No statement is prepared: many poolers reject that, and a plan for an empty queue would be kept.
+No statement is prepared, because many poolers reject that. The most frequent operations call the
+functions of migration 0005 instead, whose plans the server keeps.
 """
 
 from ..common import Store, keys
@@ -18,6 +19,7 @@ from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
 from .enqueue import Enqueue
+from .exchanges import Exchanges
 from .explain import Explain
 from .find import Find
 from .leases import Leases
@@ -49,6 +51,7 @@ class PostgreSQLStore(Store):
         self.discard = Discard(self)
         self.duplicates = Duplicates(self)
         self.enqueue = Enqueue(self)
+        self.exchanges = Exchanges(self)
         self.explain = Explain(self)
         self.find = Find(self)
         self.keys = Keys(self)

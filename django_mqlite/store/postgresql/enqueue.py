@@ -1,15 +1,16 @@
 """Store messages under the rules of their queue."""
 
+import json
 from collections.abc import Sequence
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import TEXT_VALUES, TEXTS, UNFINISHED
+from ..rules import TEXTS
 from ..statement import Statement
 from .base import PostgreSQL
-from .locks import GATE, LINES, UNIQUE_KEYS, lock_names
+from .locks import GATE, LINES
 
 DRAFT_COLUMNS = (
     "priority",
@@ -20,65 +21,22 @@ DRAFT_COLUMNS = (
     "body",
 )
 
+ARGUMENTS = ", ".join(f"%({name})s" for name in (*NewMessage._fields, "now", "deduplicated"))
+
 TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
 
 
 class Enqueue(PostgreSQL, common.Enqueue):
-    # The lock of the line is taken before the row gets its id, so that the ids of a line are in the
-    # order of the commits. MATERIALIZED keeps the planner from moving the lock behind the insert.
-    # The trigger mqlite_line_join runs its own statements, which see what was committed before the
-    # lock.
-    #
-    # FOR KEY SHARE waits for a change of the queue's rules, and then reads the new ones.
-    #
-    # The rest is the statement of the SQLite store.
-    ENQUEUE = Statement(f"""
-        WITH target AS MATERIALIZED (
-            SELECT name, default_ttl_ms, line, now,
-                   coalesce(%(visible_at)s, now + %(delay_ms)s) AS due,
-                   CASE WHEN line IS NOT NULL THEN mqlite_lock({LINES}, name, line) END
-              FROM (SELECT name, default_ttl_ms,
-                           coalesce(nullif(%(now)s::bigint, 0),
-                                    floor(extract(epoch FROM clock_timestamp()) * 1000)::bigint)
-                               AS now,
-                           CASE ordering_mode WHEN 'strict_fifo' THEN ''
-                                              ELSE %(group_id)s::text END AS line
-                      FROM mqlite_queues
-                     WHERE name = %(queue)s AND {GATE}
-                       AND (dedup_window_ms = 0 OR %(deduplicated)s)
-                       AND (ordering_mode <> 'group_fifo' OR %(group_id)s::text IS NOT NULL)
-                       AND (ordering_mode <> 'strict_fifo' OR %(priority)s = 0)
-                       AND (%(unique_key)s::text IS NULL OR NOT EXISTS (
-                               SELECT 1 FROM mqlite_messages
-                                WHERE queue = %(queue)s AND unique_key = %(unique_key)s
-                                  AND {UNFINISHED}))
-                       FOR KEY SHARE) AS allowed
-        )
-        {INSERT_MESSAGES}
-        SELECT name,
-               CASE WHEN due > now THEN 'scheduled' ELSE 'active' END,
-               %(priority)s, line, line IS NOT NULL,
-               due, now,
-               CASE WHEN %(ttl_ms)s = 0 AND default_ttl_ms = 0 THEN 0
-                    WHEN %(ttl_ms)s = 0 THEN due + default_ttl_ms
-                    WHEN default_ttl_ms = 0 THEN due + %(ttl_ms)s
-                    ELSE due + least(%(ttl_ms)s, default_ttl_ms) END,
-               %(max_delivery_count)s, {TEXT_VALUES}, %(content_type)s, %(properties)s::json,
-               %(body)s
-          FROM target
-        RETURNING id, state, line, enqueued_at, expires_at
-    """)
+    ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
 
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False
     ) -> Stored | None:
-        """Lock a unique key first, so that the statement sees a concurrent message with it.
-
-        `now` 0 means the time of the server.
-        """
-        if message.unique_key is not None:
-            lock_names(self.connection, UNIQUE_KEYS, [(message.queue, message.unique_key)])
-        return super().enqueue(message, now=now, deduplicated=deduplicated)
+        """Call the function of migration 0005. `now` 0 means the time of the server."""
+        params = message._asdict()
+        params.update(now=now, deduplicated=deduplicated)
+        ((stored,),) = self.ENQUEUE.rows(self.connection, params)
+        return None if stored is None else Stored._make(json.loads(stored))
 
     # Stores a whole batch. ORDER BY assigns the ids in the order of the batch. The locks of its
     # lines are taken before the first row is read.
@@ -131,7 +89,7 @@ class Enqueue(PostgreSQL, common.Enqueue):
             ttl=[message.ttl_ms for message in messages],
             **{name: [getattr(message, name) for message in messages] for name in DRAFT_COLUMNS},
         )
-        return sorted(map(Stored._make, rows))
+        return sorted(Stored(*row) for row in rows)
 
     QUEUE_RULES = Statement(f"""
         SELECT ordering_mode, dedup_window_ms FROM mqlite_queues

@@ -48,17 +48,18 @@ COLUMN = re.compile(r"^ {4}([a-z]\w*)\s+([A-Z]+)", re.MULTILINE)
 ADDED_COLUMN = re.compile(r"ALTER\s+TABLE\s+(mqlite_\w+)\s+ADD\s+COLUMN\s+(\w+)\s+([A-Z]+)")
 
 
-LACKS_LOCKS = (
-    "SELECT to_regclass('mqlite_messages') IS NOT NULL AND to_regproc('mqlite_lock') IS NULL"
-)
+LACKS_FUNCTIONS = """
+    SELECT to_regclass('mqlite_messages') IS NOT NULL
+           AND (to_regproc('mqlite_lock') IS NULL OR to_regproc('mqlite_enqueue') IS NULL)
+"""
 
 
-def lacks_locks(connection: Connection) -> bool:
-    """Return whether the tables exist without the functions of migration 0003.
+def lacks_functions(connection: Connection) -> bool:
+    """Return whether the tables exist without the functions of migrations 0003 and 0005.
 
     This uses the open connection of the driver, because users count their queries.
     """
-    return bool(connection.connection.execute(LACKS_LOCKS).fetchall()[0][0])
+    return bool(connection.connection.execute(LACKS_FUNCTIONS).fetchall()[0][0])
 
 
 class Schema(PostgreSQL, common.Schema):

@@ -1,6 +1,7 @@
 """The settings of a transaction, the time of the server, and the notification of a commit."""
 
 from ..statement import Connection, Statement
+from .locks import LISTENERS
 
 READ_COMMITTED = Statement("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
 
@@ -42,6 +43,9 @@ def set_time(connection: Connection, now: int | None) -> int:
 
 
 CHANNEL = "mqlite"
+
+REQUEST_NOTIFICATIONS = f"SELECT pg_advisory_lock_shared({LISTENERS})"
+DECLINE_NOTIFICATIONS = f"SELECT pg_advisory_unlock_shared({LISTENERS})"
 
 NOTIFY = Statement(f"NOTIFY {CHANNEL}")
 

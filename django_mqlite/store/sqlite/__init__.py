@@ -46,6 +46,7 @@ class SQLiteStore(Store):
         self.discard = Discard(self)
         self.duplicates = Duplicates(self)
         self.enqueue = Enqueue(self)
+        self.exchanges = None
         self.explain = Explain(self)
         self.find = Find(self)
         self.keys = Keys(self)

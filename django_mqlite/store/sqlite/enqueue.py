@@ -100,7 +100,7 @@ class Enqueue(SQLite, common.Enqueue):
             drafts=json.dumps(drafts),
             bodies=b"".join(message.body for message in messages),
         )
-        return sorted(map(Stored._make, rows))
+        return sorted(Stored(*row) for row in rows)
 
     QUEUE_RULES = Statement(
         "SELECT ordering_mode, dedup_window_ms FROM mqlite_queues WHERE name = %(queue)s"

@@ -177,7 +177,7 @@ def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stor
     """Return the instance of a message that was just stored, without reading its row."""
     values = _EMPTY_VALUES.copy()  # assignments are faster than a second dict
     del values["blocked"]  # a trigger sets it after the row is returned, so it is read when used
-    values["id"], values["state"], values["line"], enqueued_at, expires_at = stored
+    values["id"], values["state"], values["line"], enqueued_at, expires_at, _ = stored
     values["visible_at"] = moment(new.visible_from(enqueued_at))
     values["enqueued_at"] = moment(enqueued_at)
     values["expires_at"] = moment(expires_at)
