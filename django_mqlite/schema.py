@@ -6,15 +6,10 @@ from importlib import import_module
 from pkgutil import iter_modules
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.migrations.recorder import MigrationRecorder
 
 from . import migrations
 from .exceptions import MigrationRequired, SchemaVersionMismatch
-from .migrations import _0003_postgresql, _0005_postgresql
-from .migrations._0002_format_1 import is_format_1
-from .migrations._vendor_sql import RunVendorSQL
 from .store import for_connection
-from .store.postgresql.schema import lacks_functions
 from .store.rows import Fact
 from .store.rules import SCHEMA
 
@@ -45,6 +40,8 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
 def _create_functions_early(connection: BaseDatabaseWrapper) -> None:
     """Let a migration of the project use the queue, although it runs before the queue's own."""
     if connection.vendor == "postgresql" and needs_migration(connection):
+        from .migrations import _0003_postgresql, _0005_postgresql  # noqa: PLC0415
+
         with connection.cursor() as cursor:
             for function in (*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS):
                 cursor.execute(function)
@@ -52,8 +49,12 @@ def _create_functions_early(connection: BaseDatabaseWrapper) -> None:
 
 def needs_migration(connection: BaseDatabaseWrapper) -> bool:
     """Return whether this code can use the tables only after `migrate` has upgraded them."""
+    from .migrations._0002_format_1 import is_format_1  # noqa: PLC0415
+
     if connection.vendor != "postgresql":
         return is_format_1(connection)
+    from .store.postgresql.schema import lacks_functions  # noqa: PLC0415
+
     connection.ensure_connection()
     with connection.wrap_database_errors:
         return lacks_functions(connection)
@@ -71,6 +72,8 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     Additions of a newer release are ignored. A database without these tables has no differences,
     because `migrate` has not run yet. One without recorded migrations is compared with all.
     """
+    from django.db.migrations.recorder import MigrationRecorder  # noqa: PLC0415
+
     connection.ensure_connection()
     store = for_connection(connection)
     with connection.wrap_database_errors:
@@ -102,6 +105,8 @@ def _migration_names() -> Iterator[str]:
 @cache
 def _statements(vendor: str, names: tuple[str, ...]) -> tuple[str, ...]:
     """Return the statements with which these migrations create the schema."""
+    from .migrations._vendor_sql import RunVendorSQL  # noqa: PLC0415
+
     loaded = (import_module(f"{migrations.__name__}.{name}").Migration for name in names)
     return tuple(
         statement

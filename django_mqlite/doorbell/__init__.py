@@ -8,6 +8,8 @@ process has announced that it waits for results.
 """
 
 from collections.abc import Callable
+from functools import cache
+from importlib import import_module
 from pathlib import Path
 from types import MethodType
 from typing import Any, Protocol
@@ -15,8 +17,9 @@ from typing import Any, Protocol
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..store import store_class
 from ..transactions.django_internals import newest_commit_hooks
-from . import postgresql, sqlite
+from . import sqlite
 from .sqlite import sidecar
 
 __all__ = [
@@ -31,7 +34,12 @@ __all__ = [
     "sidecar",
 ]
 
-_BY_VENDOR: dict[str, Any] = {"sqlite": sqlite, "postgresql": postgresql}
+
+@cache
+def _module(vendor: str) -> Any:
+    """Import and return the module of the vendor."""
+    store_class(vendor)  # threads that import a package and its modules at once can deadlock
+    return import_module(f"{__name__}.{vendor}")
 
 
 class Doorbell(Protocol):
@@ -60,7 +68,7 @@ def ring_after_commit(
     The messages of a transaction share one ring. Django does not notice the commit of a caller that
     has turned autocommit off, so workers find its messages when they poll.
     """
-    ring = ring or _BY_VENDOR[connection.vendor].ring
+    ring = ring or _module(connection.vendor).ring
     if connection.in_atomic_block:
         hook = MethodType(ring, connection)  # unlike a partial, it is equal to an earlier one
         if hook not in newest_commit_hooks(connection, RECENT_HOOKS):
@@ -71,7 +79,7 @@ def ring_after_commit(
 
 def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
     """Wake the processes that wait for results, if there may be any."""
-    vendor = _BY_VENDOR[connection.vendor]
+    vendor = _module(connection.vendor)
     if vendor.is_awaited(connection):
         ring_after_commit(connection, vendor.ring_results)
 
@@ -79,13 +87,13 @@ def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
 def announce_waiting(using: str) -> None:
     """Ask the workers to ring when a task ends. Repeat it every few seconds while waiting."""
     if (connection := connections[using]).vendor == "postgresql":  # SQLite's file announces itself
-        postgresql.announce_waiting(connection)  # type: ignore[arg-type]
+        _module("postgresql").announce_waiting(connection)
 
 
 def open_results_doorbell(using: str) -> Doorbell | None:
     """Return a doorbell as open_doorbell() does, which also rings when a task ends."""
     connection = connections[using]
-    vendor = _BY_VENDOR[connection.vendor]
+    vendor = _module(connection.vendor)
     doorbell: Doorbell | None = vendor.open_doorbell(connection, results=True)
     return doorbell
 
@@ -93,13 +101,13 @@ def open_results_doorbell(using: str) -> Doorbell | None:
 def open_doorbell(using: str) -> Doorbell | None:
     """Return the doorbell of the database, or None if it has none, or none that can be opened."""
     connection = connections[using]
-    doorbell: Doorbell | None = _BY_VENDOR[connection.vendor].open_doorbell(connection)
+    doorbell: Doorbell | None = _module(connection.vendor).open_doorbell(connection)
     return doorbell
 
 
 def poll_interval(using: str, doorbell: Doorbell | None) -> float:
     """Return the seconds between two queries for commits that did not ring the doorbell."""
-    vendor = _BY_VENDOR[connections[using].vendor]
+    vendor = _module(connections[using].vendor)
     seconds: float = vendor.FAST_POLL if doorbell is None else vendor.SLOW_POLL
     return seconds
 

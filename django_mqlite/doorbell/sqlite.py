@@ -5,7 +5,7 @@ doorbell exists only if a process that waits has created it.
 """
 
 import contextlib
-import ctypes
+import math
 import os
 import select
 import sys
@@ -85,10 +85,20 @@ def ring_results(connection: BaseDatabaseWrapper) -> None:
 IN_ATTRIB = 0x4
 
 
-class Inotify:
+class FileWatch:
+    """The base of the watches. Touching a file is cheap, so every enqueue rings."""
+
+    def expect(self, *, messages: bool) -> float:
+        """Return that the caller may wait for any time."""
+        return math.inf
+
+
+class Inotify(FileWatch):
     """A file watch that becomes readable when the times of one of the files change."""
 
     def __init__(self, *paths: Path) -> None:
+        import ctypes  # noqa: PLC0415 - only processes that wait need it
+
         libc = ctypes.CDLL(None, use_errno=True)
         self._descriptor = int(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
         if self._descriptor < 0:
@@ -114,7 +124,7 @@ class Inotify:
 
 if sys.platform != "win32" and sys.platform != "linux":
 
-    class Kqueue:
+    class Kqueue(FileWatch):
         """A file watch that becomes readable when the times of one of the files change."""
 
         def __init__(self, *paths: Path) -> None:

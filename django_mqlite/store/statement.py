@@ -2,8 +2,9 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol, TypeVar
+
+from ..utils.lazy_dataclass import dataclass
 
 R = TypeVar("R")
 

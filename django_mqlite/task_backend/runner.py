@@ -3,7 +3,7 @@
 import logging
 import sys
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from inspect import iscoroutinefunction
 from threading import Thread
@@ -25,6 +25,7 @@ from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import call_guarded
+from ..utils.lazy_dataclass import dataclass
 from .codec import check_shape
 from .compat import (
     AnyTask,

@@ -14,7 +14,7 @@ from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..schema import check_schema
-from ..store import VENDORS
+from ..store import VENDORS, store_class
 from ..utils.foreign_code import run_guarded
 from .conflicts import TransactionConflict
 from .django_internals import is_only_in_test_case
@@ -51,6 +51,7 @@ Transaction = AbstractContextManager[tuple[BaseDatabaseWrapper, int]]
 @cache
 def _module(vendor: str) -> Any:
     """Return the module of the vendor, which check_schema() has found to be supported."""
+    store_class(vendor)  # threads that import a package and its modules at once can deadlock
     return import_module(f"{__name__}.{vendor}")
 
 

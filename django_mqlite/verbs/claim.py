@@ -187,7 +187,7 @@ def _demand(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> Demand:
     return Demand(lanes, limit, shares, secrets.token_hex(16), claim.worker, claim.at_least_ms)
 
 
-def _claim_in_order(  # noqa: PLR0913 - the arguments of settle_and_claim()
+def _claim_in_order(
     connection: BaseDatabaseWrapper,
     queues: Sequence[str],
     claim: Claim,

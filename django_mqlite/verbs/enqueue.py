@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from secrets import token_hex
-from typing import Any, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -19,10 +19,12 @@ from ..types import NewMessage, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text, suggestion
 from .match_counts import count_publishes
-from .routing import Publication, routes_of
 from .support.base import MessageT, Verbs, duplicate_of, from_rows, from_stored
 from .support.decorator import async_twin, verb
 from .sweeps import end_expired
+
+if TYPE_CHECKING:
+    from .routing import Publication
 
 T = TypeVar("T")
 
@@ -227,6 +229,8 @@ class EnqueueVerbs(Verbs[MessageT]):
         own `id`. Returns [] if no filter matches. A filter that fails is logged and does not match.
         Raises TopicNotFound, ValueError if a filter takes too long, and the errors of enqueue().
         """
+        from .routing import Publication  # noqa: PLC0415
+
         topic = checked_text(topic, "topic")
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
@@ -248,6 +252,8 @@ class EnqueueVerbs(Verbs[MessageT]):
         equal data. A copy whose key was used with different data is not stored: the result contains
         a DuplicateConflict in its place. Raises the errors of publish().
         """
+        from .routing import Publication  # noqa: PLC0415
+
         topic = checked_text(topic, "topic")
         messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
@@ -270,7 +276,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         self,
         topic: str,
         messages: Sequence[NewMessage],
-        publication: Publication,
+        publication: "Publication",
         store_copy: Callable[[Any, NewMessage, int], T],
     ) -> list[list[tuple[NewMessage, T]]]:
         """Store the copies of each message in one transaction; return them with their results.
@@ -342,6 +348,8 @@ def _new_message(
 
 
 def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
+    from .routing import routes_of  # noqa: PLC0415
+
     routes = routes_of(connection, topic)
     if not routes:
         raise TopicNotFound(topic, for_connection(connection).topics.topic_names())

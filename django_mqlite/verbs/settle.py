@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from random import random
@@ -25,6 +24,7 @@ from ..transactions import (
 )
 from ..types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails, describe_error, details_json, is_error
+from ..utils.lazy_dataclass import dataclass
 from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
 from .progress import keep_newest_progress

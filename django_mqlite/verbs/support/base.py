@@ -14,7 +14,7 @@ from django.db.models.signals import post_init, pre_init
 from ...exceptions import QueueNotFound
 from ...message import decode_json, decode_own_json
 from ...schema import check_schema
-from ...store import Store, for_connection
+from ...store import for_connection
 from ...store.rows import MessageRow, Stored
 from ...timing import Duration, milliseconds, moment
 from ...types import TEXT_OPTIONS, NewMessage
@@ -23,6 +23,7 @@ from .orm_guards import GuardedQuerySet
 
 if TYPE_CHECKING:
     from ...models import DeadLetter, Message, Queue, Subscription
+    from ...store.common import Store
 
 
 @overload
@@ -219,7 +220,7 @@ class Verbs(models.Manager[M]):
         return connection
 
     @property
-    def _store(self) -> Store:
+    def _store(self) -> "Store":
         return for_connection(self.connection)
 
 
