@@ -247,6 +247,232 @@ EXCEPTION WHEN lock_not_available THEN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_claimable(lanes jsonb, now bigint)
+ RETURNS TABLE(claimable text, is_limited boolean)
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+DECLARE
+    lane JSONB;
+BEGIN
+    FOR place IN 0 .. jsonb_array_length(lanes) - 1 LOOP
+        lane := lanes -> place;
+        RETURN QUERY
+        SELECT name, max_in_flight > 0 OR rate_count > 0 FROM mqlite_queues
+         WHERE name = lane ->> 0 AND NOT paused AND (SELECT id FROM mqlite_messages
+             WHERE queue = lane ->> 0 AND state = 'active' AND NOT blocked
+               AND priority <= (lane -> 1)::bigint AND priority >= (lane -> 2)::bigint
+               AND id >= (lane -> 3)::bigint
+               AND (expires_at = 0 OR expires_at > now)
+             ORDER BY priority DESC, id LIMIT 1) IS NOT NULL;
+    END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_complete(ids bigint[], leases jsonb)
+ RETURNS boolean
+ LANGUAGE plpgsql
+AS $function$
+DECLARE
+    held BIGINT[];
+    tokens TEXT[];
+    queues TEXT[];
+    retains BIGINT[];
+    deleted BIGINT[];
+    now BIGINT;
+BEGIN
+    SELECT array_agg(id), array_agg(lock_token), array_agg(queue), array_agg(retain),
+           array_agg(id) FILTER (WHERE retain = 0)
+      INTO held, tokens, queues, retains, deleted
+      FROM (SELECT id, lock_token, queue,
+                   coalesce((leases -> id::text ->> 1)::bigint,
+                            (SELECT retain_completed_ms FROM mqlite_queues WHERE name = queue))
+                       AS retain
+              FROM mqlite_messages
+             WHERE id = ANY (ids) AND lock_token = leases -> id::text ->> 0
+               AND locked_until > mqlite_now()
+               AND (line IS NULL OR mqlite_try_lock(1836149761, queue, line))
+               FOR UPDATE SKIP LOCKED) AS live;
+    IF cardinality(held) IS DISTINCT FROM cardinality(ids) THEN
+        RETURN false;
+    END IF;
+
+    now := mqlite_now();
+    IF deleted IS NOT NULL THEN
+        DELETE FROM mqlite_messages WHERE id = ANY (deleted);
+    END IF;
+    IF deleted IS DISTINCT FROM held THEN
+        UPDATE mqlite_messages
+           SET state = 'completed', finished_at = now,
+               kept_until = now + retains[array_position(held, id)],
+               result = (leases -> id::text ->> 2)::json, lock_token = NULL, locked_until = 0
+         WHERE id = ANY (held);
+    END IF;
+    INSERT INTO mqlite_settlement_receipts (message, lock_token, queue, verb, arguments, expires_at)
+    SELECT unnest(held), unnest(tokens), unnest(queues), 'complete', '', now + 1800000;
+    RETURN true;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_complete_and_claim(ids bigint[], leases jsonb, names text[], lanes jsonb, rooms integer[], total integer, secret text, worker text, at_least bigint, clock text, lock_wait text)
+ RETURNS SETOF mqlite_messages
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+DECLARE
+    active REGCLASS := to_regclass('mqlite_messages_active');
+    read BIGINT := -pg_stat_get_xact_tuples_returned(active);
+    durations JSONB;
+    unlimited TEXT[];
+    lane JSONB;
+    share INTEGER;
+    room INTEGER;
+    taken BIGINT[];
+    emptied INTEGER[] := '{}';
+    now BIGINT;
+    newest BIGINT;
+    report mqlite_messages;
+BEGIN
+    IF clock IS NOT NULL THEN
+        clock := set_config('mqlite.now', clock, true);
+    END IF;
+    IF lock_wait IS NOT NULL THEN
+        lock_wait := set_config('lock_timeout', lock_wait, true);
+    END IF;
+    SELECT array_agg(name), jsonb_object_agg(name, lock_duration_ms) FILTER (WHERE NOT paused)
+      INTO unlimited, durations
+      FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0;
+    IF current_setting('transaction_isolation') <> 'read committed'
+       OR cardinality(names) > coalesce(cardinality(unlimited), 0)
+       OR (ids <> '{}' AND NOT mqlite_complete(ids, leases)) THEN
+        report.errors := jsonb_build_object('unlimited', coalesce(unlimited, '{}'));
+        RETURN NEXT report;
+        RETURN;
+    END IF;
+
+    now := mqlite_now();
+    FOR place IN 0 .. jsonb_array_length(lanes) - 1 LOOP
+        lane := lanes -> place;
+        share := lane -> 4;
+        room := least(total, rooms[share]);
+        CONTINUE WHEN room = 0;
+        taken := '{}';
+        IF durations ? (lane ->> 0) THEN
+            taken := ARRAY(SELECT id FROM mqlite_messages
+             WHERE queue = lane ->> 0 AND state = 'active' AND NOT blocked
+               AND priority <= (lane -> 1)::bigint AND priority >= (lane -> 2)::bigint
+               AND id >= (lane -> 3)::bigint
+               AND (expires_at = 0 OR expires_at > now)
+             ORDER BY priority DESC, id LIMIT room FOR NO KEY UPDATE SKIP LOCKED);
+        END IF;
+        IF cardinality(taken) < room THEN
+            emptied := emptied || place;
+        END IF;
+        CONTINUE WHEN taken = '{}';
+        total := total - cardinality(taken);
+        rooms[share] := rooms[share] - cardinality(taken);
+        now := mqlite_now();
+        RETURN QUERY
+        UPDATE mqlite_messages AS m
+           SET state = 'locked', locked_at = now,
+               locked_until = now + greatest((durations -> queue)::bigint, at_least),
+               lock_token = secret || lpad(to_hex(id), 16, '0'), locked_by = worker,
+               delivery_count = least(delivery_count, 9223372036854775806) + 1
+         WHERE id = ANY (taken)
+        RETURNING m.*;
+    END LOOP;
+
+    read := coalesce(read + pg_stat_get_xact_tuples_returned(active), 0);
+    IF read > 1000 AND has_sequence_privilege('mqlite_messages_id_seq', 'SELECT, USAGE') THEN
+        newest := pg_sequence_last_value('mqlite_messages_id_seq');
+    END IF;
+    report.errors := jsonb_build_object(
+        'now', now, 'read', read, 'emptied', emptied, 'newest', newest);
+    RETURN NEXT report;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_enqueue(queue text, body bytea, content_type text, delay_ms bigint, visible_at bigint, ttl_ms bigint, priority bigint, max_delivery_count bigint, message_id text, correlation_id text, reply_to text, group_id text, subject text, properties text, unique_key text, now bigint, deduplicated boolean)
+ RETURNS text
+ LANGUAGE plpgsql
+AS $function$
+#variable_conflict use_variable
+DECLARE
+    ordering TEXT;
+    dedup_window BIGINT;
+    default_ttl BIGINT;
+    line TEXT;
+    state TEXT;
+    expires_at BIGINT;
+    id BIGINT;
+BEGIN
+    IF unique_key IS NOT NULL THEN
+        PERFORM mqlite_lock(1836149762, queue, unique_key);
+    END IF;
+    SELECT q.ordering_mode, q.dedup_window_ms, q.default_ttl_ms
+      INTO ordering, dedup_window, default_ttl
+      FROM mqlite_queues AS q
+     WHERE q.name = queue
+       AND pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(queue, '')) IS NOT NULL
+       FOR KEY SHARE;
+    IF NOT FOUND OR (dedup_window > 0 AND NOT deduplicated)
+       OR (ordering = 'group_fifo' AND group_id IS NULL)
+       OR (ordering = 'strict_fifo' AND priority <> 0)
+       OR (unique_key IS NOT NULL AND mqlite_has_key(queue, unique_key)) THEN
+        RETURN NULL;
+    END IF;
+
+    now := coalesce(nullif(now, 0), floor(extract(epoch FROM clock_timestamp()) * 1000));
+    visible_at := coalesce(visible_at, now + delay_ms);
+    state := CASE WHEN visible_at > now THEN 'scheduled' ELSE 'active' END;
+    expires_at := coalesce(visible_at + least(nullif(ttl_ms, 0), nullif(default_ttl, 0)), 0);
+    line := CASE ordering WHEN 'strict_fifo' THEN '' ELSE group_id END;
+    IF line IS NOT NULL THEN
+        PERFORM mqlite_lock(1836149761, queue, line);
+    END IF;
+    INSERT INTO mqlite_messages AS m (
+        queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
+        max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
+        content_type, properties, body)
+    VALUES (
+        queue, state, priority, line, line IS NOT NULL, visible_at, now, expires_at,
+        max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
+        content_type, properties::json, body)
+    RETURNING m.id INTO id;
+
+    RETURN json_build_array(
+        id, state, line, now, expires_at,
+        NOT mqlite_is_free(1836149765)
+        OR EXISTS (SELECT FROM mqlite_meta
+                    WHERE key > 'worker:' AND key < 'worker;'
+                      AND value NOT LIKE '%"mutes": true%'));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_has_key(name text, key text)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM mqlite_messages AS m
+                    WHERE m.queue = name AND m.unique_key = key
+                      AND m.state IN ('active', 'locked', 'deferred', 'scheduled'));
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_is_free(key bigint)
  RETURNS boolean
  LANGUAGE sql
