@@ -19,8 +19,7 @@ from .verbs.enqueue import EnqueueVerbs
 from .verbs.find import FindVerbs
 from .verbs.keys import KeyT, KeyVerbs
 from .verbs.queues import QueueVerbs
-from .verbs.schedule_statuses import SCHEDULE_ROWS
-from .verbs.schedules import ScheduleVerbs
+from .verbs.schedules import SCHEDULE_ROWS, ScheduleVerbs
 from .verbs.support.base import M, MessageT
 from .verbs.topics import TopicVerbs
 

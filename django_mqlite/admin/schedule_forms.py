@@ -22,7 +22,7 @@ from ..models import Message, Schedule
 from ..schedules import CATCH_UP, OVERLAP
 from ..transactions import write_transaction
 from ..types import ScheduleStatus
-from ..verbs.schedule_statuses import RUNTIME_KEY
+from ..verbs.schedules import RUNTIME_KEY
 from .message_content import ContentView, has_masks
 from .message_forms import REFUSALS, StrictDecoder
 from .model_admin import BaseAdmin, log, nothing_changed

@@ -20,13 +20,7 @@ from ..handlers.periodic import all_schedules
 from ..models import Schedule
 from ..transactions import write_transaction
 from ..types import Explanation, ScheduleStatus
-from ..verbs.schedule_statuses import (
-    RUNTIME_KEY,
-    SCHEDULE_ROWS,
-    record_key,
-    schedule_names,
-    statuses_of,
-)
+from ..verbs.schedules import RUNTIME_KEY, SCHEDULE_ROWS, record_key
 from .formatting import printable
 from .message_content import has_masks
 from .message_forms import REFUSALS
@@ -77,6 +71,8 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         return self.url("changelist") + (f"?{query}" if query else "")
 
     def _schedules(self, request: HttpRequest) -> dict[str, Any]:
+        from ..verbs.schedule_statuses import statuses_of  # noqa: PLC0415
+
         try:
             names = self._names(request)
             page = names[: self.list_per_page]
@@ -96,6 +92,8 @@ class ScheduleAdmin(ScheduleFormsAdmin):
 
     def _names(self, request: HttpRequest) -> list[str]:
         """Return the visible names of the page, and the first one of the next page."""
+        from ..verbs.schedule_statuses import schedule_names  # noqa: PLC0415
+
         search, after = request.GET.get("q", "").strip(), request.GET.get("after", "")
         rows = self.get_queryset(request).using(Schedule.objects.connection.alias)
         try:

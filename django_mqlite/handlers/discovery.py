@@ -41,7 +41,7 @@ class ModuleNames:
         return (*self.handlers, *self.tasks, *self.urls)
 
 
-@dataclass(kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class BrokenModule:
     """A module that raised an error when it was imported. It is not tried again."""
 

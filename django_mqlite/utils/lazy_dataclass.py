@@ -47,7 +47,8 @@ class _Placeholder:
 
 def _with_placeholders(cls: type, **options: bool) -> type:
     """Return a copy of the class with slots, and with placeholders for what is generated."""
-    if cls.__bases__ != (object,) or not options.get("slots"):
+    parents = cls.__mro__[1:-1]
+    if not options.get("slots") or not all("__slots__" in vars(parent) for parent in parents):
         return dataclasses.dataclass(**options)(cls)
     annotations = inspect.get_annotations(cls)
     origins: dict[str, object] = {name: get_origin(annotations[name]) for name in annotations}
@@ -56,11 +57,13 @@ def _with_placeholders(cls: type, **options: bool) -> type:
     body["__qualname__"] = cls.__qualname__
 
     def generate() -> type:
-        return dataclasses.dataclass(**options)(type(cls.__name__, (), body))
+        return dataclasses.dataclass(**options)(type(cls.__name__, cls.__bases__, body))
 
     kept = {name: value for name, value in body.items() if name not in fields}
     placeholders = {name: _Placeholder(generate) for name in GENERATED if body.get(name) is None}
-    return type(cls.__name__, (), {**kept, **placeholders, "__slots__": fields})
+    inherited = {name for parent in parents for name in vars(parent)["__slots__"]}
+    slots = tuple(name for name in fields if name not in inherited)
+    return type(cls.__name__, cls.__bases__, {**kept, **placeholders, "__slots__": slots})
 
 
 if TYPE_CHECKING:

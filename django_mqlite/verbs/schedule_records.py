@@ -7,7 +7,7 @@ record therefore has a copy that outlives it, with the pause and the position.
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, fields, replace
+from dataclasses import asdict, replace
 from typing import Any
 
 from django.db import OperationalError, connections
@@ -198,7 +198,7 @@ def store_record(
         raise AnotherProcessWasFaster(f"The record of schedule {name!r} has changed.")
 
 
-_FIELDS = {field.name: field.type for field in fields(ScheduleRecord)}
+_FIELDS = ScheduleRecord.__annotations__
 
 
 def parse_record(text: str | None) -> ScheduleRecord | None:

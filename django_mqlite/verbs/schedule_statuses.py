@@ -9,7 +9,7 @@ from typing import Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import Q, QuerySet
+from django.db.models import QuerySet
 
 from .. import timing
 from ..handlers.periodic import all_schedules
@@ -19,22 +19,14 @@ from ..store.rules import RUNTIME_PREFIX
 from ..timing import moment
 from ..types import ScheduleRecord, ScheduleStatus, WorkerRecord
 from ..utils.validation import checked_text
+from .explain import explain
+from .explain_schedule import ScheduleContext, explain_schedule, explain_unreadable
 from .runtime_schedules import DAMAGED, read_entry
 from .schedule_records import StoredSchedules, stored_schedules
 from .schedule_ticks import error_text, unfinished_state
+from .workers import registered_workers
 
 NAMES_PER_QUERY = 500
-
-RUNTIME_KEY = RUNTIME_PREFIX
-"""The beginning of the primary key of a schedule created at run time, for the admin."""
-
-SCHEDULE_ROWS = Q(key__startswith="schedule:") | Q(key__startswith=RUNTIME_PREFIX)
-"""The rows of mqlite_meta that are schedules."""
-
-
-def record_key(name: str) -> str:
-    """Return the primary key of a schedule's row in the model Schedule."""
-    return f"schedule:{name}" if name in all_schedules() else RUNTIME_PREFIX + name
 
 
 def schedule_names(rows: QuerySet[Any], *, search: str = "", after: str = "") -> Iterator[str]:
@@ -61,8 +53,6 @@ def _created_names(rows: QuerySet[Any], after: str) -> Iterator[str]:
 
 def statuses_of(connection: BaseDatabaseWrapper, names: Sequence[str]) -> list[ScheduleStatus]:
     """Return the statuses of those schedules that exist."""
-    from .workers import registered_workers  # noqa: PLC0415
-
     declared = all_schedules()
     stored = stored_schedules(connection.alias) if declared.keys() & set(names) else None
     workers = tuple(registered_workers(connection.alias)) if names else ()
@@ -97,8 +87,6 @@ def _created_status(
 
 
 def _unreadable(name: str, options: Mapping[str, Any], error: str) -> ScheduleStatus:
-    from .explain_schedule import explain_unreadable  # noqa: PLC0415
-
     return ScheduleStatus(
         name=name,
         definition="",
@@ -119,9 +107,6 @@ def _status(
     record: ScheduleRecord | None,
     workers: tuple[WorkerRecord, ...],
 ) -> ScheduleStatus:
-    from .explain import explain  # noqa: PLC0415
-    from .explain_schedule import ScheduleContext, explain_schedule  # noqa: PLC0415
-
     context = ScheduleContext(
         now=timing.now_ms(),
         workers=workers,

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models import Q
 
 from ..doorbell import ring_after_commit
 from ..exceptions import ScheduleExists, ScheduleNotFound
@@ -15,6 +16,7 @@ from ..handlers import get_known_tasks
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..store import for_connection
+from ..store.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
 from ..types import ScheduleRecord, ScheduleStatus
 from ..utils.validation import checked_integer, checked_name, checked_text
@@ -28,7 +30,6 @@ from .runtime_schedules import (
     store_entry,
 )
 from .schedule_records import read_record, store_record, stored_schedules
-from .schedule_statuses import schedule_names, statuses_of
 from .schedule_ticks import enqueue_now
 from .support.base import M, Verbs, require_queue
 from .support.decorator import async_twin, verb
@@ -40,6 +41,17 @@ Save = Callable[[ScheduleRecord], None]
 
 MAX_SUGGESTED = 100
 """The most stored names that are compared with a misspelled one."""
+
+RUNTIME_KEY = RUNTIME_PREFIX
+"""The beginning of the primary key of a schedule created at run time, for the admin."""
+
+SCHEDULE_ROWS = Q(key__startswith="schedule:") | Q(key__startswith=RUNTIME_PREFIX)
+"""The rows of mqlite_meta that are schedules."""
+
+
+def record_key(name: str) -> str:
+    """Return the primary key of a schedule's row in the model Schedule."""
+    return f"schedule:{name}" if name in all_schedules() else RUNTIME_PREFIX + name
 
 
 def stored_definitions(using: str) -> dict[str, str]:
@@ -68,6 +80,8 @@ class ScheduleVerbs(Verbs[M]):
         Raises ScheduleExists, QueueNotFound, and a TypeError or ValueError that names the invalid
         option or the argument that the task does not accept.
         """
+        from .schedule_statuses import statuses_of  # noqa: PLC0415
+
         name = checked_name(name, "schedule")
         if name in all_schedules():
             raise ScheduleExists(name, is_declared=True)
@@ -80,7 +94,7 @@ class ScheduleVerbs(Verbs[M]):
             entry = Entry(name=name, options=stored, record=record)
             store_entry(connection, entry, due=schedule.ticks.after(now), now=now)
             ring_after_commit(connection)
-            return self.status(name)
+            return statuses_of(connection, [name])[0]
 
     acreate_schedule = async_twin(create_schedule)
 
@@ -95,6 +109,8 @@ class ScheduleVerbs(Verbs[M]):
         Raises ScheduleNotFound, ValueError for a declared schedule, and the errors of
         create_schedule().
         """
+        from .schedule_statuses import statuses_of  # noqa: PLC0415
+
         name = checked_text(name, "name")
         _refuse_declared(name, "change")
         with write_transaction(self.database) as (connection, now):
@@ -105,7 +121,7 @@ class ScheduleVerbs(Verbs[M]):
             if record.definition != entry.record.definition:
                 record = replace(record, position=max(record.position, now))
             _save(connection, replace(entry, options=stored), schedule, record, now=now)
-            return self.status(name)
+            return statuses_of(connection, [name])[0]
 
     achange_schedule = async_twin(change_schedule)
 
@@ -141,6 +157,8 @@ class ScheduleVerbs(Verbs[M]):
 
         Raises HandlersNotImported, and ImproperlyConfigured for an invalid declared schedule.
         """
+        from .schedule_statuses import schedule_names, statuses_of  # noqa: PLC0415
+
         limit = None if limit is None else checked_integer(limit, "limit")
         names = schedule_names(self.using(self.connection.alias), search=search, after=after)
         return statuses_of(self.connection, list(islice(names, limit)))
@@ -150,6 +168,8 @@ class ScheduleVerbs(Verbs[M]):
     @verb
     def status(self, name: str) -> ScheduleStatus:
         """Return a schedule's status. Raises ScheduleNotFound, which suggests a similar name."""
+        from .schedule_statuses import statuses_of  # noqa: PLC0415
+
         name = checked_text(name, "name")
         for status in statuses_of(self.connection, [name]):
             return status
@@ -226,6 +246,8 @@ class ScheduleVerbs(Verbs[M]):
         return entry
 
     def _not_found(self, name: str) -> ScheduleNotFound:
+        from .schedule_statuses import schedule_names  # noqa: PLC0415
+
         neighbors = schedule_names(self.using(self.database), after=name[: len(name) // 2])
         return ScheduleNotFound(name, {*all_schedules(), *islice(neighbors, MAX_SUGGESTED)})
 

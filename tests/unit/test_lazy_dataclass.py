@@ -95,6 +95,19 @@ def test_first_use_has_the_outcome_of_a_standard_dataclass(use, options):
     assert outcome(use, lazy_dataclass.dataclass, options) == expected
 
 
+@pytest.mark.parametrize("has_slots", [True, False])
+def test_subclass_adds_and_overrides_fields(has_slots):
+    def facts(decorator):
+        @decorator(slots=True)
+        class Child(define(decorator, {"slots": has_slots})):
+            y: int = 5
+            z: int = 3
+
+        return Child.__slots__, repr(Child(1)), Child(1) == Child(1), Child.__match_args__
+
+    assert facts(lazy_dataclass.dataclass) == facts(dataclasses.dataclass)
+
+
 def test_methods_are_generated_once_at_first_use(monkeypatch):
     calls = []
     standard = dataclasses.dataclass

@@ -1,7 +1,6 @@
 """Guards for the parts of the ORM that would bypass the verbs. Each error names the verb to use."""
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import fields
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
@@ -70,7 +69,7 @@ COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
     },
     "MetaEntry": dict.fromkeys(("key", "value"), "change_schedule(), pause() or resume()"),
     "Queue": {
-        **{field.name: "Queue.objects.configure()" for field in fields(QueueConfig)},
+        **dict.fromkeys(QueueConfig.__annotations__, "Queue.objects.configure()"),
         **dict.fromkeys(("rate_tokens", "rate_updated_at"), CLAIM),
         "name": "Queue.objects.create_queue()",
         "kind": "Queue.objects.create_queue() or Subscription.objects.subscribe()",
