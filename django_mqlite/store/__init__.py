@@ -5,12 +5,12 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
 from ..exceptions import UnsupportedDatabase
-from .common import Store
 
 if TYPE_CHECKING:
+    from .common import Store
     from .statement import Connection
 
-__all__ = ["VENDORS", "Store", "for_connection", "store_class"]
+__all__ = ["VENDORS", "for_connection", "store_class"]
 
 VENDORS = {"sqlite": "sqlite:SQLiteStore", "postgresql": "postgresql:PostgreSQLStore"}
 

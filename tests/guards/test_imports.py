@@ -1,5 +1,9 @@
-"""A web process imports only what it needs: no worker, no command, and no library for them."""
+"""A web process imports only what it needs: no worker, no command, and no library for them.
 
+At its start, it also imports no store, no check, no page of the admin, and no rarely used verb.
+"""
+
+import json
 import os
 import subprocess
 import sys
@@ -28,17 +32,65 @@ FOR_WORKERS_AND_COMMANDS = (
     "uvicorn", "prometheus_client", "rich",
 )  # fmt: skip
 
+START = """
+import dataclasses, json, sys
+from django.core.wsgi import get_wsgi_application
+from django.urls import reverse
 
-def test_forbidden_modules_exist():
-    """A misspelled or renamed module is never imported, so the next test would miss it."""
-    assert [name for name in FOR_WORKERS_AND_COMMANDS if find_spec(name) is None] == []
+generated, dataclass = [], dataclasses.dataclass
+def recording(cls=None, **options):
+    if cls is None:
+        return lambda cls: recording(cls, **options)
+    generated.append(f"{cls.__module__}.{cls.__name__}")
+    return dataclass(cls, **options)
+dataclasses.dataclass = recording
+
+get_wsgi_application()
+reverse("admin:django_mqlite_queue_changelist")
+print(json.dumps({"modules": sorted(sys.modules), "dataclasses": generated}))
+"""
+AT_FIRST_USE = (
+    "admin.bulk_actions", "admin.charts", "admin.overview", "admin.task_figures", "admin.task_form",
+    "admin.task_runs", "checks.declarations", "checks.drift", "checks.middleware",
+    "checks.postgresql", "checks.settings", "checks.sqlite", "doorbell.postgresql",
+    "schedules.cron_spellings", "store.common", "store.move", "store.postgresql", "store.sqlite",
+    "verbs.explain", "verbs.health", "verbs.retention", "verbs.schedule_statuses",
+    "verbs.task_counts", "verbs.topic_filters", "verbs.workers",
+)  # fmt: skip
+MAX_MODULES = 145
+"""Each module of the package adds about 0.3 ms to the start of every process."""
+MAX_DATACLASSES = 12
+"""Each adds about 0.6 ms, unless it comes from utils.lazy_dataclass and is not used at import."""
+
+FIRST_USES_IN_THREADS = """
+import sys, threading
+from concurrent.futures import ThreadPoolExecutor
+import django
+django.setup()
+from django.db import connection
+from django_mqlite import doorbell, enqueue, transactions
+from django_mqlite.models import Message, Queue, Schedule, Subscription
+
+def is_in_transaction():
+    connection.ensure_connection()
+    transactions.is_in_transaction(connection)
+
+uses = [
+    lambda: enqueue("jobs", 1), lambda: Message.objects.explain(1), Queue.objects.overview,
+    Schedule.objects.statuses, lambda: Subscription.objects.subscribe("news", "readers"),
+    lambda: doorbell.poll_interval("default", None), is_in_transaction,
+]
+together = threading.Barrier(len(uses))
+sys.setswitchinterval(1e-5)
+with ThreadPoolExecutor(len(uses)) as pool:
+    list(pool.map(lambda use: (together.wait(), use()), uses))
+"""
 
 
-def test_web_process_imports_no_worker_and_no_library_for_it(database):
-    database.queue("jobs")
-
+def run(code, database):
+    """Run the code in a new process of the test project, and return its output."""
     process = subprocess.run(
-        [sys.executable, "-c", WEB_PROCESS],
+        [sys.executable, "-c", code],
         cwd=ROOT,
         env={**os.environ, **database.environment(), "DJANGO_SETTINGS_MODULE": "tests.settings"},
         capture_output=True,
@@ -46,7 +98,42 @@ def test_web_process_imports_no_worker_and_no_library_for_it(database):
         timeout=PATIENCE,
         check=False,
     )
+    assert process.returncode == 0, process.stderr
+    return process.stdout
 
-    imported = set(process.stdout.split())
-    assert "django_mqlite.verbs.enqueue" in imported, process.stderr
+
+def test_forbidden_modules_exist():
+    """A misspelled or renamed module is never imported, so the next tests would miss it."""
+    names = [*FOR_WORKERS_AND_COMMANDS, *(f"django_mqlite.{name}" for name in AT_FIRST_USE)]
+
+    assert [name for name in names if find_spec(name) is None] == []
+
+
+def test_web_process_imports_no_worker_and_no_library_for_it(database):
+    database.queue("jobs")
+
+    imported = set(run(WEB_PROCESS, database).split())
+
+    assert "django_mqlite.verbs.enqueue" in imported
     assert imported.intersection(FOR_WORKERS_AND_COMMANDS) == set()
+
+
+def test_start_of_a_web_process_leaves_rare_code_for_its_first_use(database):
+    start = json.loads(run(START, database))
+
+    modules, dataclasses = (of_the_package(start[key]) for key in ("modules", "dataclasses"))
+    assert {"admin.queues", "task_backend.backend", "verbs.enqueue"} <= modules
+    assert modules.intersection(AT_FIRST_USE) == set()
+    assert len(modules) <= MAX_MODULES
+    assert 0 < len(dataclasses) <= MAX_DATACLASSES
+
+
+def of_the_package(names):
+    prefix = "django_mqlite."
+    return {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
+
+
+def test_threads_may_use_the_queue_for_the_first_time_together(database):
+    database.queue("jobs")
+
+    run(FIRST_USES_IN_THREADS, database)
