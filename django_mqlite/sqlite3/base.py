@@ -1,16 +1,14 @@
 """The database wrapper: Django's, with fair write locking and defaults for concurrent writers."""
 
 import re
-from asyncio import _get_running_loop
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from itertools import chain
-from types import FunctionType
 from typing import Any
 
 from django.db.backends.sqlite3 import base
-from django.db.backends.utils import CursorWrapper
 
+from ..utils.observers import is_unobserved
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
@@ -83,19 +81,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     @property
     def is_unobserved(self) -> bool:
-        """True if Django's cursor would only pass a statement on: not log, wrap or refuse it.
-
-        Monitoring tools and test frameworks replace methods of the connection or of the cursor.
-        """
-        return (
-            self.connection is not None
-            and not (self.execute_wrappers or self.needs_rollback or self.queries_logged)
-            and "cursor" not in self.__dict__
-            and _are_original(
-                type(self).cursor, type(self).ensure_connection, CursorWrapper.execute
-            )
-            and _get_running_loop() is None
-        )
+        """True if Django's cursor would only pass a statement on."""
+        return is_unobserved(self)
 
     @property
     def direct_execute(self) -> Callable[[str, dict[str, Any]], tuple[list[Any], int]] | None:
@@ -136,15 +123,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
         level = None if autocommit else (self.transaction_mode or "")
         with self.wrap_database_errors:
             self.connection.isolation_level = level
-
-
-@lru_cache(maxsize=8, typed=True)  # typed, because a proxy of a function is equal to it
-def _are_original(*methods: Any) -> bool:
-    return all(
-        type(method) is FunctionType
-        and method.__globals__["__name__"].startswith(("django.db.", "django.utils."))
-        for method in methods
-    )
 
 
 @lru_cache(maxsize=512)

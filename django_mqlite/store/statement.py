@@ -58,8 +58,8 @@ class Statement:
     """A whole SQL statement; values are bound as `%(name)s`.
 
     Its methods own every cursor. An undrained `RETURNING` is a held write lock, so rows are fetched
-    completely before the first is returned. On the package's own engine, they bypass Django's
-    cursor while nothing observes it.
+    completely before the first is returned. They bypass Django's cursor if the connection
+    offers `direct_execute`, which it does only while nothing observes that cursor.
     """
 
     sql: str

@@ -37,6 +37,7 @@ __all__ = [
     "in_callers_transaction",
     "is_in_transaction",
     "leave_standby",
+    "lock_timeout_of",
     "one_statement",
     "service_connection",
     "short_lock_waits",
@@ -105,13 +106,15 @@ def write_lock(using: str) -> Transaction:
     return begun
 
 
-def one_statement(using: str) -> AbstractContextManager[tuple[int | None, float | None]]:
-    """Prepare for a PostgreSQL statement that is its own transaction, and applies the settings.
-
-    Yields the time of a clock that is not the system's, and the lock timeout of a service.
-    """
-    begun: AbstractContextManager[Any] = _module("postgresql").one_statement(connections[using])
+def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
+    """Prepare as write_lock() does, for a PostgreSQL statement that applies the settings itself."""
+    begun: Transaction = _module(connection.vendor).OneStatement(connection)
     return begun
+
+
+def lock_timeout_of(connection: BaseDatabaseWrapper) -> float | None:
+    """Return the seconds that a service waits for a lock; None for another connection."""
+    return getattr(connection, "service_lock_timeout", None)
 
 
 def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:

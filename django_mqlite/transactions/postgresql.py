@@ -12,16 +12,17 @@ from typing import TYPE_CHECKING, Any
 
 import psycopg
 from django.db import Error, InternalError, OperationalError, transaction
+from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
 from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from .. import timing
 from ..store.postgresql.transactions import limit_waits, read_committed, sample_time, set_time
+from ..utils.observers import is_unobserved
 from .conflicts import TransactionConflict
 
 if TYPE_CHECKING:
-    from django.db.backends.postgresql.base import DatabaseWrapper
 
     class Connection(DatabaseWrapper):
         """Django's wrapper with the attributes that its stubs lack."""
@@ -51,8 +52,7 @@ def write_transaction(connection: "Connection") -> Iterator[tuple["Connection", 
         yield connection, _now(connection, is_outermost=is_outermost)
 
 
-@contextmanager
-def write_lock(connection: "Connection") -> Iterator[tuple["Connection", int]]:
+def write_lock(connection: "Connection") -> AbstractContextManager[tuple["Connection", int]]:
     """Run one statement without a transaction or a savepoint; it reads the server's time itself.
 
     That saves three round trips. The timeouts of a service and a configured isolation level apply
@@ -60,26 +60,45 @@ def write_lock(connection: "Connection") -> Iterator[tuple["Connection", int]]:
     """
     has_level = "isolation_level" in connection.settings_dict["OPTIONS"]
     if (has_level or _is_service(connection)) and connection.get_autocommit():
-        with write_transaction(connection) as begun:
-            yield begun
-        return
-    clock = timing.clock_in_use()
-    try:
-        with _translated_errors():
-            yield connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
-    except Error:
-        if connection.in_atomic_block:
-            connection.set_rollback(True)  # as the ORM does
-        raise
+        return write_transaction(connection)
+    return OneStatement(connection)
 
 
-@contextmanager
-def one_statement(connection: "Connection") -> Iterator[tuple[int | None, float | None]]:
-    """Yield what _now() would set for a transaction: the time and the lock timeout, or None."""
-    clock = timing.clock_in_use()
-    now = None if isinstance(clock, timing.SystemClock) else clock.now_ms()
-    with _translated_errors():
-        yield now, getattr(connection, "service_lock_timeout", None)
+class OneStatement:
+    """A block without a transaction of its own, which yields the time as write_lock() does.
+
+    Its statements reuse one cursor of the driver while nothing observes Django's. Creating and
+    wrapping a cursor costs about as much as the rest of an enqueue's Python.
+    """
+
+    def __init__(self, connection: "Connection") -> None:
+        self._connection = connection
+
+    def __enter__(self) -> tuple["Connection", int]:
+        connection, clock = self._connection, timing.clock_in_use()
+        if type(connection) is DatabaseWrapper:  # a subclass may prepare each cursor
+            connection.close_if_health_check_failed()
+            if is_unobserved(connection):
+                vars(connection)["direct_execute"] = self._execute
+        return connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
+
+    def _execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
+        connection = self._connection
+        cursor = vars(connection).get("mqlite_cursor")
+        with connection.wrap_database_errors:
+            if cursor is None or cursor.connection is not connection.connection:
+                cursor = vars(connection)["mqlite_cursor"] = connection.connection.cursor()
+            cursor.execute(sql, params)
+            return cursor.fetchall(), cursor.rowcount
+
+    def __exit__(self, error_class: object, error: BaseException | None, traceback: object) -> None:
+        connection = self._connection
+        vars(connection).pop("direct_execute", None)
+        if isinstance(error, Error):
+            if connection.in_atomic_block:
+                connection.set_rollback(True)  # as the ORM does
+            with _translated_errors():
+                raise error
 
 
 @contextmanager

@@ -1,6 +1,6 @@
 """Settle deliveries: complete, abandon, reject and defer."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
@@ -24,6 +24,7 @@ from ..transactions import (
 )
 from ..types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails, describe_error, details_json, is_error
+from ..utils.foreign_code import run_guarded
 from ..utils.lazy_dataclass import dataclass
 from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
@@ -192,6 +193,7 @@ def report_completed(
     """Update the instances of completed messages, and send their signals after the commit."""
     using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
     has_listeners = bool(signals.message_completed.receivers)
+    callbacks = []
     for message in messages:
         message.state, message.finished_at = state, finished_at
         if message.newest_progress:
@@ -205,7 +207,17 @@ def report_completed(
                 worker=message.locked_by,
             )
         if message.on_completed is not None:
-            after_commit(using, message.on_completed)
+            if has_listeners:  # the signals of one message stay together
+                after_commit(using, message.on_completed)
+            else:
+                callbacks.append(message.on_completed)
+    if callbacks:
+        after_commit(using, partial(_run_all, callbacks))
+
+
+def _run_all(callbacks: Iterable[Callable[[], object]]) -> None:
+    for callback in callbacks:
+        run_guarded(callback)
 
 
 def _settle_one(

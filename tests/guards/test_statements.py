@@ -4,6 +4,7 @@ import ast
 import re
 from collections.abc import Iterable
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
@@ -78,9 +79,10 @@ def test_public_method_of_a_database_overrides_a_declared_one(vendor):
     assert [
         f"{name}.{method}"
         for name, declared in common.Store.__annotations__.items()
-        if name != "connection"
+        if name != "connection" and subjects[name] is not None
         for method in vars(type(subjects[name]))
-        if method.islower() and not method.startswith("_") and not hasattr(declared, method)
+        if method.islower() and not method.startswith("_")
+        if not hasattr((get_args(declared) or [declared])[0], method)  # a subject may be optional
     ] == []
 
 

@@ -59,7 +59,7 @@ class Exchanges(PostgreSQL, common.Exchanges):
         emptied = [demand.lanes[place] for place in report["emptied"]]
         return Exchange(claimed, report["now"], report["read"], emptied, report["newest"])
 
-    CLAIMABLE = Statement("SELECT * FROM mqlite_claimable(%(lanes)s, %(now)s)")
+    CLAIMABLE = Statement("SELECT claimable, is_limited FROM mqlite_claimable(%(lanes)s, %(now)s)")
 
     def claimable_queues(self, lanes: Sequence[Lane], *, now: int) -> dict[str, QueueLimits]:
         rows = self.CLAIMABLE.all(self.connection, lanes=json.dumps(lanes), now=now)
