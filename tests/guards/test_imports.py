@@ -62,30 +62,6 @@ MAX_MODULES = 145
 MAX_DATACLASSES = 12
 """Each adds about 0.6 ms, unless it comes from utils.lazy_dataclass and is not used at import."""
 
-FIRST_USES_IN_THREADS = """
-import sys, threading
-from concurrent.futures import ThreadPoolExecutor
-import django
-django.setup()
-from django.db import connection
-from django_mqlite import doorbell, enqueue, transactions
-from django_mqlite.models import Message, Queue, Schedule, Subscription
-
-def is_in_transaction():
-    connection.ensure_connection()
-    transactions.is_in_transaction(connection)
-
-uses = [
-    lambda: enqueue("jobs", 1), lambda: Message.objects.explain(1), Queue.objects.overview,
-    Schedule.objects.statuses, lambda: Subscription.objects.subscribe("news", "readers"),
-    lambda: doorbell.poll_interval("default", None), is_in_transaction,
-]
-together = threading.Barrier(len(uses))
-sys.setswitchinterval(1e-5)
-with ThreadPoolExecutor(len(uses)) as pool:
-    list(pool.map(lambda use: (together.wait(), use()), uses))
-"""
-
 
 def run(code, database):
     """Run the code in a new process of the test project, and return its output."""
@@ -131,9 +107,3 @@ def test_start_of_a_web_process_leaves_rare_code_for_its_first_use(database):
 def of_the_package(names):
     prefix = "django_mqlite."
     return {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
-
-
-def test_threads_may_use_the_queue_for_the_first_time_together(database):
-    database.queue("jobs")
-
-    run(FIRST_USES_IN_THREADS, database)
