@@ -5,10 +5,14 @@ At its start, it also imports no store, no check, no page of the admin, and no r
 
 import json
 import os
+import re
 import subprocess
 import sys
 from importlib.util import find_spec
 
+import pytest
+
+from django_mqlite.checks import registry
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 
@@ -62,6 +66,18 @@ MAX_MODULES = 145
 MAX_DATACLASSES = 12
 """Each adds about 0.6 ms, unless it comes from utils.lazy_dataclass and is not used at import."""
 
+VENDOR_MODULE = """
+import sys
+from django_mqlite import {package}
+
+def require_parent(event, arguments):
+    if event == "import" and arguments[0].startswith("django_mqlite.store.postgresql."):
+        assert "django_mqlite.store.postgresql" in sys.modules, arguments[0]
+
+sys.addaudithook(require_parent)
+{package}._module("postgresql")
+"""
+
 
 def run(code, database):
     """Run the code in a new process of the test project, and return its output."""
@@ -107,3 +123,19 @@ def test_start_of_a_web_process_leaves_rare_code_for_its_first_use(database):
 def of_the_package(names):
     prefix = "django_mqlite."
     return {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
+
+
+@pytest.mark.parametrize("package", ["doorbell", "transactions"])
+def test_store_is_imported_before_its_modules(database, package):
+    """Otherwise the import deadlocks with a thread that imports the store at the same time."""
+    run(VENDOR_MODULE.format(package=package), database)
+
+
+def test_every_check_is_in_the_registry():
+    defined = {
+        f"{path.stem}.{name}"
+        for path in (ROOT / "django_mqlite" / "checks").glob("*.py")
+        for name in re.findall(r"^def (check_\w+)\(.*\*\*_: Any", path.read_text(), re.MULTILINE)
+    }
+
+    assert defined == {*registry.CONFIGURATION_CHECKS, *registry.DATABASE_CHECKS}
