@@ -107,6 +107,14 @@ class Released(NamedTuple):
     subject: str | None
 
 
+class NextEvents(NamedTuple):
+    """The times of the next sweep and of the next tick; `took_ms` is the server's search time."""
+
+    sweep_at: int | None
+    tick_at: int | None
+    took_ms: int = 0
+
+
 class Redelivery(NamedTuple):
     """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""
 

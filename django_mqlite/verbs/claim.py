@@ -161,15 +161,14 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
     A statement claims at most `step` messages, and no more than may fit into `max_bytes`. The room
     of the first one is that of all: a message that is deleted takes no lease from it.
     """
-    largest = get_settings().max_body_bytes
-    if claim.limit <= min(step, claim.max_bytes // largest + 1):
+    if claim.limit <= min(step, most_per_statement(claim.max_bytes)):
         return take(limit=claim.limit)
     rows: list[MessageRow] = []
     size = 0
     room = NO_LIMIT
     in_flight_limited = False
     while min(claim.limit - len(rows), room) > 0 and size <= claim.max_bytes:
-        fitting = (claim.max_bytes - size) // largest + 1
+        fitting = most_per_statement(claim.max_bytes - size)
         limit = min(claim.limit - len(rows), step, room, fitting)
         batch = take(limit=limit)
         in_flight_limited = in_flight_limited or batch.in_flight_limited
@@ -181,9 +180,13 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
     return Claimed(rows=rows, in_flight_limited=in_flight_limited)
 
 
+def most_per_statement(max_bytes: int = MAX_BYTES) -> int:
+    """Return the number of messages of which all but the last certainly fit into `max_bytes`."""
+    return max_bytes // get_settings().max_body_bytes + 1
+
+
 def _demand(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> Demand:
-    """Return the demand of one statement, which takes no more than may fit into `max_bytes`."""
-    limit = min(claim.limit, claim.max_bytes // get_settings().max_body_bytes + 1)
+    limit = min(claim.limit, most_per_statement(claim.max_bytes))
     return Demand(lanes, limit, shares, secrets.token_hex(16), claim.worker, claim.at_least_ms)
 
 

@@ -19,6 +19,7 @@ from .support.base import get_model
 from .support.batches import Change
 from .support.decorator import verb
 from .support.references import format_ids, referenced
+from .sweep_window import SweepWindow
 
 if TYPE_CHECKING:
     from ..store.common import Store
@@ -27,10 +28,11 @@ if TYPE_CHECKING:
 logger = get_logger("django_mqlite")
 
 
-def release_expired_leases(using: str, *, limit: int) -> int:
+def release_expired_leases(using: str, *, limit: int, since: int = 0) -> int:
     """End at most `limit` expired leases; requeue or dead-letter their messages."""
     with write_transaction(using) as (connection, now):
-        released = for_connection(connection).leases.release_expired_leases(now=now, limit=limit)
+        store = for_connection(connection)
+        released = store.leases.release_expired_leases(now=now, limit=limit, since=since)
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 
@@ -88,19 +90,21 @@ def _send_released(using: str, released: Sequence[Released], *, now: int, reason
         )
 
 
-def activate_due(using: str, *, limit: int) -> int:
+def activate_due(using: str, *, limit: int, since: int = 0) -> int:
     """Make at most `limit` due scheduled messages claimable."""
     with write_transaction(using) as (connection, now):
-        count = for_connection(connection).sweeps.activate_due(now=now, limit=limit)
+        count = for_connection(connection).sweeps.activate_due(now=now, limit=limit, since=since)
         if count:
             ring_after_commit(connection)
     return count
 
 
-def expire(using: str, *, limit: int) -> int:
+def expire(using: str, *, limit: int, since: int = 0) -> int:
     """Dead-letter or delete at most `limit` messages whose TTL has expired."""
     store = for_connection(connections[using])
-    dead_letters, deletions = store.sweeps.find_ttl_expired(now=timing.now_ms(), limit=limit)
+    dead_letters, deletions = store.sweeps.find_ttl_expired(
+        now=timing.now_ms(), limit=limit, since=since
+    )
     count = 0
     if dead_letters:
         with write_transaction(using):
@@ -217,14 +221,16 @@ def repair_lines(using: str, after: LinePosition) -> LinePosition:
     return last
 
 
-def next_event_in(using: str) -> float | None:
+def next_event_in(using: str, window: SweepWindow | None = None) -> float | None:
     """Return the seconds until the next sweep, or None if nothing is scheduled. Reads only."""
-    return next_events_in(using)[0]
+    return next_events_in(using, window)[0]
 
 
-def next_events_in(using: str) -> tuple[float | None, float | None]:
+def next_events_in(
+    using: str, window: SweepWindow | None = None
+) -> tuple[float | None, float | None]:
     """Return next_event_in(), and the seconds until a schedule created at run time is due."""
-    times = for_connection(connections[using]).sweeps.next_events(now=timing.now_ms())
+    times = (window or SweepWindow()).next_events(for_connection(connections[using]))
     now = timing.now_ms()
     sweep, tick = (None if at is None else max(0.0, (at - now) / 1000) for at in times)
     return sweep, tick

@@ -9,7 +9,7 @@ from ..doorbell.wakeup import Wakeup
 from ..exceptions import QueueNotFound
 from ..models import Message
 from ..utils.foreign_code import get_logger
-from ..verbs.claim import Shares
+from ..verbs.claim import Shares, most_per_statement
 from .database_errors import DatabaseErrors
 from .delivery_result import DeliveryResult
 from .isolation import Isolation, give_back
@@ -175,10 +175,12 @@ class Consumer:
             return []
         if not self._sweeps.may_wait:
             self._sweep_and_register()
-        before = self.claimed
-        self._settle_and_claim(queues, limit=self._free, is_guess=True)
+        before, limit = self.claimed, min(self._free, most_per_statement())
+        self._settle_and_claim(queues, limit=limit, is_guess=True)
         if self.claimed == before:
             return []
+        if self.claimed - before < limit:  # another claim would only delay the handlers' start
+            self._queues.may_have_work = False
         self._sweeps.run_soon()
         return queues
 

@@ -1,5 +1,6 @@
 """The reaper: dispatches recurring schedules and runs the sweeps, when they are due."""
 
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -14,6 +15,7 @@ from ..transactions import service_connection, yield_to_other_writers
 from ..utils.foreign_code import get_logger
 from ..verbs.match_counts import merge_match_counts
 from ..verbs.retention import Retention
+from ..verbs.sweep_window import SweepWindow
 from ..verbs.sweeps import (
     activate_due,
     expire,
@@ -98,6 +100,9 @@ HOUSEKEEPING_INTERVAL = 10.0
 BATCH_PAUSE = 0.005
 """Seconds between two batches, about the duration of one, so that other writers get a turn."""
 
+BATCHES_APART = 10
+"""The time between two batches of housekeeping beside an old transaction, in their durations."""
+
 IN_USE_PAUSE = 0.1
 """Seconds until messages are looked at again that are due, but in use by another transaction."""
 
@@ -114,6 +119,7 @@ class Reaper:
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()
+        self._window = SweepWindow()
         self._urgent = deque(URGENT.values())
         self._housekeeping = deque(housekeeping(self._retention).values())
         self._housekeeping_at = 0.0
@@ -134,7 +140,7 @@ class Reaper:
         if time.monotonic() >= self._repair_at:
             self._repair_at = time.monotonic() + MAX_POLL_INTERVAL
             self._repaired_to = repair_lines(self._using, self._repaired_to)
-        until_sweep, until_created = next_events_in(self._using)
+        until_sweep, until_created = next_events_in(self._using, self._window)
         waits = (self._sweep(until_sweep), until_tick, self._dispatch_created(until_created))
         return min(wait for wait in waits if wait is not None)
 
@@ -153,22 +159,31 @@ class Reaper:
 
     def _sweep(self, wait: float | None) -> float:
         if wait == 0:
-            swept = self._run_batch(self._urgent)
+            swept = self._run_batch(self._urgent, since=self._window.since)
             if swept >= BATCH:
                 return BATCH_PAUSE
-            wait = next_event_in(self._using)
+            wait = next_event_in(self._using, self._window)
             if wait == 0 and swept == 0:
                 wait = IN_USE_PAUSE
         if time.monotonic() >= self._housekeeping_at:
-            self._round_started = self._round_started or timing.now_ms()
-            swept = self._run_batch(self._housekeeping)
-            if _has_more(self._using, self._retention, swept=swept, started=self._round_started):
-                return BATCH_PAUSE
-            self._round_started = 0
-            self._housekeeping_at = time.monotonic() + HOUSEKEEPING_INTERVAL
-        return MAX_POLL_INTERVAL if wait is None else min(wait or BATCH_PAUSE, MAX_POLL_INTERVAL)
+            self._housekeeping_at = self._keep_house()
+        until_batch = self._housekeeping_at - time.monotonic() if self._round_started else math.inf
+        until_event = math.inf if wait is None else wait or BATCH_PAUSE
+        return min(max(until_batch, BATCH_PAUSE), until_event, MAX_POLL_INTERVAL)
 
-    def _run_batch(self, sweeps: deque[Sweep]) -> int:
+    def _keep_house(self) -> float:
+        """Run a batch of the housekeeping; return the monotonic time at which the next is due."""
+        started = time.monotonic()
+        self._round_started = self._round_started or timing.now_ms()
+        swept = self._run_batch(self._housekeeping)
+        if not _has_more(self._using, self._retention, swept=swept, started=self._round_started):
+            self._round_started = 0
+            return time.monotonic() + HOUSEKEEPING_INTERVAL
+        if self._window.since:  # each batch reads the dead rows of all earlier ones
+            return started + (time.monotonic() - started) * BATCHES_APART
+        return started
+
+    def _run_batch(self, sweeps: deque[Sweep], **options: int) -> int:
         """Run the sweeps until they have changed BATCH rows together; return the number of rows.
 
         The next batch starts with the following sweep, so that none starves.
@@ -177,7 +192,7 @@ class Reaper:
         for sweep in list(sweeps):
             if swept < BATCH:
                 sweeps.rotate(-1)
-                swept += sweep(self._using, limit=BATCH - swept)
+                swept += sweep(self._using, limit=BATCH - swept, **options)
         return swept
 
     def _check_workers(self) -> None:

@@ -187,7 +187,7 @@ def test_standalone_reaper_keeps_no_queries_under_debug(reaper, queue, settings)
 def test_standalone_reaper_retries_when_the_database_fails(reaper, queue, monkeypatch):
     failures = [True, True, False]
 
-    def next_events_in(using):
+    def next_events_in(using, window):
         if failures.pop(0):
             raise OperationalError("database is locked")
         return None, None

@@ -62,10 +62,14 @@ class Leases(Subject, Protocol):
         fence = lease._asdict()
         return self.SET_PROGRESS.run(self.connection, progress=progress, now=now, **fence) > 0
 
-    def release_expired_leases(self, *, now: int, limit: int) -> list[Released]:
-        """Return at most `limit` expired leases to their queues, or dead-letter their messages."""
+    def release_expired_leases(self, *, now: int, limit: int, since: int = 0) -> list[Released]:
+        """Return at most `limit` expired leases to their queues, or dead-letter their messages.
+
+        `since` as in `sweeps.next_events()`.
+        """
         rows = self.RELEASE_EXPIRED_LEASES.all(
             self.connection,
+            since=since,
             now=now,
             limit=limit,
             error_class="django_mqlite.exceptions.LeaseExpired",

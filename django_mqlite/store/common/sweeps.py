@@ -4,7 +4,8 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ..rows import Released
+from ...utils.validation import MAX_INTEGER
+from ..rows import NextEvents, Released
 from ..statement import Statement
 from .leases import released_rows
 from .schedules import time_of
@@ -18,9 +19,11 @@ class Sweeps(Subject, Protocol):
     DELETE_TTL_EXPIRED: Statement
     NEXT_EVENT: Statement
 
-    def find_ttl_expired(self, *, now: int, limit: int) -> tuple[list[int], list[int]]:
+    def find_ttl_expired(
+        self, *, now: int, limit: int, since: int = 0
+    ) -> tuple[list[int], list[int]]:
         """Return the messages whose TTL has expired: the ids to dead-letter, and to delete."""
-        rows = self.TTL_EXPIRED.all(self.connection, now=now, limit=limit)
+        rows = self.TTL_EXPIRED.all(self.connection, now=now, limit=limit, since=since)
         dead_letters = [id for id, dead_letter_on_expire in rows if dead_letter_on_expire]
         deletions = [id for id, dead_letter_on_expire in rows if not dead_letter_on_expire]
         return dead_letters, deletions
@@ -40,11 +43,15 @@ class Sweeps(Subject, Protocol):
     def has_leftovers(self, *, due_at: int) -> bool:
         """Return whether a size-limited sweep has work left that was due at `due_at`."""
 
-    def activate_due(self, *, now: int, limit: int) -> int:
+    def activate_due(self, *, now: int, limit: int, since: int = 0) -> int:
         """Make at most `limit` due scheduled messages active; return their number."""
-        return self.ACTIVATE_DUE.run(self.connection, now=now, limit=limit)
+        return self.ACTIVATE_DUE.run(self.connection, now=now, limit=limit, since=since)
 
-    def next_events(self, *, now: int) -> tuple[int | None, int | None]:
-        """Return when a sweep has work next, and when a schedule created at run time is due."""
-        ((sweep_at, key),) = self.NEXT_EVENT.all(self.connection)
-        return sweep_at, None if key is None else time_of(key, now=now)
+    def next_events(self, *, now: int, since: int = 0, until: int = MAX_INTEGER) -> NextEvents:
+        """Return when a sweep has work next, and when a schedule created at run time is due.
+
+        PostgreSQL, whose indexes may be full of dead rows, reads only the times from `since` to
+        `until`. SQLite ignores both.
+        """
+        ((sweep_at, key, *took),) = self.NEXT_EVENT.all(self.connection, since=since, until=until)
+        return NextEvents(sweep_at, None if key is None else time_of(key, now=now), *took)

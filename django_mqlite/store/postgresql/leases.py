@@ -133,7 +133,8 @@ class Leases(PostgreSQL, common.Leases):
             SELECT e.id AS target_id, {AT_LIMIT} AS at_limit
               FROM mqlite_queues AS q
               JOIN mqlite_messages AS e ON e.queue = q.name
-             WHERE e.state = 'locked' AND e.locked_until <= %(now)s AND {LINE_IS_FREE}
+             WHERE e.state = 'locked' AND e.locked_until BETWEEN %(since)s AND %(now)s
+               AND {LINE_IS_FREE}
              LIMIT %(limit)s
                FOR NO KEY UPDATE OF e SKIP LOCKED)
         UPDATE mqlite_messages AS m

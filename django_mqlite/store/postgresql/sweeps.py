@@ -19,7 +19,7 @@ class Sweeps(PostgreSQL, common.Sweeps):
             SELECT m.id
               FROM mqlite_queues AS q
               JOIN mqlite_messages AS m ON m.queue = q.name
-             WHERE m.state = 'scheduled' AND m.visible_at <= %(now)s
+             WHERE m.state = 'scheduled' AND m.visible_at BETWEEN %(since)s AND %(now)s
              LIMIT %(limit)s
                FOR NO KEY UPDATE OF m SKIP LOCKED)
         UPDATE mqlite_messages AS m
@@ -34,12 +34,12 @@ class Sweeps(PostgreSQL, common.Sweeps):
     TTL_EXPIRED = Statement(f"""
         WITH due AS (
             SELECT pg_column_size(body) AS size FROM mqlite_messages
-             WHERE expires_at > 0 AND expires_at <= %(now)s
+             WHERE expires_at > 0 AND expires_at BETWEEN %(since)s AND %(now)s
                AND state IN ('active', 'deferred', 'scheduled'))
         SELECT e.id, q.dead_letter_on_expire
           FROM mqlite_messages AS e
           JOIN mqlite_queues AS q ON q.name = e.queue
-         WHERE e.expires_at > 0 AND e.expires_at <= %(now)s
+         WHERE e.expires_at > 0 AND e.expires_at BETWEEN %(since)s AND %(now)s
            AND e.state IN ('active', 'deferred', 'scheduled') AND {LINE_IS_FREE}
          LIMIT {BATCH_ROWS}
            FOR UPDATE OF e SKIP LOCKED
@@ -67,15 +67,20 @@ class Sweeps(PostgreSQL, common.Sweeps):
     # seeks per queue and one for the TTLs.
     # The second column spares an idle reaper a statement for the schedules created at run time.
     NEXT_EVENT = Statement(f"""
-        SELECT min(at), {FIRST_DUE_KEY} FROM (
+        SELECT min(at), {FIRST_DUE_KEY},
+               (extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000)::bigint
+          FROM (
             SELECT (SELECT min(locked_until) FROM mqlite_messages
-                     WHERE queue = name AND state = 'locked') AS at FROM mqlite_queues
+                     WHERE queue = name AND state = 'locked'
+                       AND locked_until BETWEEN %(since)s AND %(until)s) AS at FROM mqlite_queues
             UNION ALL
             SELECT (SELECT min(visible_at) FROM mqlite_messages
-                     WHERE queue = name AND state = 'scheduled') FROM mqlite_queues
+                     WHERE queue = name AND state = 'scheduled'
+                       AND visible_at BETWEEN %(since)s AND %(until)s) FROM mqlite_queues
             UNION ALL
             SELECT (SELECT min(expires_at) FROM mqlite_messages
-                     WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled'))
+                     WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
+                       AND expires_at BETWEEN %(since)s AND %(until)s)
         ) AS events
     """)
 

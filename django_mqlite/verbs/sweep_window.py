@@ -1,0 +1,50 @@
+"""The range of times that a reaper reads while PostgreSQL cannot remove dead rows.
+
+An old transaction keeps the index entry of every lease that has ended since it began, and the
+search for the next expiry reads them all. A reaper whose search is slow therefore reads only the
+times around the present. A late commit can leave an event before them, so it regularly reads all.
+"""
+
+import time
+from typing import TYPE_CHECKING
+
+from .. import timing
+
+if TYPE_CHECKING:
+    from ..store.common import Store
+
+SLOW_MS = 10
+"""The server's time for a search of all times, from which the reaper narrows its searches."""
+
+SEARCHES_APART = 20
+"""The time until the next search of all times, as a multiple of the last one's duration."""
+
+MAX_SECONDS = 60.0
+
+MARGIN_MS = 250
+"""The part of the past and of the future that a narrow search includes."""
+
+
+class SweepWindow:
+    """The state of one reaper's searches. Each is exact while they are quick."""
+
+    def __init__(self) -> None:
+        self.since = 0
+        """The time before which nothing was due at the last search; 0 while searches are quick."""
+        self._narrow_until = 0.0
+
+    def next_events(self, store: "Store") -> tuple[int | None, int | None]:
+        """Return the time at which to sweep or search again, and that of the next tick."""
+        now = timing.now_ms()
+        if time.monotonic() < self._narrow_until:
+            events = store.sweeps.next_events(now=now, since=self.since, until=now + MARGIN_MS)
+        else:
+            events = store.sweeps.next_events(now=now)
+            if events.took_ms < SLOW_MS:
+                self.since = 0
+                return events.sweep_at, events.tick_at
+            seconds = min(events.took_ms * SEARCHES_APART / 1000, MAX_SECONDS)
+            self._narrow_until = time.monotonic() + seconds
+        sweep_at = now + MARGIN_MS if events.sweep_at is None else events.sweep_at
+        self.since = min(now, sweep_at) - MARGIN_MS
+        return sweep_at, events.tick_at
