@@ -1,6 +1,5 @@
 """The properties of a task's message that workers and the broker use without the task backend."""
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from ..timing import MAX_DURATION_MS
@@ -26,6 +25,6 @@ def stored_timeout_ms(value: object) -> int | None:
 
 def timeout_ms_of(message: "Message") -> int | None:
     """Return the timeout that was stored with a task's message, or None for its queue's."""
-    if message.content_type != TASK or not isinstance(message.properties, Mapping):
+    if message.content_type != TASK or not isinstance(properties := message.properties, dict):
         return None
-    return stored_timeout_ms(message.properties.get("timeout_ms"))
+    return stored_timeout_ms(properties["timeout_ms"]) if "timeout_ms" in properties else None

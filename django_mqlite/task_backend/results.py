@@ -79,7 +79,8 @@ def named_task(message: "Message") -> AnyTask:
 
 
 def _is_from_outside(message: "Message") -> bool:
-    return isinstance(message.properties, dict) and message.properties.get(ORIGIN) == FROM_OUTSIDE
+    properties = message.properties
+    return isinstance(properties, dict) and properties.get(ORIGIN) == FROM_OUTSIDE
 
 
 def result_of(message: "Message") -> "MqliteTaskResult":

@@ -4,7 +4,7 @@ import logging
 import sys
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 from inspect import iscoroutinefunction
 from threading import Thread
 from typing import TYPE_CHECKING, Any
@@ -24,7 +24,7 @@ from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..types import Completion, HandlerResult, Rejection
-from ..utils.foreign_code import call_guarded
+from ..utils.foreign_code import is_interrupt
 from ..utils.lazy_dataclass import dataclass
 from .codec import check_shape
 from .compat import (
@@ -130,20 +130,18 @@ def _send_in_thread(message: "Message", exception: BaseException | None) -> None
 
 def handler_of(message: "Message") -> Handler:
     """Return the handler of a task's message: a function, or a coroutine for an async task."""
-    return call_guarded(
-        lambda: _handler_of(message),
-        lambda error: Handler(queue=message.queue, function=run),  # which raises what is wrong
-    )
-
-
-def _handler_of(message: "Message") -> Handler:
-    task = named_task(message)
-    stored = message.queue, (message.properties or {}).get("options")
-    last_task, last_stored, handler = _last_handlers.get(task.func, (None, None, None))
-    if handler is None or last_task is not task or last_stored != stored:
-        options = replace(options_of(task), **stored_options(message))
-        handler = _new_handler(task, message.queue, options)
-        _last_handlers[task.func] = task, stored, handler
+    try:
+        task = named_task(message)
+        stored = message.queue, (message.properties or {}).get("options")
+        last_task, last_stored, handler = _last_handlers.get(task.func, (None, None, None))
+        if handler is None or last_task is not task or last_stored != stored:
+            options = replace(options_of(task), **stored_options(message))
+            handler = _new_handler(task, message.queue, options)
+            _last_handlers[task.func] = task, stored, handler
+    except BaseException as error:
+        if is_interrupt(error):
+            raise
+        return Handler(queue=message.queue, function=run)  # which raises what is wrong
     return handler
 
 
@@ -257,9 +255,17 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        self.message.result = None if value is None else decode_own_json(encoded)
         self.message.on_completed = partial(_send_succeeded, self.message)
+        if value is None:
+            self.message.result = None
+            return _completed_with_none(self.retain_ms)
+        self.message.result = decode_own_json(encoded)
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
+
+
+@lru_cache  # most tasks return None
+def _completed_with_none(retain_ms: int) -> HandlerResult:
+    return HandlerResult(outcome=Completion(result="null", retain_ms=retain_ms))
 
 
 def _result_as_json(value: object, *, typed: bool) -> str:

@@ -5,6 +5,7 @@ settle was rolled back, the way the handler ended decides.
 """
 
 import gc
+import threading
 import time
 import traceback
 from contextlib import suppress
@@ -12,6 +13,8 @@ from types import FrameType
 
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
 
 from ..exceptions import TransactionLeftOpen
 from ..handlers import Handler
@@ -88,11 +91,27 @@ def sync_state_from_database(message: Message) -> None:
             message.state = State.LOCKED
 
 
+class _OfThread(threading.local):
+    has_used_server = False
+    """True once the thread has connected to a database other than SQLite."""
+
+
+_of_thread = _OfThread()
+
+
+@receiver(connection_created)
+def _remember_server(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
+    if connection.vendor != "sqlite":
+        _of_thread.has_used_server = True
+
+
 def close_old_connections() -> None:
     """Close this thread's connections that have outlived CONN_MAX_AGE, except those to SQLite.
 
     A server or a firewall may have ended them while the thread was idle.
     """
+    if not _of_thread.has_used_server:  # listing the connections is slow
+        return
     for connection in connections.all(initialized_only=True):
         if connection.vendor != "sqlite" and not connection.in_atomic_block:
             close_at = getattr(connection, "close_at", None)

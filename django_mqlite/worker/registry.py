@@ -8,12 +8,13 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
+from functools import lru_cache
 
 from .. import timing
 from ..doorbell import database_path
 from ..handlers import kind_content_types
 from ..models import Message
-from ..timing import MILLISECOND, epoch_ms
+from ..timing import epoch_ms
 from ..types import Tallies, WorkerRecord
 from ..verbs.delivery_stats import Tally
 from ..verbs.support.batches import BATCH
@@ -32,6 +33,8 @@ TALLY_BATCH = 128
 
 TaskMessage = tuple[str | None, int]
 """The subject and the sequence number of a task's message."""
+
+_epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their times
 
 
 class WorkerEntry:
@@ -68,8 +71,9 @@ class WorkerEntry:
 
     def _add_ended(self) -> None:
         for queue, state, due_at, claimed_at, now, task in self._ended:
-            waited_ms = (claimed_at - due_at) // MILLISECOND if due_at else 0
-            ran_ms = now - epoch_ms(claimed_at)
+            claimed_ms = _epoch_ms(claimed_at)
+            waited_ms = claimed_ms - _epoch_ms(due_at) if due_at else 0
+            ran_ms = now - claimed_ms
             self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
             if task:
                 self._tasks.add(task[0] or "", queue, (now, task[1], state, waited_ms, ran_ms))
