@@ -164,15 +164,15 @@ $$
 """
 
 # Claims at most `total` messages from the lanes in their order. A lane's fifth value is its place
-# in `rooms`, the most messages of all lanes that share it. `clock` and `lock_wait` are settings
-# for the transaction, because no statement precedes the call.
+# in `rooms`, the most messages of all lanes that share it. The last three arguments are settings
+# for the transaction, because no statement precedes the call: see store/postgresql/transactions.py.
 #
 # A last row follows the messages, with a report in `errors` for store/postgresql/exchanges.py.
 # Nothing is changed if a queue is missing or has limits, or if mqlite_complete() refuses.
 COMPLETE_AND_CLAIM = f"""
 CREATE OR REPLACE FUNCTION mqlite_complete_and_claim(
     ids BIGINT[], leases JSONB, names TEXT[], lanes JSONB, rooms INTEGER[], total INTEGER,
-    secret TEXT, worker TEXT, at_least BIGINT, clock TEXT, lock_wait TEXT)
+    secret TEXT, worker TEXT, at_least BIGINT, clock TEXT, lock_wait TEXT, send_wait TEXT)
 RETURNS SETOF mqlite_messages LANGUAGE plpgsql
 {PINNED} AS $$
 DECLARE
@@ -194,6 +194,9 @@ BEGIN
     END IF;
     IF lock_wait IS NOT NULL THEN
         lock_wait := set_config('lock_timeout', lock_wait, true);
+    END IF;
+    IF send_wait IS NOT NULL AND version() LIKE '%linux%' THEN
+        send_wait := set_config('tcp_user_timeout', send_wait, true);
     END IF;
     SELECT array_agg(name), jsonb_object_agg(name, lock_duration_ms) FILTER (WHERE NOT paused)
       INTO unlimited, durations

@@ -37,9 +37,9 @@ __all__ = [
     "in_callers_transaction",
     "is_in_transaction",
     "leave_standby",
-    "lock_timeout_of",
     "one_statement",
     "service_connection",
+    "service_timeouts",
     "short_lock_waits",
     "write_lock",
     "write_transaction",
@@ -112,9 +112,10 @@ def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
     return begun
 
 
-def lock_timeout_of(connection: BaseDatabaseWrapper) -> float | None:
-    """Return the seconds that a service waits for a lock; None for another connection."""
-    return getattr(connection, "service_lock_timeout", None)
+def service_timeouts(connection: BaseDatabaseWrapper) -> tuple[float, float] | None:
+    """Return the seconds that PostgreSQL waits for a lock and for a service; None if it is none."""
+    seconds = getattr(connection, "service_lock_timeout", None)
+    return None if seconds is None else (seconds, _module("postgresql").ANSWER_TIMEOUT)
 
 
 def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:

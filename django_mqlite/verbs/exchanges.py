@@ -9,7 +9,7 @@ from .. import timing
 from ..store import for_connection
 from ..store.lanes import Declined, Demand, Exchange
 from ..store.rows import MessageRow
-from ..transactions import lock_timeout_of, one_statement
+from ..transactions import one_statement, service_timeouts
 from ..types import Completion, Lease, State
 from .positions import Positions
 from .progress import has_unwritten
@@ -35,18 +35,18 @@ def complete_and_claim(
         return None
     messages = [settlement.message for settlement in settlements]
     states = [message.state for message in messages]
-    lock_timeout = lock_timeout_of(connection)
+    timeouts = service_timeouts(connection)
     with restoring_states(settlements), one_statement(connection) as (_, now):
         _set_states(messages, [State.COMPLETED] * len(messages))  # or the renewer sees a lost lease
         sent_at = timing.machine_ms()
         result = exchanges.complete_and_claim(
-            completions, demand, clock=now or None, lock_timeout=lock_timeout
+            completions, demand, clock=now or None, timeouts=timeouts
         )
     if isinstance(result, Declined):
         _set_states(messages, states)
         positions.declined |= result.queues
         return None
-    if lock_timeout is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
+    if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
         own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
     positions.advance(result)
     ring_for_settled(connection, settlements)

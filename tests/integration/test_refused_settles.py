@@ -87,7 +87,7 @@ def test_database_error_among_single_settles_loses_none(three_ended):
     receipts = []
 
     def fail_once(run, sql, *arguments):
-        if "INSERT INTO mqlite_settlement_receipts" in sql:
+        if "INSERT INTO mqlite_settlement_receipts" in sql or "mqlite_complete_and_claim" in sql:
             receipts.append(sql)
             if len(receipts) == 2:  # the first was part of the refused batch
                 raise OperationalError("disk I/O error")

@@ -318,7 +318,7 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION public.mqlite_complete_and_claim(ids bigint[], leases jsonb, names text[], lanes jsonb, rooms integer[], total integer, secret text, worker text, at_least bigint, clock text, lock_wait text)
+CREATE OR REPLACE FUNCTION public.mqlite_complete_and_claim(ids bigint[], leases jsonb, names text[], lanes jsonb, rooms integer[], total integer, secret text, worker text, at_least bigint, clock text, lock_wait text, send_wait text)
  RETURNS SETOF mqlite_messages
  LANGUAGE plpgsql
  SET plan_cache_mode TO 'force_generic_plan'
@@ -346,6 +346,9 @@ BEGIN
     END IF;
     IF lock_wait IS NOT NULL THEN
         lock_wait := set_config('lock_timeout', lock_wait, true);
+    END IF;
+    IF send_wait IS NOT NULL AND version() LIKE '%linux%' THEN
+        send_wait := set_config('tcp_user_timeout', send_wait, true);
     END IF;
     SELECT array_agg(name), jsonb_object_agg(name, lock_duration_ms) FILTER (WHERE NOT paused)
       INTO unlimited, durations

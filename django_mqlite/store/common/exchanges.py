@@ -22,13 +22,13 @@ class Exchanges(Subject, Protocol):
         demand: Demand,
         *,
         clock: int | None = None,
-        lock_timeout: float | None = None,
+        timeouts: tuple[float, float] | None = None,
     ) -> Exchange | Declined:
         """Complete all of the leases and claim, in one statement.
 
         Declines if a lease is not held, another transaction uses its row or its line, or a queue
-        is missing or has limits. `clock` replaces the server's time, and `lock_timeout` the
-        seconds that the transaction may wait for a lock.
+        is missing or has limits. `clock` replaces the server's time, and `timeouts` are the
+        seconds that the server may wait for a lock and for this client.
         """
 
     @abstractmethod

@@ -18,7 +18,7 @@ class Exchanges(PostgreSQL, common.Exchanges):
     COMPLETE_AND_CLAIM = Statement(f"""
         SELECT {MESSAGE_COLUMNS} FROM mqlite_complete_and_claim(
             %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s, %(secret)s,
-            %(worker)s, %(at_least)s, %(clock)s, %(lock_wait)s)
+            %(worker)s, %(at_least)s, %(clock)s, %(lock_wait)s, %(send_wait)s)
     """)
 
     def complete_and_claim(
@@ -27,7 +27,7 @@ class Exchanges(PostgreSQL, common.Exchanges):
         demand: Demand,
         *,
         clock: int | None = None,
-        lock_timeout: float | None = None,
+        timeouts: tuple[float, float] | None = None,
     ) -> Exchange | Declined:
         leases = {
             lease.id: (lease.lock_token, completion.retain_ms, completion.result)
@@ -48,7 +48,8 @@ class Exchanges(PostgreSQL, common.Exchanges):
             worker=demand.worker,
             at_least=demand.at_least_ms,
             clock=None if clock is None else str(clock),
-            lock_wait=None if lock_timeout is None else f"{lock_timeout}s",
+            lock_wait=timeouts and f"{timeouts[0]}s",
+            send_wait=timeouts and f"{timeouts[1]}s",
         )
         report = json.loads(rows.pop()[REPORT])
         if "unlimited" in report:

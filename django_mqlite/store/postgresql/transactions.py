@@ -11,11 +11,14 @@ def read_committed(connection: Connection) -> None:
     READ_COMMITTED.run(connection)
 
 
-# The settings end with the transaction, so they pass through a pooler. The second one releases the
-# locks of a machine that has vanished in the middle of a transaction.
+# The settings end with the transaction, so they pass through a pooler. The last two release the
+# locks of a machine that has vanished, between two statements or while it is sent large rows.
+# Other systems than Linux would log that they lack the last one.
 LIMIT_WAITS = Statement("""
     SELECT mqlite_now(), set_config('lock_timeout', %(lock)s, true),
-           set_config('idle_in_transaction_session_timeout', %(idle)s, true)
+           set_config('idle_in_transaction_session_timeout', %(idle)s, true),
+           CASE WHEN version() LIKE '%%linux%%'
+                THEN set_config('tcp_user_timeout', %(idle)s, true) END
 """)
 
 
