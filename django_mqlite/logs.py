@@ -104,7 +104,7 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
     """
     if not logger.isEnabledFor(level):
         return False
-    if type(logger) is not logging.Logger or not _OWN_FILTERS.issuperset(map(id, logger.filters)):
+    if type(logger) is not logging.Logger or logger.filters != _TASK_FILTERS:
         return True
     has_handlers = False
     current: logging.Logger | None = logger
@@ -117,20 +117,21 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
     return not has_handlers or _is_logging_patched()
 
 
-_OWN_FILTERS = frozenset(map(id, (_escape_traceback, _escape_arguments)))
+_TASK_FILTERS = [_escape_traceback, _escape_arguments]
+_LOGGING_GLOBALS = vars(logging)
 
 
 def _is_silent_console(handler: logging.Handler) -> bool:
     """Return whether this is a handler like Django's `console`, and DEBUG is off."""
-    is_plain = type(handler) is logging.StreamHandler
-    return is_plain and [*map(type, handler.filters)] == [RequireDebugTrue] and not settings.DEBUG
+    if type(handler) is not logging.StreamHandler or not (filters := handler.filters):
+        return False
+    return type(filters[0]) is RequireDebugTrue and not settings.DEBUG
 
 
 def _is_logging_patched() -> bool:
     """Return whether a tool such as Sentry reads records without a handler."""
-    for name in ("makeRecord", "handle", "callHandlers"):
-        method = getattr(logging.Logger, name)
-        if type(method) is not FunctionType or method.__globals__ is not vars(logging):
+    for method in (logging.Logger.makeRecord, logging.Logger.handle, logging.Logger.callHandlers):
+        if type(method) is not FunctionType or method.__globals__ is not _LOGGING_GLOBALS:
             return True
     return logging.getLogRecordFactory() is not logging.LogRecord
 

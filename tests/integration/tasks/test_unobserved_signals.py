@@ -15,6 +15,7 @@ from django_mqlite.models import Message
 from django_mqlite.task_backend import results
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import run
+from django_mqlite.verbs.settle import Settlement
 
 from . import calls
 
@@ -236,3 +237,20 @@ def test_completed_message_is_freed_without_a_garbage_collection(tasks_queue, re
     del message
 
     assert reference() is None
+
+
+def test_receiver_that_exits_does_not_stop_the_signals_of_its_batch(tasks_queue, log_like_django):
+    log_like_django()
+    ids, received = [calls.note.enqueue().id for _ in range(3)], []
+    messages = Message.objects.claim("default", limit=3)
+    settlements = [Settlement(message, run(message).outcome) for message in messages]
+
+    def receive(task_result, **kwargs):
+        received.append(task_result.id)
+        raise SystemExit
+
+    signals.task_finished.connect(receive)
+    Message.objects.settle_and_claim(settlements, [], limit=0, worker="worker")
+    signals.task_finished.disconnect(receive)
+
+    assert sorted(received) == sorted(ids)
