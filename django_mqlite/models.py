@@ -1,6 +1,6 @@
 """The models of the eight tables. Rows change through verbs, not save()."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from fnmatch import fnmatchcase
 from typing import Any, ClassVar, Literal
@@ -250,8 +250,8 @@ class Message(GuardedModel):
     postponed_ms: int | None = None
     """The delay of an uncounted retry, if this code could not start the delivery."""
 
-    on_completed: Callable[[], object] | None = None
-    """A callback to run after the completion of this delivery is committed."""
+    on_completed: "Callable[[Sequence[Message]], object] | None" = None
+    """A callback for this delivery's committed completion. Messages may share one call."""
 
     duplicate = False
     """True if enqueue() returned an existing message instead of storing a new one.

@@ -2,6 +2,7 @@
 
 import logging
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache, partial
@@ -24,7 +25,7 @@ from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..types import Completion, HandlerResult, Rejection
-from ..utils.foreign_code import is_interrupt
+from ..utils.foreign_code import is_interrupt, run_guarded
 from ..utils.lazy_dataclass import dataclass
 from .codec import check_shape
 from .compat import (
@@ -83,10 +84,10 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
         send()
 
 
-def _send_succeeded(message: "Message") -> None:
-    message.on_completed = None  # the cycle would keep the message until a garbage collection
+def _send_succeeded(messages: "Sequence[Message]") -> None:
     if is_observed("task_finished"):
-        send_task_finished(message)
+        for message in messages:
+            run_guarded(partial(send_task_finished, message))
 
 
 @receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")
@@ -255,7 +256,7 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        self.message.on_completed = partial(_send_succeeded, self.message)
+        self.message.on_completed = _send_succeeded
         if value is None:
             self.message.result = None
             return _completed_with_none(self.retain_ms)

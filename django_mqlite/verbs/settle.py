@@ -24,7 +24,6 @@ from ..transactions import (
 )
 from ..types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails, describe_error, details_json, is_error
-from ..utils.foreign_code import run_guarded
 from ..utils.lazy_dataclass import dataclass
 from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
@@ -193,7 +192,7 @@ def report_completed(
     """Update the instances of completed messages, and send their signals after the commit."""
     using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
     has_listeners = bool(signals.message_completed.receivers)
-    callbacks = []
+    by_callback: dict[Callable[[Sequence[Message]], object], list[Message]] = {}
     for message in messages:
         message.state, message.finished_at = state, finished_at
         if message.newest_progress:
@@ -208,16 +207,11 @@ def report_completed(
             )
         if message.on_completed is not None:
             if has_listeners:  # the signals of one message stay together
-                after_commit(using, message.on_completed)
+                after_commit(using, partial(message.on_completed, [message]))
             else:
-                callbacks.append(message.on_completed)
-    if callbacks:
-        after_commit(using, partial(_run_all, callbacks))
-
-
-def _run_all(callbacks: Iterable[Callable[[], object]]) -> None:
-    for callback in callbacks:
-        run_guarded(callback)
+                by_callback.setdefault(message.on_completed, []).append(message)
+    for callback, completed in by_callback.items():
+        after_commit(using, partial(callback, completed))
 
 
 def _settle_one(
