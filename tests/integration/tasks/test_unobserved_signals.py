@@ -22,6 +22,7 @@ from . import calls
 pytestmark = pytest.mark.django_db(transaction=True)
 
 LOGGERS = list(dict.fromkeys([signals.logger, package_signals.logger]))
+CALL_HANDLERS = logging.Logger.callHandlers  # Sentry, which another test starts, replaces it
 NAMES = ("task_enqueued", "task_started", "task_finished")
 
 
@@ -38,6 +39,7 @@ def log_like_django(monkeypatch):
     """
 
     def configure(level=logging.INFO):
+        monkeypatch.setattr(logging.Logger, "callHandlers", CALL_HANDLERS)
         for logger in LOGGERS:
             logger.setLevel(level)
             monkeypatch.setattr(logger, "propagate", False)
