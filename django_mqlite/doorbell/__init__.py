@@ -48,7 +48,7 @@ class Doorbell(Protocol):
     def fileno(self) -> int: ...
 
     def expect(self, *, messages: bool) -> float:
-        """Say whether enqueues should ring; return the most seconds to wait. Raises OSError."""
+        """Set whether enqueues ring; return the maximum seconds to wait. Raises OSError."""
 
     def drain(self) -> None:
         """Discard pending events. Raises OSError if the doorbell no longer works."""

@@ -6,8 +6,9 @@ notification commit at a time, and would make the project's transactions wait fo
 A process that waits has a connection of its own to listen. Through a pooler that gives each
 transaction another connection, it hears nothing and polls; MQLITE["LISTEN"] can name the server.
 
-An enqueue sends no notification unless a listener asks for it by sharing an advisory lock. A busy
-worker gives up that lock, because it claims again anyway.
+An enqueue sends a notification only while a listener holds a shared advisory lock. A busy worker
+mutes its listener by releasing that lock, because it claims again anyway. A muted listener still
+receives the notifications that are sent.
 """
 
 import contextlib
@@ -81,19 +82,22 @@ def ring_results(connection: "DatabaseWrapper") -> None:
 
 
 MUTE_AFTER = 0.1
-"""Seconds that a process must be busy before it declines the notifications of enqueues."""
+"""Seconds that a process must expect no messages before it mutes its listener."""
 
 FIRST_PAUSE = 0.002
-"""Seconds until a process that has just asked for notifications again looks for messages."""
+"""Seconds from the request for notifications to the first query for commits that sent none."""
 
 
 class Listener:
-    """A connection that becomes readable when a notification arrives."""
+    """A connection that becomes readable when a notification arrives.
+
+    A listener for `results` does not request the notifications of enqueues.
+    """
 
     def __init__(self, connection: "DatabaseWrapper", *, results: bool = False) -> None:
         self._alias = connection.alias
-        self._is_muted = self._awaits_answer = False
-        self._busy_since, self._unmuted_at = math.inf, -math.inf
+        self._can_mute = self._is_muted = self._awaits_answer = False
+        self._busy_since, self._switched_at = math.inf, -math.inf
         self._errors = connection.Database.Error
         parameters = {
             "connect_timeout": CONNECT_TIMEOUT,
@@ -108,36 +112,41 @@ class Listener:
             self._connection.execute(f"LISTEN {CHANNEL}")
             if results:
                 self._connection.execute(f"LISTEN {RESULTS_CHANNEL}")
-            ((_, pid),) = self._connection.execute(f"{REQUEST_NOTIFICATIONS}, pg_backend_pid()")
-            # A pooler has ids of its own, and may pass the next statement to another session.
-            self._can_mute = pid == self._connection.info.backend_pid
+            else:
+                self._request_notifications()
             self._descriptor = int(self._connection.fileno())
         except BaseException:
             self._connection.close()
             raise
+
+    def _request_notifications(self) -> None:
+        ((_, pid),) = self._connection.execute(f"{REQUEST_NOTIFICATIONS}, pg_backend_pid()")
+        # A pooler has ids of its own, and may pass the next statement to another session.
+        self._can_mute = pid == self._connection.info.backend_pid
+        self._switched_at = time.monotonic()
 
     def fileno(self) -> int:
         """Return the descriptor of the socket, for selectors, also after the connection broke."""
         return self._descriptor
 
     def expect(self, *, messages: bool) -> float:
-        """Ask for the notifications of enqueues or decline them; return the seconds to rely on it.
+        """Mute or unmute the listener; return the maximum seconds to wait for a notification.
 
-        A transaction that has enqueued while the listener was muted commits without a
-        notification. The pauses therefore start short and double. The answer of the server is not
+        A transaction that has enqueued while no listener held the lock commits without a
+        notification. The waits therefore start short and double. The server's answer is not
         awaited here: it ends the next wait. Raises OSError if the connection is broken.
         """
         now = time.monotonic()
         self._busy_since = math.inf if messages else min(self._busy_since, now)
         mute = self._can_mute and now >= self._busy_since + MUTE_AFTER
         if mute != self._is_muted and not self._awaits_answer:
-            self._is_muted, self._awaits_answer, self._unmuted_at = mute, True, now
+            self._is_muted, self._awaits_answer, self._switched_at = mute, True, now
             statement = DECLINE_NOTIFICATIONS if mute else REQUEST_NOTIFICATIONS
             try:
                 self._connection.pgconn.send_query(statement.encode())
             except self._errors as error:
                 raise OSError(str(error)) from error
-        return max(FIRST_PAUSE, now - self._unmuted_at) if messages else math.inf
+        return max(FIRST_PAUSE, now - self._switched_at) if messages else math.inf
 
     def drain(self) -> None:
         """Discard pending notifications. Raises OSError if the connection is broken."""

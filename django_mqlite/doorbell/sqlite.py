@@ -89,7 +89,7 @@ class FileWatch:
     """The base of the watches. Touching a file is cheap, so every enqueue rings."""
 
     def expect(self, *, messages: bool) -> float:
-        """Return that the caller may wait for any time."""
+        """Return no limit for the wait."""
         return math.inf
 
 

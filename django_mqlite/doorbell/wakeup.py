@@ -43,10 +43,10 @@ class Wakeup:
         with contextlib.suppress(OSError):  # closed already
             self._writer.send(b"!")
 
-    def wait(self, seconds: float, *, for_messages: bool = True) -> None:
-        """Wait for an event, at most this many seconds.
+    def wait(self, seconds: float, *, for_messages: bool = True) -> bool:
+        """Wait for an event, at most this many seconds; return whether there was one.
 
-        Without `for_messages`, the caller looks for new messages anyway, so they need not ring.
+        Without `for_messages`, enqueues need not ring the doorbell.
         """
         if self._doorbell is None and time.monotonic() >= self._reopen_at:
             self._open_doorbell()
@@ -56,13 +56,15 @@ class Wakeup:
             except OSError:
                 self._drop_doorbell()
                 seconds = 0
-        for key, _ in self._selector.select(seconds):
+        events = self._selector.select(seconds)
+        for key, _ in events:
             if key.fileobj is self._reader:
                 with contextlib.suppress(BlockingIOError):
                     self._reader.recv(4096)
             else:
                 self._drain_doorbell()
         self._notified = False  # before the caller reads, so that later changes notify again
+        return bool(events)
 
     def close(self) -> None:
         """Close the descriptors."""

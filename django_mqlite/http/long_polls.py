@@ -142,7 +142,8 @@ class Polls:
         while not self.closed:
             with self._lock:
                 self._is_idle = not self._waiters
-            wakeup.wait(IDLE_INTERVAL if self._is_idle else wakeup.poll_interval)
+            seconds = IDLE_INTERVAL if self._is_idle else wakeup.poll_interval
+            wakeup.wait(seconds, for_messages=not self._is_idle)
             if not self._waiters:
                 continue
             try:

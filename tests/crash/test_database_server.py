@@ -55,7 +55,8 @@ def test_lost_doorbell_is_opened_again(database):
     with closing(Wakeup(ALIAS)) as wakeup:
         end_connections(database)
         wait_until(
-            lambda: wakeup.wait(0.05) or wakeup.poll_interval == FAST_POLL, "the loss to be noticed"
+            lambda: wakeup.wait(0.05) and wakeup.poll_interval == FAST_POLL,
+            "the loss to be noticed",
         )
 
         wakeup._reopen_at = 0
@@ -204,7 +205,7 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
 @pytest.mark.rule("25.3")
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
 def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constants):
-    polls = ("doorbell.postgresql.SLOW_POLL", "doorbell.postgresql.FAST_POLL")
+    polls = [f"doorbell.postgresql.{name}" for name in ("SLOW_POLL", "FAST_POLL", "FIRST_PAUSE")]
     set_constants(dict.fromkeys((*polls, "worker.consumer.MAX_POLL_INTERVAL"), HOUR))
     listen = {"HOST": postgresql.socket_directory(), "PORT": 5432}
     worker = database.start(

@@ -69,7 +69,7 @@ def wait_until_read(count):
 def worker_hears():
     """Return a function that listens to the doorbell once, as a worker's loop does."""
     with closing(Wakeup("default")) as wakeup:
-        yield lambda: wakeup.wait(PATIENCE)
+        yield lambda: wakeup.wait(PATIENCE, for_messages=False)
 
 
 def has_rung(bell, seconds=0.05):
