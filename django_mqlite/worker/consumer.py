@@ -67,6 +67,7 @@ class Consumer:
         self._memory = Memory(options.max_memory_mb)
         self._database_errors = DatabaseErrors(options.using)
         self._idle = False
+        self._was_woken = False
         self._gather_seconds = 0.0
         self._drain_at = 0.0
         self._skipped: set[str] = set()
@@ -90,8 +91,12 @@ class Consumer:
         """
         gather, self._gather_seconds = self._gather_seconds, 0.0
         if not (gather > 0 and self._pool.wait_for_all(gather)):
-            self._wakeup.wait(seconds, for_messages=seconds > 0 and self._free > 0)
-        elif time.monotonic() >= self._drain_at:  # unread notifications pile up on PostgreSQL
+            self._was_woken = self._wakeup.wait(
+                seconds, for_messages=seconds > 0 and self._free > 0
+            )
+            return
+        self._was_woken = True
+        if time.monotonic() >= self._drain_at:  # unread notifications pile up on PostgreSQL
             self._drain_at = time.monotonic() + DRAIN_INTERVAL
             self._wakeup.wait(0, for_messages=False)
 
@@ -101,10 +106,10 @@ class Consumer:
             logger.info("no more claims; waiting for %d running handlers", awaited)
         timeout = self._options.shutdown_timeout
         while self._has_unfinished and timeout > 0 and not self._shutdown.requested:
-            self._wakeup.wait(min(timeout, self.poll(claim=False)))
+            self._wakeup.wait(min(timeout, self.poll(claim=False)), for_messages=False)
         deadline = time.monotonic() + timeout
         while self._has_unfinished and (left := deadline - time.monotonic()) > 0:
-            self._wakeup.wait(min(left, self.poll(claim=False)))
+            self._wakeup.wait(min(left, self.poll(claim=False)), for_messages=False)
         if self._has_unfinished or self._pool.running:
             self._settles.release_running(self.timed_out)
 
@@ -155,11 +160,15 @@ class Consumer:
         if self._skipped and not self._skipped <= self._full_queues():
             self._queues.may_have_work = True
         try:
-            queues = (claim and self._claim_guessed()) or self._claim_chosen(claim=claim)
+            if queues := self._guess() if claim else []:
+                self._claim_guessed(queues)
+            else:
+                queues = self._claim_chosen(claim=claim)
             if claim:
                 self._claim_suspect()
-        except QueueNotFound:
-            return 0  # the queue was deleted between the query and the claim
+        except QueueNotFound as error:  # it was deleted after the last query
+            self._queues.positions.declined.add(error.queue)
+            return 0
         except Error as error:
             return self._database_errors.failed(error)
         self._database_errors.cleared()
@@ -168,21 +177,25 @@ class Consumer:
         self._idle = self._queues.is_exhausted and not has_work
         return self._seconds_to_wait(can_claim=claim and self._free > 0)
 
-    def _claim_guessed(self) -> list[str]:
-        """Settle and claim without a query first; return the queues if they had messages."""
-        queues = self._queues.guess(self._full_queues()) if self._free else []
-        if not queues:
+    def _guess(self) -> list[str]:
+        """Return the queues to claim from without a query, if an event makes a claim likely.
+
+        Other outcomes than completions need a transaction with statements for each queue.
+        """
+        if not (self._queues.can_guess and (self._was_woken or self._settles.ready)):
             return []
+        if not (self._free and self._settles.are_completions):
+            return []
+        return self._queues.guess(self._full_queues())
+
+    def _claim_guessed(self, queues: list[str]) -> None:
+        """Settle, and claim from queues that may have no messages."""
         if not self._sweeps.may_wait:
             self._sweep_and_register()
-        before, limit = self.claimed, min(self._free, most_per_statement())
-        self._settle_and_claim(queues, limit=limit, is_guess=True)
-        if self.claimed == before:
-            return []
-        if self.claimed - before < limit:  # another claim would only delay the handlers' start
-            self._queues.may_have_work = False
         self._sweeps.run_soon()
-        return queues
+        before, limit = self.claimed, min(self._free, most_per_statement())
+        self._settle_and_claim(queues, limit=limit)
+        self._queues.record_guess(claimed=self.claimed - before, limit=limit)
 
     def _claim_chosen(self, *, claim: bool) -> list[str]:
         """Settle, and claim from the queues that have messages; return them."""
@@ -230,7 +243,7 @@ class Consumer:
         if self._entry is not None:
             self._entry.refresh(in_flight=len(self._pool.running))
 
-    def _settle_and_claim(self, queues: list[str], *, limit: int, is_guess: bool = False) -> None:
+    def _settle_and_claim(self, queues: list[str], *, limit: int) -> None:
         at_least_ms = 0 if self._renewer is None else self._renewer.minimum_lease_ms
         started = time.monotonic()
         has_settles = bool(self._settles.ready)
@@ -241,8 +254,6 @@ class Consumer:
             shares=self._shares,
             positions=self._queues.positions,
         )
-        if is_guess and not (messages or has_settles):
-            return
         self._queues.record_claim(is_empty=not (messages or has_settles))
         if suspects := self._isolation.set_aside(messages, is_busy=self._pool.is_busy):
             self._settles.ready += map(give_back, suspects)
@@ -252,9 +263,13 @@ class Consumer:
         if at_least_ms and self._renewer is not None:
             self._renewer.log_stall(messages, at_least_ms)
         self._start(messages)
-        if messages and (self._pool.free == 0 or self._full_queues().issuperset(queues)):
+        if messages and (self._pool.free == 0 or self._fill_their_queues(messages)):
             self._gather_seconds = min(time.monotonic() - started, MAX_GATHER)
             self._queues.record_full_claim(messages[-1].queue)
+
+    def _fill_their_queues(self, messages: Sequence[Message]) -> bool:
+        full = self._full_queues()
+        return all(message.queue in full for message in messages)
 
     def _start(self, messages: Sequence[Message]) -> None:
         """Start the handlers, but first give back suspects: a handler may kill the process."""

@@ -54,6 +54,11 @@ class PendingSettles:
         self._on_retry = on_retry
         self._messages = Message.objects.db_manager(options.using)
 
+    @property
+    def are_completions(self) -> bool:
+        """True if no ready settlement has another outcome than a completion."""
+        return all(isinstance(settlement.outcome, Completion) for settlement in self.ready)
+
     def collect(self) -> None:
         """Queue the finished deliveries of the pool, and the postponed settles that are due."""
         if time.monotonic() >= self.postponed_until:
@@ -92,7 +97,11 @@ class PendingSettles:
             if not (self.ready and concerns_some_rows(error)):
                 raise
             self._write_singly()
-            return []
+            if not queues:
+                return []
+            return self.write(
+                queues, limit=limit, at_least_ms=at_least_ms, shares=shares, positions=positions
+            )
         for settlement, is_held in zip(self.ready, held, strict=True):
             self._record(settlement, is_held=is_held)
         self.ready = []

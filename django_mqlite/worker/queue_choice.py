@@ -9,6 +9,7 @@ from django.db import connections
 from .. import timing
 from ..limits import UNLIMITED, QueueLimits
 from ..models import Message
+from ..store import for_connection
 from ..verbs.positions import Positions
 from .options import WorkerOptions
 from .reaper import MAX_POLL_INTERVAL
@@ -19,7 +20,10 @@ MAX_EMPTY_CLAIM_PAUSE = 0.1
 """Seconds by which the pause grows with each empty claim in a row, and its maximum."""
 
 MAX_GUESSED_QUEUES = 16
-"""A worker with more queues always asks which of them have messages."""
+"""A worker with more queues always queries which of them have messages."""
+
+GUESS_FOR = 2 * MAX_POLL_INTERVAL
+"""Seconds that a worker may guess after a query. Only a query finds tasks in standby queues."""
 
 
 class QueueChoice:
@@ -32,7 +36,7 @@ class QueueChoice:
         self.standby = StandbyQueues(options)
         self.positions = Positions()
         self._options = options
-        self._is_remote = connections[options.using].vendor != "sqlite"
+        self._has_exchanges = for_connection(connections[options.using]).exchanges is not None
         self._guess_until = 0.0
         self._version = -1
         self._rotation = 0
@@ -60,7 +64,7 @@ class QueueChoice:
 
     def notice_commit(self) -> bool:
         """Return True if another connection has committed since the last call."""
-        self._guess_until = time.monotonic() + 2 * MAX_POLL_INTERVAL
+        self._guess_until = time.monotonic() + GUESS_FOR
         version = self._messages.data_version()
         if version == self._version:
             return False
@@ -68,19 +72,34 @@ class QueueChoice:
         self.may_have_work = True
         return True
 
-    def guess(self, full: Container[str]) -> list[str]:
-        """Return the queues to claim from without a query, or [] if claimable() must be asked.
+    @property
+    def can_guess(self) -> bool:
+        """True if a claim may replace the query.
 
-        On a server, a claim that finds nothing writes nothing, and costs no more than the query.
-        A worker whose guesses succeed still asks now and then, to notice its standby queues.
+        On a server, a claim from queues without limits is one statement, which writes nothing if
+        it finds nothing.
         """
-        served = self.standby.served
-        if not self._is_remote or len(served) > MAX_GUESSED_QUEUES:
-            return []
-        if time.monotonic() >= self._guess_until or not self.positions.declined.isdisjoint(served):
-            return []
-        queues = self._queues_in_order()
-        return [q for q in queues if q not in full and q not in self.standby.waiting]
+        return (
+            self._has_exchanges
+            and time.monotonic() < self._guess_until
+            and len(self.standby.served) <= MAX_GUESSED_QUEUES
+            and self.positions.declined.isdisjoint(self.standby.served)
+        )
+
+    def guess(self, full: Container[str]) -> list[str]:
+        """Return the served queues in order, except the `full` ones, without a query."""
+        waiting = self.standby.waiting
+        return [q for q in self._queues_in_order() if q not in full and q not in waiting]
+
+    def record_guess(self, *, claimed: int, limit: int) -> None:
+        """Record the claim of a guess. If it fell short of its limit, the queues are empty.
+
+        A query follows an empty claim if a standby queue may have a task or a burst may end.
+        """
+        if not claimed and (self.standby.waiting or self._options.burst):
+            self._guess_until = 0.0
+        self.may_have_work = claimed == limit or not self.can_guess
+        self._empty_claims = 0
 
     def claimable(self, full: Container[str] = ()) -> list[str]:
         """Return the served queues with claimable messages, in order, except the `full` ones.
@@ -103,7 +122,7 @@ class QueueChoice:
         return queues
 
     def _claimable_limits(self) -> dict[str, QueueLimits]:
-        if not self._is_remote:
+        if not self._has_exchanges:
             return self._messages.claimable_limits()
         positions, own = self.positions, (*self.standby.served, *self.standby.waiting)
         lanes = positions.lanes(own)

@@ -10,7 +10,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject, Retry
-from django_mqlite.doorbell.sqlite import SLOW_POLL
+from django_mqlite.doorbell import postgresql, sqlite
 from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
@@ -26,11 +26,14 @@ from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.registry import release_all
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
+from tests.settings import ENGINE
 from tests.support.statements import writes_of
 from tests.support.transactions import connect_driver, lock_tables
 from tests.support.verbs import reap, row_of, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
+
+SLOW_POLL = (postgresql if ENGINE == "postgresql" else sqlite).SLOW_POLL
 
 
 class FakePool:
@@ -219,7 +222,7 @@ def test_queue_deleted_before_the_claim_does_not_stop_the_others(
     consumer = make_consumer(queues=("ghost", "jobs"))
     with monkeypatch.context() as patched:
         claimable = dict.fromkeys(("ghost", "jobs"), UNLIMITED)
-        patched.setattr(MessageManager, "claimable_limits", lambda manager: claimable)
+        patched.setattr(MessageManager, "claimable_limits", lambda *arguments: claimable)
         assert consumer.poll() == 0
     assert pool.running == []
 
@@ -249,6 +252,7 @@ def test_messages_are_settled_by_the_results_of_their_handlers(make_consumer, po
     assert pool.running == []
 
 
+@pytest.mark.sqlite_only("PostgreSQL needs no BEGIN; see test_guessed_claims.py")
 def test_settles_and_the_next_claims_share_one_commit(make_consumer, pool, queue):
     enqueue(queue, 4)
     consumer = make_consumer()
@@ -494,9 +498,9 @@ def reads(monkeypatch):
     """The reads of claimable queues."""
     reads, read = [], MessageManager.claimable_limits
 
-    def counted(manager):
+    def counted(manager, *lanes):
         reads.append(manager)
-        return read(manager)
+        return read(manager, *lanes)
 
     monkeypatch.setattr(MessageManager, "claimable_limits", counted)
     return reads
@@ -619,6 +623,7 @@ def test_burst_waits_for_messages_behind_a_limit(clock, make_queue, make_consume
     assert consumer._done
 
 
+@pytest.mark.sqlite_only("on PostgreSQL, no busy worker needs the query")
 @pytest.mark.parametrize(
     ("queues", "queries"), [(("jobs", "other"), 0), (("other", "jobs"), 1)], ids=["first", "second"]
 )
