@@ -15,6 +15,7 @@ import pytest
 from django_mqlite.doorbell.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message
+from django_mqlite.store.postgresql.locks import LISTENERS
 from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening
 from tests.http.serving import Client, free_port, lease_of, start_server
@@ -161,7 +162,7 @@ listen_addr = 127.0.0.1
 listen_port = {port}
 unix_socket_dir =
 auth_type = any
-pool_mode = transaction
+pool_mode = {mode}
 default_pool_size = 2
 server_round_robin = 1
 logfile = {log}
@@ -174,11 +175,12 @@ def pooler_log(port: int) -> Path:
 
 
 @pytest.fixture
-def pooler(tmp_path) -> Iterator[int]:
-    """The port of a PgBouncer that gives each transaction another connection."""
+def pooler(request, tmp_path) -> Iterator[int]:
+    """The port of a PgBouncer that, by default, gives each transaction another connection."""
+    mode = getattr(request, "param", "transaction")
     port, configuration = free_port(), tmp_path / "pgbouncer.ini"
     server, log = postgresql.socket_directory(), pooler_log(port)
-    configuration.write_text(POOLER.format(server=server, port=port, log=log))
+    configuration.write_text(POOLER.format(server=server, port=port, log=log, mode=mode))
     user = ["-u", Path(postgresql.socket_directory()).owner()] if os.getuid() == 0 else []
     with subprocess.Popen([PGBOUNCER, "-q", *user, configuration]) as process:
         try:
@@ -220,6 +222,20 @@ def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constant
 
     assert "WARNING" not in pooler_log(pooler).read_text()
     worker.stop()
+
+
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+@pytest.mark.parametrize("pooler", ["transaction", "session"], indirect=True)
+def test_listener_behind_a_pooler_is_never_muted(database, pooler, settings, monkeypatch):
+    """Its next statement may reach a session that does not hold the lock."""
+    monkeypatch.setattr("django_mqlite.doorbell.postgresql.MUTE_AFTER", 0)
+    settings.MQLITE = {"LISTEN": {"HOST": "127.0.0.1", "PORT": pooler}}
+
+    with closing(Wakeup(ALIAS)) as wakeup:
+        wakeup.wait(0, for_messages=False)
+
+        assert not wakeup._doorbell._is_muted
+        assert not database.scalar(f"SELECT mqlite_is_free({LISTENERS})")
 
 
 def test_worker_warns_of_a_pool_that_is_too_small_for_its_threads(database):

@@ -57,6 +57,28 @@ def test_worker_of_a_release_works_during_and_after_migrate(commit, tmp_path):
     assert "database failed" not in worker.output
 
 
+RUN_WITHOUT_POLLS = """
+from django.core.management import call_command
+from django_mqlite.doorbell import postgresql
+from django_mqlite.worker import consumer
+postgresql.SLOW_POLL = postgresql.FAST_POLL = consumer.MAX_POLL_INTERVAL = 3600
+call_command("runworker", "--no-reaper", "--queues=jobs")
+"""
+
+
+@pytest.mark.postgresql_only("on SQLite, every enqueue rings")
+def test_enqueue_wakes_a_worker_that_takes_no_listener_lock(tmp_path):
+    commit = "51480c5"
+    with restored(commit, tmp_path) as database:
+        assert manage(database, "migrate").ended_well()
+        code = check_out(commit, tmp_path)
+        worker = manage(database, "shell", "-c", RUN_WITHOUT_POLLS, code=code).wait_ready()
+
+        for _ in range(5):
+            worker.wait_said(f"handled #{enqueue('jobs', None).pk}")
+        worker.stop()
+
+
 @pytest.mark.sqlite_only("format 1 had only SQLite")
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 def test_migrate_refuses_until_the_worker_of_format_1_has_ended(format_1, tmp_path, ending):
