@@ -108,7 +108,7 @@ class Claim(Subject, Protocol):
 
     KNOWN_ATTEMPT: Statement = Statement("""
         SELECT deleted FROM mqlite_receive_attempts
-         WHERE queue = %(queue)s AND attempt_id = %(attempt_id)s AND expires_at > %(now)s
+         WHERE queue = %(queue)s AND attempt_id = %(attempt_id)s AND expires_at + 0 > %(now)s
     """)
 
     def replay_attempt(self, queue: str, attempt_id: str, *, now: int) -> list[MessageRow] | None:

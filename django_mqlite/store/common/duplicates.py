@@ -24,7 +24,7 @@ class Duplicates(Subject, Protocol):
     # removed.
     KNOWN_KEY: Statement = Statement("""
         SELECT message, data_sha256 FROM mqlite_dedup
-         WHERE queue = %(queue)s AND key IN (%(key)s, %(format_1_key)s) AND expires_at > %(now)s
+         WHERE queue = %(queue)s AND key IN (%(key)s, %(format_1_key)s) AND expires_at + 0 > %(now)s
            AND EXISTS (SELECT 1 FROM mqlite_queues WHERE name = %(queue)s AND dedup_window_ms > 0)
     """)
 

@@ -1,5 +1,13 @@
-"""The base of the subjects on PostgreSQL, and the columns of a message."""
+"""The base of the subjects on PostgreSQL, and the parts that their statements share.
 
+After an ANALYZE that finds few live rows, for example beside an old transaction, the planner takes
+a scan of a whole index to be as cheap as one search. Statements therefore leave it no such choice:
+they do not join a large table, but read it with `= ANY (array)` or in a sub-select for each row.
+`OFFSET 0` and `IS TRUE` keep a sub-select from becoming a join, `state || ''` and
+`expires_at + 0` hide the other indexes, and the ORDER BY of a sweep selects its index.
+"""
+
+import json
 from collections.abc import Iterable
 
 from ...types import Lease
@@ -32,6 +40,15 @@ ERRORS = """CASE WHEN errors IS NULL THEN '[]'::jsonb
                 ELSE errors END"""
 """The column `errors` as an array."""
 
+PLACE = "(%(places)s::jsonb -> (m.id || ' ' || m.queue || ' ' || m.lock_token))::int"
+"""The index of the lease of the message `m` in the arrays of lease_values(), or NULL."""
+
+HAS_GIVEN_LEASE = f"m.id = ANY (%(ids)s::bigint[]) AND {PLACE} IS NOT NULL"
+"""The condition that the message `m` has one of the leases of lease_values()."""
+
+IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
+"""A true condition that makes an index that begins with the queue usable, one search per queue."""
+
 
 class PostgreSQL(Subject):
     """The hooks on PostgreSQL, whose statements read arrays with ANY() and unnest()."""
@@ -43,12 +60,17 @@ class PostgreSQL(Subject):
         return list(values)
 
     def lease_values(self, leases: Iterable[Lease]) -> dict[str, object]:
-        """Return the parameters `ids`, `tokens` and `queues`."""
+        """Return the parameters `ids`, `tokens`, `queues` and `places`."""
         leases = list(leases)
+        places = {
+            f"{lease.id} {lease.queue} {lease.lock_token}": place
+            for place, lease in enumerate(leases, start=1)
+        }
         return {
             "ids": [lease.id for lease in leases],
             "tokens": [lease.lock_token for lease in leases],
             "queues": [lease.queue for lease in leases],
+            "places": json.dumps(places, ensure_ascii=False),
         }
 
     def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:

@@ -31,6 +31,8 @@ LOCK = f"""SET state = 'locked',
            delivery_count = {NEXT_DELIVERY_COUNT}"""
 """The columns that a claim sets. The id makes each token valid for one message of the batch."""
 
+TAKEN = "(SELECT array_agg(id) AS ids, max(at) AS at FROM taken) AS taken"
+
 # The delivery is counted, although the row that stores the count is deleted.
 DELETED_COLUMNS = (
     M_COLUMNS.replace(" m.delivery_count,", f" {NEXT_DELIVERY_COUNT},")
@@ -60,8 +62,8 @@ class Claim(PostgreSQL, common.Claim):
                FOR NO KEY UPDATE SKIP LOCKED)
         UPDATE mqlite_messages AS m
            {LOCK}
-          FROM taken
-         WHERE m.id = taken.id AND m.state || '' = 'active' AND NOT m.blocked
+          FROM {TAKEN}
+         WHERE m.id = ANY (taken.ids) AND m.state || '' = 'active' AND NOT m.blocked
         RETURNING {M_COLUMNS}
     """)
 
@@ -71,17 +73,19 @@ class Claim(PostgreSQL, common.Claim):
         WITH taken AS MATERIALIZED (
             SELECT m.id, {TAKEN_AT}
               FROM unnest(%(ids)s::bigint[]) WITH ORDINALITY AS requested (id, place)
-              JOIN mqlite_messages AS m ON m.id = requested.id
-             WHERE m.queue = %(queue)s AND {IS_OPEN}
-               AND m.state = 'deferred' AND NOT m.blocked
-               AND (m.expires_at = 0 OR m.expires_at > %(now)s)
+             CROSS JOIN LATERAL (
+                   SELECT id FROM mqlite_messages
+                    WHERE id = requested.id AND queue = %(queue)s
+                      AND state || '' = 'deferred' AND NOT blocked
+                      AND (expires_at = 0 OR expires_at > %(now)s)
+                      FOR NO KEY UPDATE SKIP LOCKED) AS m
+             WHERE {IS_OPEN}
              ORDER BY place
-             LIMIT %(limit)s
-               FOR NO KEY UPDATE OF m SKIP LOCKED)
+             LIMIT %(limit)s)
         UPDATE mqlite_messages AS m
            {LOCK}
-          FROM taken
-         WHERE m.id = taken.id AND m.state || '' = 'deferred' AND NOT m.blocked
+          FROM {TAKEN}
+         WHERE m.id = ANY (taken.ids) AND m.state || '' = 'deferred' AND NOT m.blocked
         RETURNING {M_COLUMNS}
     """)
 
@@ -99,8 +103,8 @@ class Claim(PostgreSQL, common.Claim):
              LIMIT %(limit)s
                FOR UPDATE SKIP LOCKED)
         DELETE FROM mqlite_messages AS m
-         USING taken
-         WHERE m.id = taken.id AND m.state || '' = 'active' AND NOT m.blocked
+         WHERE m.id = ANY (ARRAY(SELECT id FROM taken))
+           AND m.state || '' = 'active' AND NOT m.blocked
         RETURNING {DELETED_COLUMNS}
     """)
 
@@ -129,8 +133,9 @@ class Claim(PostgreSQL, common.Claim):
         SELECT {M_COLUMNS}
           FROM mqlite_receive_attempts AS a
          CROSS JOIN json_array_elements(a.leases::json) AS lease
-          JOIN mqlite_messages AS m ON m.id = (lease ->> 0)::bigint
-         WHERE a.queue = %(queue)s AND a.attempt_id = %(attempt_id)s AND a.expires_at > %(now)s
+         CROSS JOIN LATERAL (SELECT * FROM mqlite_messages
+                              WHERE id = (lease ->> 0)::bigint OFFSET 0) AS m
+         WHERE a.queue = %(queue)s AND a.attempt_id = %(attempt_id)s AND a.expires_at + 0 > %(now)s
            AND m.lock_token = lease ->> 1
            AND m.state = 'locked' AND m.locked_until > %(now)s
     """)

@@ -21,6 +21,9 @@ UNLESS_DUPLICATE = (
     f"ON CONFLICT (queue, unique_key) WHERE unique_key IS NOT NULL AND {UNFINISHED} DO NOTHING"
 )
 
+DELAY = "(%(delays)s::jsonb -> m.id::text)::bigint"
+"""The delay of the redelivery of the message `m`."""
+
 COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
            count(*)"""
 
@@ -44,35 +47,28 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
     # with the same key, only the first is redriven.
     REDRIVE = Statement(f"""
         UPDATE mqlite_messages AS m
-           SET state = CASE WHEN redelivery.delay > 0 THEN 'scheduled' ELSE 'active' END,
+           SET state = CASE WHEN {DELAY} > 0 THEN 'scheduled' ELSE 'active' END,
                blocked = line IS NOT NULL,
                delivery_count = 0, interruptions = 0, uncounted_retries = 0, progress = NULL,
-               visible_at = %(now)s + redelivery.delay,
+               visible_at = %(now)s + {DELAY},
                expires_at = 0, finished_at = 0,
                errors = {ERRORS},
                dead_letter_reason = NULL, dead_letter_description = NULL
-          FROM (SELECT d.id AS dead, requested.delay,
-                       row_number() OVER (PARTITION BY d.queue, d.unique_key,
-                                              CASE WHEN d.unique_key IS NULL THEN d.id END
-                                          ORDER BY d.id) AS key_rank
-                  FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
-                  JOIN mqlite_messages AS d ON d.id = requested.id
-                 WHERE d.state || '' = 'dead_lettered') AS redelivery
-         WHERE m.id = redelivery.dead AND m.state || '' = 'dead_lettered'
-           AND redelivery.key_rank = 1
-           AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
-                            WHERE holder.queue = m.queue
-                              AND holder.unique_key = m.unique_key
-                              AND holder.{UNFINISHED})
+         WHERE m.id = ANY (ARRAY(
+                   SELECT min(id) FROM mqlite_messages
+                    WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+                    GROUP BY queue, unique_key, CASE WHEN unique_key IS NULL THEN id END))
+           AND m.state || '' = 'dead_lettered'
+           AND (SELECT true FROM mqlite_messages AS holder
+                 WHERE holder.queue = m.queue AND holder.unique_key = m.unique_key
+                   AND holder.{UNFINISHED}) IS NULL
     """)
 
     def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
-        arrays = _arrays(redeliveries)
-        self.LOCK_UNIQUE_KEYS_OF.all(
-            self.connection, kind=UNIQUE_KEYS, ids=arrays["ids"], queue=None
-        )
-        now = self.lock_messages(arrays["ids"], now=now)
-        return self.REDRIVE.run(self.connection, now=now, **arrays)
+        ids, delays = _ids_and_delays(redeliveries)
+        self.LOCK_UNIQUE_KEYS_OF.all(self.connection, kind=UNIQUE_KEYS, ids=ids, queue=None)
+        now = self.lock_messages(ids, now=now)
+        return self.REDRIVE.run(self.connection, now=now, ids=ids, delays=delays)
 
     # Returns the dead letters that REDRIVE skipped because of their unique key.
     SKIPPED_DUPLICATES = Statement("""
@@ -92,9 +88,9 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                  WHERE id = ANY(%(ids)s::bigint[])
                    AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL) AS dead
          WHERE key_rank > 1
-            OR EXISTS (SELECT 1 FROM mqlite_messages AS holder
-                        WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
-                          AND holder.{UNFINISHED})
+            OR (SELECT true FROM mqlite_messages AS holder
+                 WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
+                   AND holder.{UNFINISHED})
          ORDER BY id
     """)
 
@@ -118,10 +114,9 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
     # dead letter stays if another transaction has stored a message with its unique key meanwhile.
     MOVE_DEAD_LETTERS = Statement(f"""
         WITH dead AS (
-            SELECT m.id, requested.delay
-              FROM unnest(%(ids)s::bigint[], %(delays)s::bigint[]) AS requested (id, delay)
-              JOIN mqlite_messages AS m ON m.id = requested.id
-             WHERE m.state || '' = 'dead_lettered'
+            SELECT m.id, {DELAY} AS delay
+              FROM mqlite_messages AS m
+             WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' = 'dead_lettered'
              ORDER BY m.id),
         copies AS MATERIALIZED (
             SELECT dead.id, dead.delay, {NEXT_ID} AS new_id FROM dead),
@@ -135,14 +130,15 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                    %(now)s + copies.delay, %(now)s, m.max_delivery_count,
                    {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}
               FROM copies
-              JOIN mqlite_messages AS m ON m.id = copies.id
+             CROSS JOIN LATERAL (SELECT * FROM mqlite_messages WHERE id = copies.id OFFSET 0) AS m
               JOIN mqlite_queues AS q ON q.name = %(queue)s
              ORDER BY copies.new_id
             {UNLESS_DUPLICATE}
             RETURNING id)
         DELETE FROM mqlite_messages AS m
-         USING copies, stored
-         WHERE m.id = copies.id AND copies.new_id = stored.id AND m.state || '' = 'dead_lettered'
+         WHERE m.id = ANY (ARRAY(SELECT id FROM copies
+                                  WHERE (new_id IN (SELECT id FROM stored)) IS TRUE))
+           AND m.state || '' = 'dead_lettered'
     """)
 
     # The functions of PostgreSQL for JSON objects reject NUL characters, so the object is changed
@@ -194,9 +190,11 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
     """)
 
     def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:
-        arrays = _arrays(redeliveries)
-        now = self._lock_copies(arrays["ids"], queue, now)
-        return self.MOVE_DEAD_LETTERS.run(self.connection, queue=queue, now=now, **arrays)
+        ids, delays = _ids_and_delays(redeliveries)
+        now = self._lock_copies(ids, queue, now)
+        return self.MOVE_DEAD_LETTERS.run(
+            self.connection, queue=queue, now=now, ids=ids, delays=delays
+        )
 
     PURGE = Statement("""
         DELETE FROM mqlite_messages
@@ -244,8 +242,6 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
     """)
 
 
-def _arrays(redeliveries: Sequence[Redelivery]) -> dict[str, list[int]]:
-    return {
-        "ids": [redelivery.id for redelivery in redeliveries],
-        "delays": [redelivery.delay_ms for redelivery in redeliveries],
-    }
+def _ids_and_delays(redeliveries: Sequence[Redelivery]) -> tuple[list[int], str]:
+    delays = {redelivery.id: redelivery.delay_ms for redelivery in redeliveries}
+    return list(delays), json.dumps(delays)

@@ -24,7 +24,7 @@ class Duplicates(PostgreSQL, common.Duplicates):
          WHERE name = %(queue)s AND dedup_window_ms > 0 AND {GATE}
            AND NOT EXISTS (SELECT 1 FROM mqlite_dedup
                             WHERE queue = %(queue)s AND key = %(format_1_key)s
-                              AND expires_at > %(now)s)
+                              AND expires_at + 0 > %(now)s)
         ON CONFLICT (queue, key) DO UPDATE
            SET data_sha256 = excluded.data_sha256, message = 0, expires_at = excluded.expires_at
          WHERE known.expires_at <= %(now)s

@@ -7,7 +7,7 @@ from ..common import leases as common
 from ..common.leases import NO_LEASE
 from ..rows import Released
 from ..statement import Statement
-from .base import PostgreSQL
+from .base import HAS_GIVEN_LEASE, IN_ANY_QUEUE, PostgreSQL
 from .locks import LINE_IS_FREE
 from .settle import APPEND_ERROR
 
@@ -17,7 +17,8 @@ LEASES_IN_USE = """
            CASE WHEN m.lock_token = lease.token THEN m.locked_until ELSE 0 END
       FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
            AS lease (id, token, queue)
-      JOIN mqlite_messages AS m ON m.id = lease.id
+     CROSS JOIN LATERAL (SELECT id, lock_token, locked_until FROM mqlite_messages
+                          WHERE id = lease.id OFFSET 0) AS m
      WHERE m.id NOT IN (SELECT id FROM mqlite_messages WHERE id = ANY (%(ids)s::bigint[])
                         """
 
@@ -33,17 +34,30 @@ APPEND_FAILED_DELIVERY = f"""{APPEND_ERROR}jsonb_build_object(
                    'started_at', m.locked_at,
                    'failed_at', %(now)s::bigint))"""
 
-# Shared by every statement that ends a lease without a settle. The delivery was counted when it was
-# claimed, so a message whose worker dies each time still reaches its limit. A statement that uses
-# this text defines `at_limit` (true if no delivery is left) for the row `m`.
-END_LEASE = f"""SET state = CASE WHEN at_limit THEN 'dead_lettered' ELSE 'active' END,
-           finished_at = CASE WHEN at_limit THEN %(now)s ELSE 0 END,
-           dead_letter_reason = CASE WHEN at_limit THEN 'MaxDeliveryCountExceeded' END,
+AT_LIMIT = """m.delivery_count >= coalesce(nullif(m.max_delivery_count, 0),
+                   (SELECT max_delivery_count FROM mqlite_queues WHERE name = m.queue))"""
+"""The condition that the message `m` has had its last delivery."""
+
+
+def _end_lease(description: str, at_limit: str = AT_LIMIT) -> str:
+    """Return the SET clause that ends a lease without a settle; `description` is a dead letter's.
+
+    The delivery was counted when it was claimed, so a message whose worker dies each time still
+    reaches its limit.
+    """
+    return f"""SET state = CASE WHEN {at_limit} THEN 'dead_lettered' ELSE 'active' END,
+           finished_at = CASE WHEN {at_limit} THEN %(now)s ELSE 0 END,
+           dead_letter_reason = CASE WHEN {at_limit} THEN 'MaxDeliveryCountExceeded' END,
+           dead_letter_description = CASE WHEN {at_limit} THEN {description} END,
            errors = {APPEND_FAILED_DELIVERY},
            {NO_LEASE}"""
 
-AT_LIMIT = "e.delivery_count >= coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count)"
-"""The condition that the message `e` of the queue `q` has had its last delivery."""
+
+END_INTERRUPTED_LEASE = _end_lease(
+    """'delivery ' || m.delivery_count || ' was interrupted, as were '
+                   || m.interruptions || ' before'""",
+    at_limit=f"m.interruptions >= %(max_uncounted)s AND {AT_LIMIT}",
+)
 
 INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
     "m.delivery_count", "m.delivery_count + (m.interruptions <= %(max_uncounted)s)::int"
@@ -51,14 +65,12 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 
 
 class Leases(PostgreSQL, common.Leases):
-    HELD = Statement("""
+    HELD = Statement(f"""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
                m.delivery_count, m.locked_by, m.locked_at,
                (SELECT max_in_flight > 0 FROM mqlite_queues WHERE name = m.queue)
-          FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
-               AS lease (id, token, queue)
-          JOIN mqlite_messages AS m ON m.id = lease.id
-         WHERE m.lock_token = lease.token AND m.queue = lease.queue
+          FROM mqlite_messages AS m
+         WHERE {HAS_GIVEN_LEASE}
     """)
 
     IN_USE_TO_UPDATE = Statement(f"{LEASES_IN_USE}FOR NO KEY UPDATE SKIP LOCKED)")
@@ -91,16 +103,14 @@ class Leases(PostgreSQL, common.Leases):
         return int(self.LOCK_LEASES.value(self.connection, ids=ids, tokens=tokens, now=now))
 
     # Greatest: a renewal never shortens a lease that was granted for longer.
-    RENEW = Statement("""
+    RENEW = Statement(f"""
         UPDATE mqlite_messages AS m
            SET locked_until = greatest(
                    m.locked_until,
                    %(now)s + greatest(%(at_least)s::bigint, coalesce(
                        %(lock_duration)s::bigint,
                        (SELECT lock_duration_ms FROM mqlite_queues WHERE name = m.queue))))
-          FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
-               AS lease (id, token, queue)
-         WHERE m.id = lease.id AND m.lock_token = lease.token AND m.queue = lease.queue
+         WHERE {HAS_GIVEN_LEASE}
            AND m.state || '' = 'locked' AND m.locked_until > %(now)s
         RETURNING m.queue, m.id, m.lock_token, m.locked_until
     """)
@@ -129,41 +139,30 @@ class Leases(PostgreSQL, common.Leases):
     # waits: it leaves out rows and lines that another transaction uses, so several reapers share
     # the work, and an open transaction delays only its own messages.
     RELEASE_EXPIRED_LEASES = Statement(f"""
-        WITH expired AS MATERIALIZED (
-            SELECT e.id AS target_id, {AT_LIMIT} AS at_limit
-              FROM mqlite_queues AS q
-              JOIN mqlite_messages AS e ON e.queue = q.name
-             WHERE e.state = 'locked' AND e.locked_until BETWEEN %(since)s AND %(now)s
-               AND {LINE_IS_FREE}
-             LIMIT %(limit)s
-               FOR NO KEY UPDATE OF e SKIP LOCKED)
         UPDATE mqlite_messages AS m
-           {END_LEASE},
-               dead_letter_description =
-                   CASE WHEN at_limit
-                        THEN 'the lease of delivery ' || m.delivery_count || ' expired' END
-          FROM expired
-         WHERE m.id = target_id AND m.state || '' = 'locked' AND m.locked_until <= %(now)s
+           {_end_lease("'the lease of delivery ' || m.delivery_count || ' expired'")}
+         WHERE m.id = ANY (ARRAY(
+                   SELECT id FROM mqlite_messages AS e
+                    WHERE {IN_ANY_QUEUE} AND state = 'locked'
+                      AND locked_until BETWEEN %(since)s AND %(now)s AND {LINE_IS_FREE}
+                    ORDER BY queue, locked_until
+                    LIMIT %(limit)s
+                      FOR NO KEY UPDATE SKIP LOCKED))
+           AND m.state || '' = 'locked' AND m.locked_until <= %(now)s
         RETURNING {RELEASED_COLUMNS}
     """)
 
     # A worker that is known to be dead cannot settle, so its leases end before they expire. Few
     # messages are locked at the same time, so the worker's name needs no index.
     RELEASE_WORKER = Statement(f"""
-        WITH orphaned AS MATERIALIZED (
-            SELECT e.id AS target_id, {AT_LIMIT} AS at_limit
-              FROM mqlite_queues AS q
-              JOIN mqlite_messages AS e ON e.queue = q.name
-             WHERE e.state = 'locked' AND e.locked_by = %(worker)s AND {LINE_IS_FREE}
-             LIMIT %(limit)s
-               FOR NO KEY UPDATE OF e SKIP LOCKED)
         UPDATE mqlite_messages AS m
-           {END_LEASE},
-               dead_letter_description =
-                   CASE WHEN at_limit
-                        THEN 'the worker of delivery ' || m.delivery_count || ' died' END
-          FROM orphaned
-         WHERE m.id = target_id AND m.state || '' = 'locked' AND m.locked_by = %(worker)s
+           {_end_lease("'the worker of delivery ' || m.delivery_count || ' died'")}
+         WHERE m.id = ANY (ARRAY(
+                   SELECT id FROM mqlite_messages AS e
+                    WHERE state = 'locked' AND locked_by = %(worker)s AND {LINE_IS_FREE}
+                    LIMIT %(limit)s
+                      FOR NO KEY UPDATE SKIP LOCKED))
+           AND m.state || '' = 'locked' AND m.locked_by = %(worker)s
         RETURNING {RELEASED_COLUMNS}
     """)
 
@@ -172,21 +171,15 @@ class Leases(PostgreSQL, common.Leases):
         SELECT lease.token, m.dead_letter_reason
           FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
                AS lease (id, token, queue)
-          LEFT JOIN mqlite_messages AS m ON m.id = lease.id
+          LEFT JOIN LATERAL (SELECT lock_token, dead_letter_reason FROM mqlite_messages
+                              WHERE id = lease.id OFFSET 0) AS m ON true
          WHERE m.lock_token IS DISTINCT FROM lease.token
     """)
 
     RELEASE_LEASE = Statement(f"""
         UPDATE mqlite_messages AS m
-           {END_LEASE},
-               dead_letter_description =
-                   CASE WHEN at_limit
-                        THEN 'the lease of delivery ' || m.delivery_count
-                             || ' was released manually' END
-          FROM (SELECT e.id AS target_id, {AT_LIMIT} AS at_limit
-                  FROM mqlite_messages AS e JOIN mqlite_queues AS q ON q.name = e.queue
-                 WHERE e.id = %(id)s) AS target
-         WHERE m.id = target_id AND m.lock_token = %(lock_token)s AND m.state || '' = 'locked'
+           {_end_lease("'the lease of delivery ' || m.delivery_count || ' was released manually'")}
+         WHERE m.id = %(id)s AND m.lock_token = %(lock_token)s AND m.state || '' = 'locked'
         RETURNING {RELEASED_COLUMNS}
     """)
 
@@ -195,21 +188,10 @@ class Leases(PostgreSQL, common.Leases):
     # time. The statement returns the count as it was during the delivery.
     INTERRUPT = Statement(f"""
         UPDATE mqlite_messages AS m
-           {END_LEASE},
-               dead_letter_description =
-                   CASE WHEN at_limit
-                        THEN 'delivery ' || m.delivery_count || ' was interrupted, as were '
-                             || m.interruptions || ' before' END,
-               delivery_count = m.delivery_count - uncounted::int,
+           {END_INTERRUPTED_LEASE},
+               delivery_count = m.delivery_count - (m.interruptions < %(max_uncounted)s)::int,
                interruptions = m.interruptions + 1
-          FROM (SELECT e.id AS target_id, lease.token, lease.queue AS lease_queue,
-                       e.interruptions < %(max_uncounted)s AS uncounted,
-                       e.interruptions >= %(max_uncounted)s AND {AT_LIMIT} AS at_limit
-                  FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
-                       AS lease (id, token, queue)
-                  JOIN mqlite_messages AS e ON e.id = lease.id
-                  JOIN mqlite_queues AS q ON q.name = e.queue) AS target
-         WHERE m.id = target_id AND m.lock_token = token AND m.queue = lease_queue
+         WHERE {HAS_GIVEN_LEASE}
            AND m.state || '' = 'locked' AND m.locked_until > %(now)s
         RETURNING {INTERRUPTED_COLUMNS}
     """)

@@ -34,22 +34,25 @@ class Lines(PostgreSQL, common.Lines):
                                   ORDER BY queue, line
                                   LIMIT 1) AS following)
         SELECT queue, line,
-               EXISTS (SELECT 1 FROM mqlite_messages AS m
-                        WHERE m.queue = lines.queue AND m.line = lines.line AND NOT m.blocked
-                          AND m.{UNFINISHED})
+               (SELECT true FROM mqlite_messages AS m
+                 WHERE m.queue = lines.queue AND m.line = lines.line AND NOT m.blocked
+                   AND m.{UNFINISHED})
           FROM lines
          LIMIT %(limit)s
     """)
 
     LOCK_FREE_LINE = Statement("SELECT mqlite_try_lock(%(kind)s, %(queue)s, %(line)s)")
 
+    # With `line = …`, the planner may walk the ids, past the messages of all other lines.
     PROMOTE_FIRST = Statement(f"""
         UPDATE mqlite_messages SET blocked = false
-         WHERE id = (SELECT min(id) FROM mqlite_messages
-                      WHERE queue = %(queue)s AND line = %(line)s AND blocked)
-           AND NOT EXISTS (SELECT 1 FROM mqlite_messages
-                            WHERE queue = %(queue)s AND line = %(line)s AND NOT blocked
-                              AND {UNFINISHED})
+         WHERE id = (SELECT id FROM mqlite_messages
+                      WHERE queue = %(queue)s AND line BETWEEN %(line)s AND %(line)s AND blocked
+                      ORDER BY line, id
+                      LIMIT 1)
+           AND (SELECT true FROM mqlite_messages
+                 WHERE queue = %(queue)s AND line = %(line)s AND NOT blocked
+                   AND {UNFINISHED}) IS NULL
     """)
 
     def find_lines_without_head(

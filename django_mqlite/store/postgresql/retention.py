@@ -9,6 +9,22 @@ from .base import PostgreSQL
 from .locks import lock_rows
 
 
+def _prune(table: str) -> Statement:
+    """Return the statement that deletes expired records, with the table's index on `expires_at`.
+
+    An open transaction may be using an expired key again: the sweep must neither wait for it nor
+    delete the key afterwards. Several reapers share the work.
+    """
+    return Statement(f"""
+        DELETE FROM {table}
+         WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table}
+                                  WHERE expires_at <= %(now)s
+                                  ORDER BY expires_at
+                                  LIMIT %(limit)s
+                                    FOR UPDATE SKIP LOCKED))
+    """)
+
+
 class Retention(PostgreSQL, common.Retention):
     # Served by mqlite_messages_kept (kept_until) WHERE state = 'completed'. Messages that another
     # transaction uses are left out, so that the sweep does not wait for it. Sizes are those after
@@ -17,9 +33,11 @@ class Retention(PostgreSQL, common.Retention):
         WITH due AS (
             SELECT pg_column_size(body) + coalesce(pg_column_size(result), 0) AS size
               FROM mqlite_messages
-             WHERE state = 'completed' AND kept_until <= %(now)s)
+             WHERE state = 'completed' AND kept_until <= %(now)s
+             ORDER BY kept_until)
         SELECT id FROM mqlite_messages
          WHERE state = 'completed' AND kept_until <= %(now)s
+         ORDER BY kept_until
          LIMIT {BATCH_ROWS}
            FOR UPDATE SKIP LOCKED
     """)
@@ -63,40 +81,6 @@ class Retention(PostgreSQL, common.Retention):
            FOR UPDATE SKIP LOCKED
     """)
 
-    # Served by mqlite_attempts_expiry (expires_at). An open transaction may be using an id again.
-    PRUNE_ATTEMPTS = Statement("""
-        WITH expired AS MATERIALIZED (
-            SELECT queue, attempt_id FROM mqlite_receive_attempts
-             WHERE expires_at <= %(now)s
-             LIMIT %(limit)s
-               FOR UPDATE SKIP LOCKED)
-        DELETE FROM mqlite_receive_attempts AS a
-         USING expired
-         WHERE a.queue = expired.queue AND a.attempt_id = expired.attempt_id
-    """)
-
-    # Served by mqlite_dedup_expiry (expires_at). An open transaction may be using an expired key
-    # again: the sweep must neither wait for it nor delete the key afterwards.
-    PRUNE_KEYS = Statement("""
-        WITH expired AS MATERIALIZED (
-            SELECT queue, key FROM mqlite_dedup
-             WHERE expires_at <= %(now)s
-             LIMIT %(limit)s
-               FOR UPDATE SKIP LOCKED)
-        DELETE FROM mqlite_dedup AS d
-         USING expired
-         WHERE d.queue = expired.queue AND d.key = expired.key
-    """)
-
-    # Served by mqlite_receipts_expiry (expires_at). Several reapers share the work.
-    PRUNE_RECEIPTS = Statement("""
-        WITH expired AS MATERIALIZED (
-            SELECT message, lock_token FROM mqlite_settlement_receipts
-             WHERE expires_at <= %(now)s
-             LIMIT %(limit)s
-               FOR UPDATE SKIP LOCKED)
-        DELETE FROM mqlite_settlement_receipts AS r
-         USING expired
-         WHERE r.message = expired.message AND r.lock_token = expired.lock_token
-           AND r.expires_at <= %(now)s
-    """)
+    PRUNE_ATTEMPTS = _prune("mqlite_receive_attempts")
+    PRUNE_KEYS = _prune("mqlite_dedup")
+    PRUNE_RECEIPTS = _prune("mqlite_settlement_receipts")

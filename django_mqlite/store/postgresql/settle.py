@@ -7,7 +7,7 @@ from ..common import settle as common
 from ..rows import SettleResult
 from ..rules import MAX_ERRORS, RECEIPT_LIFE_MS
 from ..statement import Statement
-from .base import ERRORS, PostgreSQL
+from .base import ERRORS, HAS_GIVEN_LEASE, PLACE, PostgreSQL
 
 ERRORS_OR_NULL = f"CASE WHEN errors IS NOT NULL THEN {ERRORS} END"
 
@@ -16,21 +16,20 @@ APPEND_ERROR = f"""CASE WHEN jsonb_array_length({ERRORS}) >= {MAX_ERRORS}
                     ELSE {ERRORS} END || jsonb_build_array("""
 """The beginning of an expression that appends an error to the column `errors`."""
 
-RETENTION = """coalesce(lease.retain,
+RETENTION = f"""coalesce((%(retains)s::bigint[])[{PLACE}],
                         (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
 
-COMPLETIONS = f"""unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[],
-                      %(retains)s::bigint[], %(results)s::text[])
-               AS lease (id, token, queue, retain, result)
-         WHERE m.id = lease.id AND m.lock_token = lease.token AND m.queue = lease.queue
+COMPLETIONS = f"""{HAS_GIVEN_LEASE}
            AND m.state || '' = 'locked' AND m.locked_until > %(now)s
            AND {RETENTION}"""
 """The live leases of a batch; a statement continues it with a condition on their retention."""
 
+# The statement still sees the rows as they were before its own write, with their tokens.
 WITH_RECEIPTS = """
-        RETURNING m.id, lease.token, m.queue)
+        RETURNING m.id)
     INSERT INTO mqlite_settlement_receipts (message, lock_token, queue, verb, arguments, expires_at)
-    SELECT id, token, queue, 'complete', '', %(expires_at)s FROM done
+    SELECT id, lock_token, queue, 'complete', '', %(expires_at)s
+      FROM mqlite_messages WHERE id = ANY (ARRAY(SELECT id FROM done))
     RETURNING queue, message, lock_token
     """
 
@@ -60,8 +59,8 @@ class Settle(PostgreSQL, common.Settle):
         SELECT r.queue, r.message, r.lock_token
           FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
                AS lease (id, token, queue)
-          JOIN mqlite_settlement_receipts AS r
-            ON r.message = lease.id AND r.lock_token = lease.token
+         CROSS JOIN LATERAL (SELECT * FROM mqlite_settlement_receipts
+                              WHERE message = lease.id AND lock_token = lease.token OFFSET 0) AS r
          WHERE r.queue = lease.queue
            AND r.verb = %(verb)s AND r.arguments = %(arguments)s
            AND r.expires_at > %(now)s
@@ -74,15 +73,16 @@ class Settle(PostgreSQL, common.Settle):
     COMPLETE = Statement(f"""
         WITH done AS (
             DELETE FROM mqlite_messages AS m
-             USING {COMPLETIONS} = 0{WITH_RECEIPTS}
+             WHERE {COMPLETIONS} = 0{WITH_RECEIPTS}
     """)
 
     RETAIN = Statement(f"""
         WITH done AS (
             UPDATE mqlite_messages AS m
                SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + {RETENTION},
-                   result = lease.result::json, lock_token = NULL, locked_until = 0
-              FROM {COMPLETIONS} > 0{WITH_RECEIPTS}
+                   result = (%(results)s::text[])[{PLACE}]::json,
+                   lock_token = NULL, locked_until = 0
+             WHERE {COMPLETIONS} > 0{WITH_RECEIPTS}
     """)
 
     def complete(

@@ -4,7 +4,7 @@ from ..common import sweeps as common
 from ..common.schedules import FIRST_DUE_KEY
 from ..rules import BATCH_ROWS
 from ..statement import Statement
-from .base import PostgreSQL
+from .base import IN_ANY_QUEUE, PostgreSQL
 from .leases import RELEASED_COLUMNS
 from .locks import LINE_IS_FREE
 
@@ -13,18 +13,16 @@ class Sweeps(PostgreSQL, common.Sweeps):
     # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled'. Rows that
     # another transaction uses are left out, so several reapers share the work and none waits. The
     # message keeps its place in its line.
-    # An array instead of a join, for which PostgreSQL 18 scans a table of a few thousand rows.
-    ACTIVATE_DUE = Statement("""
-        WITH due AS MATERIALIZED (
-            SELECT m.id
-              FROM mqlite_queues AS q
-              JOIN mqlite_messages AS m ON m.queue = q.name
-             WHERE m.state = 'scheduled' AND m.visible_at BETWEEN %(since)s AND %(now)s
-             LIMIT %(limit)s
-               FOR NO KEY UPDATE OF m SKIP LOCKED)
+    ACTIVATE_DUE = Statement(f"""
         UPDATE mqlite_messages AS m
            SET state = 'active'
-         WHERE m.id = ANY (ARRAY(SELECT id FROM due))
+         WHERE m.id = ANY (ARRAY(
+                   SELECT id FROM mqlite_messages
+                    WHERE {IN_ANY_QUEUE} AND state = 'scheduled'
+                      AND visible_at BETWEEN %(since)s AND %(now)s
+                    ORDER BY queue, visible_at
+                    LIMIT %(limit)s
+                      FOR NO KEY UPDATE SKIP LOCKED))
            AND m.state || '' = 'scheduled' AND m.visible_at <= %(now)s
     """)
 
@@ -35,14 +33,15 @@ class Sweeps(PostgreSQL, common.Sweeps):
         WITH due AS (
             SELECT pg_column_size(body) AS size FROM mqlite_messages
              WHERE expires_at > 0 AND expires_at BETWEEN %(since)s AND %(now)s
-               AND state IN ('active', 'deferred', 'scheduled'))
-        SELECT e.id, q.dead_letter_on_expire
+               AND state IN ('active', 'deferred', 'scheduled')
+             ORDER BY expires_at)
+        SELECT e.id, (SELECT dead_letter_on_expire FROM mqlite_queues WHERE name = e.queue)
           FROM mqlite_messages AS e
-          JOIN mqlite_queues AS q ON q.name = e.queue
          WHERE e.expires_at > 0 AND e.expires_at BETWEEN %(since)s AND %(now)s
            AND e.state IN ('active', 'deferred', 'scheduled') AND {LINE_IS_FREE}
+         ORDER BY e.expires_at
          LIMIT {BATCH_ROWS}
-           FOR UPDATE OF e SKIP LOCKED
+           FOR UPDATE SKIP LOCKED
     """)
 
     DEAD_LETTER_TTL_EXPIRED = Statement(f"""
@@ -52,7 +51,7 @@ class Sweeps(PostgreSQL, common.Sweeps):
                dead_letter_description = 'its time to live ended before it was handled'
          WHERE m.id = ANY(%(ids)s::bigint[])
            AND m.expires_at > 0 AND m.expires_at <= %(now)s
-           AND m.state IN ('active', 'deferred', 'scheduled')
+           AND m.state || '' IN ('active', 'deferred', 'scheduled')
         RETURNING {RELEASED_COLUMNS}
     """)
 
@@ -60,27 +59,30 @@ class Sweeps(PostgreSQL, common.Sweeps):
         DELETE FROM mqlite_messages
          WHERE id = ANY(%(ids)s::bigint[])
            AND expires_at > 0 AND expires_at <= %(now)s
-           AND state IN ('active', 'deferred', 'scheduled')
+           AND state || '' IN ('active', 'deferred', 'scheduled')
     """)
 
     # Returns the time of the next lease expiry, due schedule or TTL expiry; NULL for none. Two
-    # seeks per queue and one for the TTLs.
+    # seeks per queue and one for the TTLs. With min(), the planner may read a whole range.
     # The second column spares an idle reaper a statement for the schedules created at run time.
     NEXT_EVENT = Statement(f"""
         SELECT min(at), {FIRST_DUE_KEY},
                (extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000)::bigint
           FROM (
-            SELECT (SELECT min(locked_until) FROM mqlite_messages
+            SELECT (SELECT locked_until FROM mqlite_messages
                      WHERE queue = name AND state = 'locked'
-                       AND locked_until BETWEEN %(since)s AND %(until)s) AS at FROM mqlite_queues
+                       AND locked_until BETWEEN %(since)s AND %(until)s
+                     ORDER BY locked_until LIMIT 1) AS at FROM mqlite_queues
             UNION ALL
-            SELECT (SELECT min(visible_at) FROM mqlite_messages
+            SELECT (SELECT visible_at FROM mqlite_messages
                      WHERE queue = name AND state = 'scheduled'
-                       AND visible_at BETWEEN %(since)s AND %(until)s) FROM mqlite_queues
+                       AND visible_at BETWEEN %(since)s AND %(until)s
+                     ORDER BY visible_at LIMIT 1) FROM mqlite_queues
             UNION ALL
-            SELECT (SELECT min(expires_at) FROM mqlite_messages
+            SELECT (SELECT expires_at FROM mqlite_messages
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
-                       AND expires_at BETWEEN %(since)s AND %(until)s)
+                       AND expires_at BETWEEN %(since)s AND %(until)s
+                     ORDER BY expires_at LIMIT 1)
         ) AS events
     """)
 

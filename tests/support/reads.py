@@ -1,0 +1,42 @@
+"""The rows and pages that statements read on PostgreSQL, and tables that mislead its planner."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from typing import NamedTuple
+
+from django.db import connection
+
+from tests.support.engines import execute
+
+COUNTERS = """
+    SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int,
+           sum(pg_stat_get_xact_blocks_fetched(oid))::int
+      FROM unnest('{%s}'::oid[]) AS oid
+"""
+
+
+class Read(NamedTuple):
+    rows: int
+    """Rows and index entries, including the entries of dead rows."""
+    pages: int
+    sql: str
+
+
+@contextmanager
+def reads() -> Iterator[list[Read]]:
+    """Collect the reads of each statement of the default connection in the package's tables."""
+    relations = execute(connection, "SELECT oid FROM pg_class WHERE relname ~ '^mqlite_'")
+    counters = COUNTERS % ",".join(str(oid) for (oid,) in relations)
+    collected: list[Read] = []
+
+    def count(run, sql, *arguments):
+        driver = connection.connection
+        with driver.transaction() if driver.autocommit else nullcontext():  # keeps the counters
+            rows, pages = driver.execute(counters).fetchone()
+            result = run(sql, *arguments)
+            rows_after, pages_after = driver.execute(counters).fetchone()
+        collected.append(Read(rows_after - rows, pages_after - pages, " ".join(sql.split())))
+        return result
+
+    with connection.execute_wrapper(count):
+        yield collected
