@@ -2,7 +2,7 @@
 
 A connection keeps the plans of a function's statements, also behind a transaction pooler, which
 prepared statements may not survive. The numbers are the advisory locks of
-store/postgresql/locks.py.
+store/postgresql/locks.py. Variables take precedence over columns, which a later release may add.
 """
 
 # A plan may be made while a table is empty, and be used when it has a million rows. These settings
@@ -13,6 +13,7 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off"""
 HAS_KEY = f"""
 CREATE OR REPLACE FUNCTION mqlite_has_key(name TEXT, key TEXT) RETURNS BOOLEAN LANGUAGE plpgsql
 {PINNED} AS $$
+#variable_conflict use_variable
 BEGIN
     RETURN EXISTS (SELECT FROM mqlite_messages AS m
                     WHERE m.queue = name AND m.unique_key = key
@@ -102,6 +103,7 @@ CLAIMABLE = f"""
 CREATE OR REPLACE FUNCTION mqlite_claimable(lanes JSONB, now BIGINT)
 RETURNS TABLE (claimable TEXT, is_limited BOOLEAN) LANGUAGE plpgsql
 {PINNED} AS $$
+#variable_conflict use_variable
 DECLARE
     lane JSONB;
 BEGIN
@@ -115,12 +117,13 @@ END
 $$
 """
 
-# `leases` has [lock token, retention or null, result] for each of the ids. Returns false and
+# `leases` has [lock token, retention or null, result, queue] for each of the ids. Returns false and
 # changes nothing unless every lease is held, and its row and its line are free. A row that is
 # locked stays as it is, so the writes need no guard of their own. The caller pins the plans.
 COMPLETE = """
 CREATE OR REPLACE FUNCTION mqlite_complete(ids BIGINT[], leases JSONB) RETURNS BOOLEAN
 LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
 DECLARE
     held BIGINT[];
     tokens TEXT[];
@@ -138,7 +141,7 @@ BEGIN
                        AS retain
               FROM mqlite_messages
              WHERE id = ANY (ids) AND lock_token = leases -> id::text ->> 0
-               AND locked_until > mqlite_now()
+               AND queue || '' = leases -> id::text ->> 3 AND locked_until > mqlite_now()
                AND (line IS NULL OR mqlite_try_lock(1836149761, queue, line))
                FOR UPDATE SKIP LOCKED) AS live;
     IF cardinality(held) IS DISTINCT FROM cardinality(ids) THEN
@@ -163,26 +166,35 @@ END
 $$
 """
 
+UNLIMITED = "max_in_flight = 0 AND rate_count = 0"
+
 # Claims at most `total` messages from the lanes in their order. A lane's fifth value is its place
 # in `rooms`, the most messages of all lanes that share it. The last three arguments are settings
 # for the transaction, because no statement precedes the call: see store/postgresql/transactions.py.
 #
 # A last row follows the messages, with a report in `errors` for store/postgresql/exchanges.py.
-# Nothing is changed if a queue is missing or has limits, or if mqlite_complete() refuses.
+# Nothing is changed if a queue is missing or has limits, or if mqlite_complete() refuses. The
+# statement that takes messages checks their queue again, because it sees later commits.
+#
+# `row_type` is NULL::mqlite_messages. A signature with this type would prevent DROP TABLE.
+# After `send_wait`, the worker has given up, and a commit would count deliveries that never begin.
 COMPLETE_AND_CLAIM = f"""
 CREATE OR REPLACE FUNCTION mqlite_complete_and_claim(
-    ids BIGINT[], leases JSONB, names TEXT[], lanes JSONB, rooms INTEGER[], total INTEGER,
-    secret TEXT, worker TEXT, at_least BIGINT, clock TEXT, lock_wait TEXT, send_wait TEXT)
-RETURNS SETOF mqlite_messages LANGUAGE plpgsql
+    row_type ANYELEMENT, ids BIGINT[], leases JSONB, names TEXT[], lanes JSONB, rooms BIGINT[],
+    total BIGINT, secret TEXT, worker TEXT, at_least BIGINT,
+    clock TEXT, lock_wait TEXT, send_wait TEXT)
+RETURNS SETOF ANYELEMENT LANGUAGE plpgsql
 {PINNED} AS $$
+#variable_conflict use_variable
 DECLARE
+    deadline TIMESTAMPTZ := transaction_timestamp() + send_wait::interval;
     active REGCLASS := to_regclass('mqlite_messages_active');
     read BIGINT := -pg_stat_get_xact_tuples_returned(active);
-    durations JSONB;
     unlimited TEXT[];
     lane JSONB;
     share INTEGER;
-    room INTEGER;
+    room BIGINT;
+    duration BIGINT;
     taken BIGINT[];
     emptied INTEGER[] := '{{}}';
     now BIGINT;
@@ -198,13 +210,11 @@ BEGIN
     IF send_wait IS NOT NULL AND version() LIKE '%linux%' THEN
         send_wait := set_config('tcp_user_timeout', send_wait, true);
     END IF;
-    SELECT array_agg(name), jsonb_object_agg(name, lock_duration_ms) FILTER (WHERE NOT paused)
-      INTO unlimited, durations
-      FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0;
+    unlimited := ARRAY(SELECT name FROM mqlite_queues WHERE name = ANY (names) AND {UNLIMITED});
     IF current_setting('transaction_isolation') <> 'read committed'
-       OR cardinality(names) > coalesce(cardinality(unlimited), 0)
+       OR cardinality(names) > cardinality(unlimited)
        OR (ids <> '{{}}' AND NOT mqlite_complete(ids, leases)) THEN
-        report.errors := jsonb_build_object('unlimited', coalesce(unlimited, '{{}}'));
+        report.errors := jsonb_build_object('unlimited', unlimited);
         RETURN NEXT report;
         RETURN;
     END IF;
@@ -214,11 +224,12 @@ BEGIN
         lane := lanes -> place;
         share := lane -> 4;
         room := least(total, rooms[share]);
-        CONTINUE WHEN room = 0;
-        taken := '{{}}';
-        IF durations ? (lane ->> 0) THEN
-            taken := ARRAY({NEXT_IN_LANE} LIMIT room FOR NO KEY UPDATE SKIP LOCKED);
-        END IF;
+        CONTINUE WHEN room <= 0;
+        SELECT greatest(lock_duration_ms, at_least),
+               ARRAY({NEXT_IN_LANE} LIMIT room FOR NO KEY UPDATE SKIP LOCKED)
+          INTO duration, taken
+          FROM mqlite_queues WHERE name = lane ->> 0 AND NOT paused AND {UNLIMITED};
+        CONTINUE WHEN NOT FOUND;
         IF cardinality(taken) < room THEN
             emptied := emptied || place;
         END IF;
@@ -228,13 +239,15 @@ BEGIN
         now := mqlite_now();
         RETURN QUERY
         UPDATE mqlite_messages AS m
-           SET state = 'locked', locked_at = now,
-               locked_until = now + greatest((durations -> queue)::bigint, at_least),
+           SET state = 'locked', locked_at = now, locked_until = now + duration,
                lock_token = secret || lpad(to_hex(id), 16, '0'), locked_by = worker,
                delivery_count = least(delivery_count, 9223372036854775806) + 1
          WHERE id = ANY (taken)
         RETURNING m.*;
     END LOOP;
+    IF clock_timestamp() > deadline THEN
+        RAISE query_canceled USING MESSAGE = 'the claim took longer than its worker waits';
+    END IF;
 
     read := coalesce(read + pg_stat_get_xact_tuples_returned(active), 0);
     IF read > 1000 AND has_sequence_privilege('mqlite_messages_id_seq', 'SELECT, USAGE') THEN
@@ -252,7 +265,7 @@ FUNCTIONS = [HAS_KEY, ENQUEUE, CLAIMABLE, COMPLETE, COMPLETE_AND_CLAIM]
 
 DROP = [
     """
-    DROP FUNCTION mqlite_complete_and_claim, mqlite_complete, mqlite_claimable, mqlite_enqueue,
-                  mqlite_has_key
+    DROP FUNCTION IF EXISTS mqlite_complete_and_claim, mqlite_complete, mqlite_claimable,
+                            mqlite_enqueue, mqlite_has_key
     """
 ]

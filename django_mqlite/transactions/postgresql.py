@@ -78,7 +78,7 @@ class OneStatement:
         connection, clock = self._connection, timing.clock_in_use()
         if type(connection) is DatabaseWrapper:  # a subclass may prepare each cursor
             connection.close_if_health_check_failed()
-            if is_unobserved(connection):
+            if is_unobserved(connection) and not connection.allow_thread_sharing:
                 vars(connection)["direct_execute"] = self._execute
         return connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
 
@@ -89,7 +89,9 @@ class OneStatement:
             if cursor is None or cursor.connection is not connection.connection:
                 cursor = vars(connection)["mqlite_cursor"] = connection.connection.cursor()
             cursor.execute(sql, params)
-            return cursor.fetchall(), cursor.rowcount
+            result = cursor.fetchall(), cursor.rowcount
+            cursor.pgresult.clear()  # or it would keep a copy of the bodies
+            return result
 
     def __exit__(self, error_class: object, error: BaseException | None, traceback: object) -> None:
         connection = self._connection

@@ -203,6 +203,8 @@ def _claim_in_order(
     total, left = claim.limit, dict(shares)
     for queue in queues:
         share = queue if queue in left else None
+        if positions.covers(queue):  # or a later queue would get what one statement leaves
+            total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
             continue
         part, rows = claim._replace(limit=limit), None
@@ -381,6 +383,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         each settlement whether its lease was still held, and the claimed messages. None means that
         a long transaction holds the message's group: the lease was renewed, so try again later.
         `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
+        On a database server, the call may end after most_per_statement() messages.
 
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.

@@ -42,10 +42,10 @@ def complete_and_claim(
         result = exchanges.complete_and_claim(
             completions, demand, clock=now or None, timeouts=timeouts
         )
-    if isinstance(result, Declined):
-        _set_states(messages, states)
-        positions.declined |= result.queues
-        return None
+        if isinstance(result, Declined):
+            _set_states(messages, states)
+            positions.declined |= result.queues
+            return None
     if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
         own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
     positions.advance(result)
@@ -73,7 +73,7 @@ def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Complet
     for settlement in settlements:
         message, outcome = settlement.message, settlement.outcome
         lease = message.lease
-        if lease is None or not isinstance(outcome, Completion):
+        if lease is None or lease in completions or not isinstance(outcome, Completion):
             return None
         if message.newest_progress and has_unwritten(message):
             return None

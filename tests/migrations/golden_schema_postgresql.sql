@@ -256,6 +256,7 @@ CREATE OR REPLACE FUNCTION public.mqlite_claimable(lanes jsonb, now bigint)
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
+#variable_conflict use_variable
 DECLARE
     lane JSONB;
 BEGIN
@@ -277,6 +278,7 @@ CREATE OR REPLACE FUNCTION public.mqlite_complete(ids bigint[], leases jsonb)
  RETURNS boolean
  LANGUAGE plpgsql
 AS $function$
+#variable_conflict use_variable
 DECLARE
     held BIGINT[];
     tokens TEXT[];
@@ -294,7 +296,7 @@ BEGIN
                        AS retain
               FROM mqlite_messages
              WHERE id = ANY (ids) AND lock_token = leases -> id::text ->> 0
-               AND locked_until > mqlite_now()
+               AND queue || '' = leases -> id::text ->> 3 AND locked_until > mqlite_now()
                AND (line IS NULL OR mqlite_try_lock(1836149761, queue, line))
                FOR UPDATE SKIP LOCKED) AS live;
     IF cardinality(held) IS DISTINCT FROM cardinality(ids) THEN
@@ -318,8 +320,8 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION public.mqlite_complete_and_claim(ids bigint[], leases jsonb, names text[], lanes jsonb, rooms integer[], total integer, secret text, worker text, at_least bigint, clock text, lock_wait text, send_wait text)
- RETURNS SETOF mqlite_messages
+CREATE OR REPLACE FUNCTION public.mqlite_complete_and_claim(row_type anyelement, ids bigint[], leases jsonb, names text[], lanes jsonb, rooms bigint[], total bigint, secret text, worker text, at_least bigint, clock text, lock_wait text, send_wait text)
+ RETURNS SETOF anyelement
  LANGUAGE plpgsql
  SET plan_cache_mode TO 'force_generic_plan'
  SET jit TO 'off'
@@ -327,14 +329,16 @@ CREATE OR REPLACE FUNCTION public.mqlite_complete_and_claim(ids bigint[], leases
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
+#variable_conflict use_variable
 DECLARE
+    deadline TIMESTAMPTZ := transaction_timestamp() + send_wait::interval;
     active REGCLASS := to_regclass('mqlite_messages_active');
     read BIGINT := -pg_stat_get_xact_tuples_returned(active);
-    durations JSONB;
     unlimited TEXT[];
     lane JSONB;
     share INTEGER;
-    room INTEGER;
+    room BIGINT;
+    duration BIGINT;
     taken BIGINT[];
     emptied INTEGER[] := '{}';
     now BIGINT;
@@ -350,13 +354,11 @@ BEGIN
     IF send_wait IS NOT NULL AND version() LIKE '%linux%' THEN
         send_wait := set_config('tcp_user_timeout', send_wait, true);
     END IF;
-    SELECT array_agg(name), jsonb_object_agg(name, lock_duration_ms) FILTER (WHERE NOT paused)
-      INTO unlimited, durations
-      FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0;
+    unlimited := ARRAY(SELECT name FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0);
     IF current_setting('transaction_isolation') <> 'read committed'
-       OR cardinality(names) > coalesce(cardinality(unlimited), 0)
+       OR cardinality(names) > cardinality(unlimited)
        OR (ids <> '{}' AND NOT mqlite_complete(ids, leases)) THEN
-        report.errors := jsonb_build_object('unlimited', coalesce(unlimited, '{}'));
+        report.errors := jsonb_build_object('unlimited', unlimited);
         RETURN NEXT report;
         RETURN;
     END IF;
@@ -366,16 +368,17 @@ BEGIN
         lane := lanes -> place;
         share := lane -> 4;
         room := least(total, rooms[share]);
-        CONTINUE WHEN room = 0;
-        taken := '{}';
-        IF durations ? (lane ->> 0) THEN
-            taken := ARRAY(SELECT id FROM mqlite_messages
+        CONTINUE WHEN room <= 0;
+        SELECT greatest(lock_duration_ms, at_least),
+               ARRAY(SELECT id FROM mqlite_messages
              WHERE queue = lane ->> 0 AND state = 'active' AND NOT blocked
                AND priority <= (lane -> 1)::bigint AND priority >= (lane -> 2)::bigint
                AND id >= (lane -> 3)::bigint
                AND (expires_at = 0 OR expires_at > now)
-             ORDER BY priority DESC, id LIMIT room FOR NO KEY UPDATE SKIP LOCKED);
-        END IF;
+             ORDER BY priority DESC, id LIMIT room FOR NO KEY UPDATE SKIP LOCKED)
+          INTO duration, taken
+          FROM mqlite_queues WHERE name = lane ->> 0 AND NOT paused AND max_in_flight = 0 AND rate_count = 0;
+        CONTINUE WHEN NOT FOUND;
         IF cardinality(taken) < room THEN
             emptied := emptied || place;
         END IF;
@@ -385,13 +388,15 @@ BEGIN
         now := mqlite_now();
         RETURN QUERY
         UPDATE mqlite_messages AS m
-           SET state = 'locked', locked_at = now,
-               locked_until = now + greatest((durations -> queue)::bigint, at_least),
+           SET state = 'locked', locked_at = now, locked_until = now + duration,
                lock_token = secret || lpad(to_hex(id), 16, '0'), locked_by = worker,
                delivery_count = least(delivery_count, 9223372036854775806) + 1
          WHERE id = ANY (taken)
         RETURNING m.*;
     END LOOP;
+    IF clock_timestamp() > deadline THEN
+        RAISE query_canceled USING MESSAGE = 'the claim took longer than its worker waits';
+    END IF;
 
     read := coalesce(read + pg_stat_get_xact_tuples_returned(active), 0);
     IF read > 1000 AND has_sequence_privilege('mqlite_messages_id_seq', 'SELECT, USAGE') THEN
@@ -469,6 +474,7 @@ CREATE OR REPLACE FUNCTION public.mqlite_has_key(name text, key text)
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
+#variable_conflict use_variable
 BEGIN
     RETURN EXISTS (SELECT FROM mqlite_messages AS m
                     WHERE m.queue = name AND m.unique_key = key

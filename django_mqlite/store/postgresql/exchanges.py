@@ -17,8 +17,8 @@ REPORT = MessageRow._fields.index("errors")
 class Exchanges(PostgreSQL, common.Exchanges):
     COMPLETE_AND_CLAIM = Statement(f"""
         SELECT {MESSAGE_COLUMNS} FROM mqlite_complete_and_claim(
-            %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s, %(secret)s,
-            %(worker)s, %(at_least)s, %(clock)s, %(lock_wait)s, %(send_wait)s)
+            NULL::mqlite_messages, %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s,
+            %(secret)s, %(worker)s, %(at_least)s, %(clock)s, %(lock_wait)s, %(send_wait)s)
     """)
 
     def complete_and_claim(
@@ -30,7 +30,7 @@ class Exchanges(PostgreSQL, common.Exchanges):
         timeouts: tuple[float, float] | None = None,
     ) -> Exchange | Declined:
         leases = {
-            lease.id: (lease.lock_token, completion.retain_ms, completion.result)
+            lease.id: (lease.lock_token, completion.retain_ms, completion.result, lease.queue)
             for lease, completion in completions.items()
         }
         places = {queue: place for place, queue in enumerate(demand.shares, start=1)}

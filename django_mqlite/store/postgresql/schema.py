@@ -48,9 +48,11 @@ COLUMN = re.compile(r"^ {4}([a-z]\w*)\s+([A-Z]+)", re.MULTILINE)
 ADDED_COLUMN = re.compile(r"ALTER\s+TABLE\s+(mqlite_\w+)\s+ADD\s+COLUMN\s+(\w+)\s+([A-Z]+)")
 
 
+# Not to_regproc(), which finds no function that a later release has overloaded.
 LACKS_FUNCTIONS = """
-    SELECT to_regclass('mqlite_messages') IS NOT NULL
-           AND (to_regproc('mqlite_lock') IS NULL OR to_regproc('mqlite_enqueue') IS NULL)
+    SELECT to_regclass('mqlite_messages') IS NOT NULL AND count(DISTINCT proname) < 2
+      FROM pg_proc
+     WHERE proname IN ('mqlite_lock', 'mqlite_enqueue') AND pg_function_is_visible(oid)
 """
 
 
