@@ -25,9 +25,13 @@ def fill(apps, schema_editor):
     publish("orders", 3, unique_key="k")
 
 
+def pause(apps, schema_editor):
+    Queue.objects.get(name="jobs").pause()
+
+
 class Migration(migrations.Migration):
     dependencies = [("django_mqlite", "0001_initial")]
-    operations = [migrations.RunPython(fill, migrations.RunPython.noop)]
+    operations = [migrations.RunPython(fill, pause)]
 """
 
 
@@ -58,3 +62,12 @@ def test_early_migration_of_the_project_can_use_the_queue(accounts, target):
     rows = Message.objects.order_by("pk").values_list("queue", "blocked")
     assert list(rows) == [("jobs", False), ("jobs", True), ("stock", False)]
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
+
+
+def test_early_migration_of_the_project_can_use_the_queue_in_reverse(accounts):
+    call_command("migrate", verbosity=0)
+    schema._known.clear()  # as in another process
+
+    call_command("migrate", "django_mqlite", "zero", verbosity=0)
+
+    assert "mqlite_messages" not in connection.introspection.table_names()

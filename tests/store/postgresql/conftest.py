@@ -30,3 +30,10 @@ def first(open_session) -> Session:
 @pytest.fixture
 def second(open_session) -> Session:
     return open_session()
+
+
+@pytest.fixture
+def unobserved(transactional_db, django_db_blocker):
+    """Let statements bypass Django's cursor, as in production. Django's test case observes it."""
+    with django_db_blocker.unblock():
+        yield

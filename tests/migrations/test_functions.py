@@ -1,0 +1,95 @@
+"""The functions of migration 0005: missing, reversed, overloaded, dumped and in another schema."""
+
+import subprocess
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.db import connection
+
+from django_mqlite import enqueue, schema
+from django_mqlite.exceptions import MigrationRequired
+from django_mqlite.models import Message, Queue
+from example_project.postgresql import find_binaries
+from tests.store.postgresql.exchanging import exchange, states
+from tests.support import postgresql
+from tests.support.engines import execute
+from tests.support.schema import golden, schema_of
+
+pytestmark = pytest.mark.postgresql_only("SQLite has no stored functions")
+
+BEFORE = "0004_task_permissions"
+
+
+@pytest.fixture
+def migrate(transactional_db, monkeypatch):
+    """Migrate the package as another process would; restore the schema after the test."""
+
+    def migrate(*target):
+        monkeypatch.setattr(schema, "_known", set())
+        call_command("migrate", "django_mqlite", *target, verbosity=0)
+
+    yield migrate
+    migrate()
+
+
+def test_reversal_keeps_the_messages_and_requires_migrate_again(queue, migrate):
+    enqueue("jobs", None)
+
+    migrate(BEFORE)
+    for verb in (lambda: enqueue("jobs", None), exchange):
+        with pytest.raises(MigrationRequired):
+            verb()
+    migrate()
+
+    assert len(exchange()[1]) == 1
+
+
+def test_doctor_names_a_missing_function_and_migrating_again_restores_it(queue, migrate, capsys):
+    execute(connection, "DROP FUNCTION mqlite_complete")
+
+    with pytest.raises((CommandError, SystemExit)):
+        call_command("mqlite", "doctor")
+    migrate(BEFORE)
+    migrate()
+
+    assert "function mqlite_complete is missing" in capsys.readouterr().out
+    assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
+
+
+def test_overload_of_a_later_release_requires_no_migration(db):
+    execute(connection, "CREATE FUNCTION mqlite_enqueue(later TEXT) RETURNS TEXT RETURN later")
+
+    assert not schema.needs_migration(connection)
+
+
+def test_functions_use_the_tables_on_the_search_path(queue, migrate):
+    enqueue("jobs", "public")
+    (public,) = exchange()[1]
+    execute(connection, "CREATE SCHEMA other; SET search_path = other")
+    try:
+        for statement in schema._statements("postgresql", tuple(schema._migration_names())):
+            execute(connection, statement)
+        Queue.objects.create_queue("jobs")
+        enqueue("jobs", "other")
+        (other,) = exchange()[1]
+        assert (other.data, exchange([public, other])[0]) == ("other", [False, True])
+    finally:
+        execute(connection, "RESET search_path; DROP SCHEMA other CASCADE")
+
+    assert (exchange([public])[0], states()) == ([True], [])
+
+
+@pytest.mark.exhaustive
+def test_dump_can_be_restored_over_the_tables(queue, migrate, subprocesses):
+    binaries, name = find_binaries(), connection.settings_dict["NAME"]
+    login = [f"--host={postgresql.socket_directory()}", "--username=mqlite", f"--dbname={name}"]
+    enqueue("jobs", 1)
+    claimed = exchange()[1]
+
+    dump = subprocess.check_output([binaries / "pg_dump", *login, "--format=custom"])
+    restore = [binaries / "pg_restore", *login, "--clean", "--exit-on-error"]
+    subprocess.run(restore, input=dump, check=True)
+    enqueue("jobs", 2)
+
+    assert exchange(claimed) == ([True], [Message.objects.get(pk=2)])
+    assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
