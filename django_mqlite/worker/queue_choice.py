@@ -67,6 +67,8 @@ class QueueChoice:
         self._guess_until = time.monotonic() + GUESS_FOR
         version = self._messages.data_version()
         if version == self._version:
+            if any(map(self.positions.covers, self.standby.served)):
+                self.may_have_work = True  # a message may wait behind a position
             return False
         self._version = version
         self.may_have_work = True

@@ -12,7 +12,8 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.doorbell import postgresql as doorbell
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
-from django_mqlite.worker import standby_queues
+from django_mqlite.verbs import positions
+from django_mqlite.worker import queue_choice, standby_queues
 from django_mqlite.worker.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
 from django_mqlite.worker.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
 from tests.integration.test_consumer import (  # noqa: F401 - fixtures
@@ -334,6 +335,22 @@ def test_standby_queue_is_noticed_while_guesses_succeed(standby, pool, clock):
         clock.advance(GUESS_FOR)
 
     assert standby._queues.standby.served == ("jobs", "spare")
+
+
+def test_idle_worker_finds_a_message_behind_its_position(idle, pool, clock, monkeypatch):
+    for name, value in {"MANY_ENTRIES": 1, "OVERLAP": 0, "time": queue_choice.time}.items():
+        monkeypatch.setattr(positions, name, value)
+    behind, ahead = enqueue("jobs", 2)
+    (held,) = Message.objects.claim("jobs")
+    consumer = idle()  # without a reaper, whose sweeps are followed by a query
+    held.abandon(delay=0)
+    poll_until_idle(consumer)
+    assert pool.running_ids == [ahead.pk]
+
+    clock.advance(positions.MAX_SECONDS)
+    poll_until_idle(consumer)
+
+    assert pool.running_ids == [ahead.pk, behind.pk]
 
 
 def test_burst_does_not_end_while_a_transaction_locks_a_message(make_consumer, queue, pool):
