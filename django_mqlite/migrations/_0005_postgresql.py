@@ -5,6 +5,8 @@ prepared statements may not survive. The numbers are the advisory locks of
 store/postgresql/locks.py. Variables take precedence over columns, which a later release may add.
 """
 
+from . import _0001_postgresql, _0003_postgresql
+
 # A plan may be made while a table is empty, and be used when it has a million rows. These settings
 # leave the planner one index per statement, and no statement joins tables.
 PINNED = """SET plan_cache_mode = force_generic_plan SET jit = off
@@ -260,12 +262,69 @@ END
 $$
 """
 
+# The triggers of lines keep their rules. For `line = …` and min(id), the planner walks the ids if
+# one line is long, past all retained results.
+FIRST_WAITING = """(SELECT id FROM mqlite_messages
+                  WHERE queue = NEW.queue AND line BETWEEN NEW.line AND NEW.line AND blocked
+                  ORDER BY line, id LIMIT 1)"""
+
+IS_HEAD = """queue = NEW.queue AND line = NEW.line AND NOT blocked
+       AND state IN ('active', 'locked', 'deferred', 'scheduled')"""
+
+PROMOTE_FIRST = f"""UPDATE mqlite_messages SET blocked = false
+     WHERE id = {FIRST_WAITING}
+       AND NOT EXISTS (SELECT FROM mqlite_messages WHERE {IS_HEAD})"""
+
+LINE_JOIN = f"""
+CREATE OR REPLACE FUNCTION mqlite_line_join() RETURNS trigger LANGUAGE plpgsql
+{PINNED} AS $$
+BEGIN
+    PERFORM mqlite_lock_line(NEW.queue, NEW.line);
+    {PROMOTE_FIRST};
+    RETURN NULL;
+END
+$$
+"""
+
+LINE_LEAVE = f"""
+CREATE OR REPLACE FUNCTION mqlite_line_leave() RETURNS trigger LANGUAGE plpgsql
+{PINNED} AS $$
+BEGIN
+    IF current_setting('mqlite.unlocked', true) = OLD.id::text THEN
+        RETURN NULL;
+    END IF;
+    PERFORM mqlite_lock_line(OLD.queue, OLD.line);
+    UPDATE mqlite_messages SET blocked = false
+     WHERE id = {FIRST_WAITING.replace("NEW", "OLD")};
+    RETURN NULL;
+END
+$$
+"""
+
+LINE_RETURN = f"""
+CREATE OR REPLACE FUNCTION mqlite_line_return() RETURNS trigger LANGUAGE plpgsql
+{PINNED} AS $$
+BEGIN
+    PERFORM mqlite_lock_line(NEW.queue, NEW.line);
+    UPDATE mqlite_messages SET blocked = true
+     WHERE {IS_HEAD} AND state IN ('active', 'scheduled')
+       AND id + 0 > {FIRST_WAITING};
+    {PROMOTE_FIRST};
+    RETURN NULL;
+END
+$$
+"""
+
 FUNCTIONS = [HAS_KEY, ENQUEUE, CLAIMABLE, COMPLETE, COMPLETE_AND_CLAIM]
+FUNCTIONS += [LINE_JOIN, LINE_LEAVE, LINE_RETURN]
 """They can be created twice, because a migration of the project may need them earlier."""
 
 DROP = [
+    _0003_postgresql.LINE_JOIN,
+    _0003_postgresql.LINE_LEAVE,
+    _0001_postgresql.LINE_RETURN.replace("CREATE", "CREATE OR REPLACE"),
     """
     DROP FUNCTION IF EXISTS mqlite_complete_and_claim, mqlite_complete, mqlite_claimable,
                             mqlite_enqueue, mqlite_has_key
-    """
+    """,
 ]

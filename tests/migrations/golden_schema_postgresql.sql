@@ -492,15 +492,20 @@ $function$;
 CREATE OR REPLACE FUNCTION public.mqlite_line_join()
  RETURNS trigger
  LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
 AS $function$
 BEGIN
     PERFORM mqlite_lock_line(NEW.queue, NEW.line);
     UPDATE mqlite_messages SET blocked = false
-     WHERE id = (SELECT min(id) FROM mqlite_messages
-                  WHERE queue = NEW.queue AND line = NEW.line AND blocked)
-       AND NOT EXISTS (SELECT 1 FROM mqlite_messages
-                        WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
-                          AND state IN ('active', 'locked', 'deferred', 'scheduled'));
+     WHERE id = (SELECT id FROM mqlite_messages
+                  WHERE queue = NEW.queue AND line BETWEEN NEW.line AND NEW.line AND blocked
+                  ORDER BY line, id LIMIT 1)
+       AND NOT EXISTS (SELECT FROM mqlite_messages WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
+       AND state IN ('active', 'locked', 'deferred', 'scheduled'));
     RETURN NULL;
 END
 $function$;
@@ -508,6 +513,11 @@ $function$;
 CREATE OR REPLACE FUNCTION public.mqlite_line_leave()
  RETURNS trigger
  LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
 AS $function$
 BEGIN
     IF current_setting('mqlite.unlocked', true) = OLD.id::text THEN
@@ -515,8 +525,9 @@ BEGIN
     END IF;
     PERFORM mqlite_lock_line(OLD.queue, OLD.line);
     UPDATE mqlite_messages SET blocked = false
-     WHERE id = (SELECT min(id) FROM mqlite_messages
-                  WHERE queue = OLD.queue AND line = OLD.line AND blocked);
+     WHERE id = (SELECT id FROM mqlite_messages
+                  WHERE queue = OLD.queue AND line BETWEEN OLD.line AND OLD.line AND blocked
+                  ORDER BY line, id LIMIT 1);
     RETURN NULL;
 END
 $function$;
@@ -524,21 +535,26 @@ $function$;
 CREATE OR REPLACE FUNCTION public.mqlite_line_return()
  RETURNS trigger
  LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
 AS $function$
 BEGIN
     PERFORM mqlite_lock_line(NEW.queue, NEW.line);
     UPDATE mqlite_messages SET blocked = true
      WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
-       AND state IN ('active', 'locked', 'deferred', 'scheduled')
-       AND state IN ('active', 'scheduled')
-       AND id > (SELECT min(id) FROM mqlite_messages
-                  WHERE queue = NEW.queue AND line = NEW.line AND blocked);
+       AND state IN ('active', 'locked', 'deferred', 'scheduled') AND state IN ('active', 'scheduled')
+       AND id + 0 > (SELECT id FROM mqlite_messages
+                  WHERE queue = NEW.queue AND line BETWEEN NEW.line AND NEW.line AND blocked
+                  ORDER BY line, id LIMIT 1);
     UPDATE mqlite_messages SET blocked = false
-     WHERE id = (SELECT min(id) FROM mqlite_messages
-                  WHERE queue = NEW.queue AND line = NEW.line AND blocked)
-       AND NOT EXISTS (SELECT 1 FROM mqlite_messages
-                        WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
-                          AND state IN ('active', 'locked', 'deferred', 'scheduled'));
+     WHERE id = (SELECT id FROM mqlite_messages
+                  WHERE queue = NEW.queue AND line BETWEEN NEW.line AND NEW.line AND blocked
+                  ORDER BY line, id LIMIT 1)
+       AND NOT EXISTS (SELECT FROM mqlite_messages WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
+       AND state IN ('active', 'locked', 'deferred', 'scheduled'));
     RETURN NULL;
 END
 $function$;
