@@ -8,7 +8,7 @@ from typing import Any
 
 from django.db.backends.sqlite3 import base
 
-from ..utils.observers import is_unobserved
+from ..observers import is_unobserved
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database

@@ -18,8 +18,8 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from .. import timing
+from ..observers import is_unobserved
 from ..store.postgresql.transactions import limit_waits, read_committed, sample_time, set_time
-from ..utils.observers import is_unobserved
 from .conflicts import TransactionConflict
 
 if TYPE_CHECKING:
