@@ -181,6 +181,12 @@ def unclaimable_messages(clock):
     return Call()
 
 
+def unreadable_message(clock):
+    settlements = delivered(DONE)
+    execute(connection, "UPDATE mqlite_messages SET properties = '[]' WHERE id = 2")
+    return Call(settlements)
+
+
 def paused_queue(clock):
     settlements = delivered(DONE)
     Queue.objects.get().pause()
@@ -243,6 +249,7 @@ CALLS = {
     "shares": several_queues(shares={"c": 1, None: 6, "jobs": 3}),
     "exhausted shares": several_queues(shares={None: 9, "b": 0, "c": -1}),
     "unclaimable messages": unclaimable_messages,
+    "unreadable message": unreadable_message,
     "paused queue": paused_queue,
     "max_in_flight": limited_queue(max_in_flight=1),
     "rate": limited_queue(rate="2/min"),

@@ -1,0 +1,42 @@
+"""A worker of an earlier release shares its queues and groups with one of this release."""
+
+import time
+from itertools import pairwise
+
+import pytest
+
+from django_mqlite import Draft, enqueue, enqueue_many
+from django_mqlite.models import Message, Queue
+from tests.releases.releases import FORMAT_1, RELEASES, check_out, manage, restored
+from tests.releases.test_running_workers import handled_by
+from tests.support.waiting import PATIENCE, wait_until
+
+pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("subprocesses", "routed")]
+
+BACKLOG = [Draft(None, group_id=f"mixed {number % 40}") for number in range(400)]
+
+
+@pytest.mark.parametrize("commit", [commit for commit in RELEASES if commit != FORMAT_1])
+def test_workers_of_two_releases_deliver_each_message_once_and_in_order(commit, tmp_path):
+    code = check_out(commit, tmp_path)
+    with restored(commit, tmp_path) as database:
+        assert manage(database, "migrate").ended_well()
+        Queue.objects.configure("groups", retain_completed=3_600)
+        command = ("runworker", "--queues=groups")
+        workers = [manage(database, *command, code=code), manage(database, *command)]
+        for worker in workers:
+            worker.wait_ready()
+        messages = Message.objects.filter(group_id__startswith="mixed").order_by("group_id", "pk")
+        ids, deadline = [], time.monotonic() + PATIENCE
+        while any(len(set(handled_by(worker)) & set(ids)) < 50 for worker in workers):
+            assert time.monotonic() < deadline
+            ids += [message.pk for message in enqueue_many("groups", BACKLOG)]
+            ids += [enqueue("groups", None, group_id=f"mixed {n}").pk for n in range(40)]
+            wait_until(lambda: not messages.exclude(state="completed").exists(), "an empty queue")
+        for worker in workers:
+            worker.stop()
+        neighbors = [(a, b) for a, b in pairwise(messages) if a.group_id == b.group_id]
+
+    assert sorted(id for worker in workers for id in handled_by(worker) if id >= ids[0]) == ids
+    assert all(earlier.finished_at <= later.locked_at for earlier, later in neighbors)
+    assert not any("database failed" in worker.output for worker in workers)
