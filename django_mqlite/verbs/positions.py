@@ -8,7 +8,7 @@ for example a retry, so the worker regularly starts again from the beginning.
 
 import math
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from ..store.lanes import Exchange, Lane
 
@@ -23,8 +23,13 @@ MAX_SECONDS = 60.0
 OVERLAP = 100
 """The ids behind a position that are read again, because transactions commit out of order."""
 
-MAX_PRIORITIES = 16
-"""The priorities of a queue that get a position; each costs a claim two index searches."""
+SOME_ENTRIES = 1_000
+"""Index entries per claim from which the position of an empty lane moves to the newest id."""
+
+MAX_LANES = 33
+"""The lanes of a queue, enough for 16 priorities and their gaps; each costs an index search."""
+
+BEGINNING = Lane("").first_id
 
 
 class Positions:
@@ -33,63 +38,79 @@ class Positions:
     def __init__(self) -> None:
         self.declined: set[str] = set()
         """The queues that are missing or have limits, and so need the general statements."""
-        self._first_ids: dict[str, dict[int, int | None]] = {}
-        """By queue and priority; None is the beginning."""
+        self._lanes: dict[str, list[Lane]] = {}
+        """By queue, in claim order. The lanes of a queue include every priority."""
         self._started_at = math.inf
         self._most_entries = 0
+        self._highest_id = 0
+
+    @property
+    def are_outdated(self) -> bool:
+        """True if it is time to look for messages behind the positions."""
+        seconds = min(self._most_entries * SECONDS_PER_ENTRY, MAX_SECONDS)
+        return time.monotonic() >= self._started_at + seconds
 
     def covers(self, queue: str) -> bool:
         """Return whether claims from the queue use positions."""
-        return queue in self._first_ids and queue not in self.declined
+        return queue in self._lanes and queue not in self.declined
 
     def is_at_beginning(self, queue: str) -> bool:
         """Return whether the next claim from the queue may read all of its dead entries."""
-        return self.covers(queue) and None in self._first_ids[queue].values()
+        return self.covers(queue) and any(lane.first_id == BEGINNING for lane in self._lanes[queue])
 
     def lanes(self, queues: Iterable[str]) -> list[Lane]:
         """Return the ranges to read, in claim order."""
-        seconds = min(self._most_entries * SECONDS_PER_ENTRY, MAX_SECONDS)
-        if time.monotonic() >= self._started_at + seconds:
+        if self.are_outdated:
             self.start_again()
-        return [lane for queue in queues for lane in self._lanes_of(queue)]
+        return [
+            lane
+            for queue in queues
+            for lane in (self._lanes[queue] if self.covers(queue) else [Lane(queue)])
+        ]
 
     def start_again(self) -> None:
         """Return to the beginning; keep the priorities unless claims have become cheap."""
         if self._most_entries < MANY_ENTRIES:
-            self._first_ids = {}
-        self._first_ids = {queue: dict.fromkeys(ids) for queue, ids in self._first_ids.items()}
+            self._lanes, self._highest_id = {}, 0
+        for lanes in self._lanes.values():
+            lanes[:] = [lane._replace(first_id=BEGINNING) for lane in lanes]
         self._started_at, self._most_entries = math.inf, 0
-
-    def _lanes_of(self, queue: str) -> Iterator[Lane]:
-        rest = Lane(queue)
-        if self.covers(queue):
-            for priority, first_id in sorted(self._first_ids[queue].items(), reverse=True):
-                if priority < rest.highest_priority:
-                    yield rest._replace(lowest_priority=priority + 1)
-                yield Lane(queue, priority, priority, first_id or rest.first_id)
-                if priority == rest.lowest_priority:
-                    return
-                rest = rest._replace(highest_priority=priority - 1)
-        yield rest
 
     def advance(self, exchange: Exchange) -> None:
         """Move the positions behind the messages that a claim has taken or found to be gone."""
-        if not self._first_ids and exchange.entries_read < MANY_ENTRIES:
+        if not self._lanes and exchange.entries_read < MANY_ENTRIES:
             return
         self._started_at = min(self._started_at, time.monotonic())
         self._most_entries = max(self._most_entries, exchange.entries_read)
-        for row in exchange.rows:
-            self._move(row.queue, row.priority, row.id)
+        last_ids = {(row.queue, row.priority): row.id for row in exchange.rows}
+        for (queue, priority), id in last_ids.items():
+            self._highest_id = max(self._highest_id, id)
+            self._separate(queue, priority)
+            self._move(Lane(queue, priority, priority), id)
+        newest_id = 0  # a position that stays behind also finds the messages that commit late
+        if exchange.entries_read > SOME_ENTRIES:
+            newest_id = exchange.newest_id or self._highest_id
         for lane in exchange.emptied:
-            for priority, first_id in self._of(lane.queue).items():
-                if lane.lowest_priority <= priority <= lane.highest_priority:
-                    newest = exchange.newest_id
-                    self._move(lane.queue, priority, newest or (first_id or 0) + OVERLAP)
+            if lane.queue not in self._lanes:
+                self._separate(lane.queue, 0)
+            self._move(lane, newest_id)
 
-    def _of(self, queue: str) -> dict[int, int | None]:
-        return self._first_ids.setdefault(queue, {0: None})
+    def _separate(self, queue: str, priority: int) -> None:
+        """Give the priority a lane of its own, in which a claim reads no earlier index entry."""
+        lanes = []
+        for lane in self._lanes.get(queue, [Lane(queue)]):
+            _, highest, lowest, first_id = lane
+            if highest >= priority >= lowest:
+                parts = ((highest, priority + 1), (priority, priority), (priority - 1, lowest))
+                lanes += [Lane(queue, high, low, first_id) for high, low in parts if high >= low]
+            else:
+                lanes.append(lane)
+        if len(lanes) <= MAX_LANES:
+            self._lanes[queue] = lanes
 
-    def _move(self, queue: str, priority: int, id: int) -> None:
-        first_ids = self._of(queue)
-        if priority in first_ids or len(first_ids) < MAX_PRIORITIES:
-            first_ids[priority] = id - OVERLAP
+    def _move(self, read: Lane, id: int) -> None:
+        """Move the lanes within the priorities of `read` forward to the id."""
+        lanes = self._lanes[read.queue]
+        for place, (queue, highest, lowest, first_id) in enumerate(lanes):
+            if read.highest_priority >= highest and lowest >= read.lowest_priority:
+                lanes[place] = Lane(queue, highest, lowest, max(first_id, id - OVERLAP))

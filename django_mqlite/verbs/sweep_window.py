@@ -37,14 +37,16 @@ class SweepWindow:
         """Return the time at which to sweep or search again, and that of the next tick."""
         now = timing.now_ms()
         if time.monotonic() < self._narrow_until:
-            events = store.sweeps.next_events(now=now, since=self.since, until=now + MARGIN_MS)
+            until = now + MARGIN_MS
+            events = store.sweeps.next_events(now=now, since=self.since, until=until)
+            sweep_at: int | None = until if events.sweep_at is None else events.sweep_at
         else:
             events = store.sweeps.next_events(now=now)
+            sweep_at = events.sweep_at
             if events.took_ms < SLOW_MS:
                 self.since = 0
-                return events.sweep_at, events.tick_at
+                return sweep_at, events.tick_at
             seconds = min(events.took_ms * SEARCHES_APART / 1000, MAX_SECONDS)
             self._narrow_until = time.monotonic() + seconds
-        sweep_at = now + MARGIN_MS if events.sweep_at is None else events.sweep_at
-        self.since = min(now, sweep_at) - MARGIN_MS
+        self.since = (now if sweep_at is None else min(now, sweep_at)) - MARGIN_MS
         return sweep_at, events.tick_at

@@ -101,7 +101,10 @@ BATCH_PAUSE = 0.005
 """Seconds between two batches, about the duration of one, so that other writers get a turn."""
 
 BATCHES_APART = 10
-"""The time between two batches of housekeeping beside an old transaction, in their durations."""
+"""The time between two batches beside an old transaction, as a multiple of their duration."""
+
+SLOW_BATCH = 0.05
+"""Seconds from which a batch of housekeeping is followed by a pause of its own duration."""
 
 IN_USE_PAUSE = 0.1
 """Seconds until messages are looked at again that are due, but in use by another transaction."""
@@ -138,11 +141,17 @@ class Reaper:
         if time.monotonic() >= self._check_workers_at:
             self._check_workers()
         if time.monotonic() >= self._repair_at:
-            self._repair_at = time.monotonic() + MAX_POLL_INTERVAL
-            self._repaired_to = repair_lines(self._using, self._repaired_to)
+            self._repair_lines()
         until_sweep, until_created = next_events_in(self._using, self._window)
         waits = (self._sweep(until_sweep), until_tick, self._dispatch_created(until_created))
         return min(wait for wait in waits if wait is not None)
+
+    def _repair_lines(self) -> None:
+        started = time.monotonic()
+        self._repair_at = started + MAX_POLL_INTERVAL  # also after an error
+        self._repaired_to = repair_lines(self._using, self._repaired_to)
+        if self._window.since:
+            self._repair_at += (time.monotonic() - started) * BATCHES_APART
 
     def _dispatch_created(self, wait: float | None) -> float | None:
         """Dispatch a batch of due schedules created at run time; return the seconds to wait."""
@@ -179,9 +188,10 @@ class Reaper:
         if not _has_more(self._using, self._retention, swept=swept, started=self._round_started):
             self._round_started = 0
             return time.monotonic() + HOUSEKEEPING_INTERVAL
+        seconds = time.monotonic() - started
         if self._window.since:  # each batch reads the dead rows of all earlier ones
-            return started + (time.monotonic() - started) * BATCHES_APART
-        return started
+            return started + seconds * BATCHES_APART
+        return started + 2 * seconds if seconds >= SLOW_BATCH else started
 
     def _run_batch(self, sweeps: deque[Sweep], **options: int) -> int:
         """Run the sweeps until they have changed BATCH rows together; return the number of rows.

@@ -1,0 +1,34 @@
+"""An old transaction, and workers beside it."""
+
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from django_mqlite.doorbell.wakeup import Wakeup
+from django_mqlite.verbs import positions, sweep_window
+from django_mqlite.worker import consumer, pending_settles, queue_choice, reaper, sweep_timer
+from tests.store.postgresql.old_transaction.workers import Worker
+
+TIMED = (consumer, pending_settles, positions, queue_choice, reaper, sweep_timer, sweep_window)
+
+
+@pytest.fixture
+def old(queue, first, clock, monkeypatch):
+    """A session with an old snapshot. The monotonic time of workers follows the clock."""
+    start = clock.now_ms()
+    time = SimpleNamespace(monotonic=lambda: 1_000 + (clock.now_ms() - start) / 1_000)
+    for module in TIMED:
+        monkeypatch.setattr(module, "time", time)
+    limits = {"MANY_ENTRIES": 500, "SOME_ENTRIES": 100, "OVERLAP": 10, "SECONDS_PER_ENTRY": 0.005}
+    for name, value in limits.items():
+        monkeypatch.setattr(positions, name, value)
+    first.sql("BEGIN ISOLATION LEVEL REPEATABLE READ")
+    first.sql("SELECT 1")
+    return first
+
+
+@pytest.fixture
+def make_worker(old):
+    with closing(Wakeup("default")) as wakeup:
+        yield lambda **options: Worker(wakeup, **options)
