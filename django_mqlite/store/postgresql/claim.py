@@ -133,7 +133,7 @@ class Claim(PostgreSQL, common.Claim):
         SELECT {M_COLUMNS}
           FROM mqlite_receive_attempts AS a
          CROSS JOIN json_array_elements(a.leases::json) AS lease
-         CROSS JOIN LATERAL (SELECT * FROM mqlite_messages
+         CROSS JOIN LATERAL (SELECT {M_COLUMNS} FROM mqlite_messages AS m
                               WHERE id = (lease ->> 0)::bigint OFFSET 0) AS m
          WHERE a.queue = %(queue)s AND a.attempt_id = %(attempt_id)s AND a.expires_at + 0 > %(now)s
            AND m.lock_token = lease ->> 1

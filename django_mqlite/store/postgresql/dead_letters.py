@@ -130,7 +130,8 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                    %(now)s + copies.delay, %(now)s, m.max_delivery_count,
                    {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}
               FROM copies
-             CROSS JOIN LATERAL (SELECT * FROM mqlite_messages WHERE id = copies.id OFFSET 0) AS m
+             CROSS JOIN LATERAL (SELECT {COPIED_COLUMNS} FROM mqlite_messages
+                                  WHERE id = copies.id OFFSET 0) AS m
               JOIN mqlite_queues AS q ON q.name = %(queue)s
              ORDER BY copies.new_id
             {UNLESS_DUPLICATE}

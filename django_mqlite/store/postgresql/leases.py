@@ -38,26 +38,17 @@ AT_LIMIT = """m.delivery_count >= coalesce(nullif(m.max_delivery_count, 0),
                    (SELECT max_delivery_count FROM mqlite_queues WHERE name = m.queue))"""
 """The condition that the message `m` has had its last delivery."""
 
-
-def _end_lease(description: str, at_limit: str = AT_LIMIT) -> str:
-    """Return the SET clause that ends a lease without a settle; `description` is a dead letter's.
-
-    The delivery was counted when it was claimed, so a message whose worker dies each time still
-    reaches its limit.
-    """
-    return f"""SET state = CASE WHEN {at_limit} THEN 'dead_lettered' ELSE 'active' END,
-           finished_at = CASE WHEN {at_limit} THEN %(now)s ELSE 0 END,
-           dead_letter_reason = CASE WHEN {at_limit} THEN 'MaxDeliveryCountExceeded' END,
-           dead_letter_description = CASE WHEN {at_limit} THEN {description} END,
+# Shared by every statement that ends a lease without a settle. The delivery was counted when it was
+# claimed, so a message whose worker dies each time still reaches its limit.
+END_LEASE = f"""SET state = CASE WHEN {AT_LIMIT} THEN 'dead_lettered' ELSE 'active' END,
+           finished_at = CASE WHEN {AT_LIMIT} THEN %(now)s ELSE 0 END,
+           dead_letter_reason = CASE WHEN {AT_LIMIT} THEN 'MaxDeliveryCountExceeded' END,
            errors = {APPEND_FAILED_DELIVERY},
            {NO_LEASE}"""
 
+INTERRUPTED_AT_LIMIT = f"m.interruptions >= %(max_uncounted)s AND {AT_LIMIT}"
 
-END_INTERRUPTED_LEASE = _end_lease(
-    """'delivery ' || m.delivery_count || ' was interrupted, as were '
-                   || m.interruptions || ' before'""",
-    at_limit=f"m.interruptions >= %(max_uncounted)s AND {AT_LIMIT}",
-)
+END_INTERRUPTED_LEASE = END_LEASE.replace(AT_LIMIT, INTERRUPTED_AT_LIMIT)
 
 INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
     "m.delivery_count", "m.delivery_count + (m.interruptions <= %(max_uncounted)s)::int"
@@ -140,7 +131,10 @@ class Leases(PostgreSQL, common.Leases):
     # the work, and an open transaction delays only its own messages.
     RELEASE_EXPIRED_LEASES = Statement(f"""
         UPDATE mqlite_messages AS m
-           {_end_lease("'the lease of delivery ' || m.delivery_count || ' expired'")}
+           {END_LEASE},
+               dead_letter_description =
+                   CASE WHEN {AT_LIMIT}
+                        THEN 'the lease of delivery ' || m.delivery_count || ' expired' END
          WHERE m.id = ANY (ARRAY(
                    SELECT id FROM mqlite_messages AS e
                     WHERE {IN_ANY_QUEUE} AND state = 'locked'
@@ -156,7 +150,10 @@ class Leases(PostgreSQL, common.Leases):
     # messages are locked at the same time, so the worker's name needs no index.
     RELEASE_WORKER = Statement(f"""
         UPDATE mqlite_messages AS m
-           {_end_lease("'the worker of delivery ' || m.delivery_count || ' died'")}
+           {END_LEASE},
+               dead_letter_description =
+                   CASE WHEN {AT_LIMIT}
+                        THEN 'the worker of delivery ' || m.delivery_count || ' died' END
          WHERE m.id = ANY (ARRAY(
                    SELECT id FROM mqlite_messages AS e
                     WHERE state = 'locked' AND locked_by = %(worker)s AND {LINE_IS_FREE}
@@ -178,7 +175,11 @@ class Leases(PostgreSQL, common.Leases):
 
     RELEASE_LEASE = Statement(f"""
         UPDATE mqlite_messages AS m
-           {_end_lease("'the lease of delivery ' || m.delivery_count || ' was released manually'")}
+           {END_LEASE},
+               dead_letter_description =
+                   CASE WHEN {AT_LIMIT}
+                        THEN 'the lease of delivery ' || m.delivery_count
+                             || ' was released manually' END
          WHERE m.id = %(id)s AND m.lock_token = %(lock_token)s AND m.state || '' = 'locked'
         RETURNING {RELEASED_COLUMNS}
     """)
@@ -189,6 +190,10 @@ class Leases(PostgreSQL, common.Leases):
     INTERRUPT = Statement(f"""
         UPDATE mqlite_messages AS m
            {END_INTERRUPTED_LEASE},
+               dead_letter_description =
+                   CASE WHEN {INTERRUPTED_AT_LIMIT}
+                        THEN 'delivery ' || m.delivery_count || ' was interrupted, as were '
+                             || m.interruptions || ' before' END,
                delivery_count = m.delivery_count - (m.interruptions < %(max_uncounted)s)::int,
                interruptions = m.interruptions + 1
          WHERE {HAS_GIVEN_LEASE}

@@ -8,21 +8,9 @@ from ..statement import Statement
 from .base import PostgreSQL
 from .locks import lock_rows
 
-
-def _prune(table: str) -> Statement:
-    """Return the statement that deletes expired records, with the table's index on `expires_at`.
-
-    An open transaction may be using an expired key again: the sweep must neither wait for it nor
-    delete the key afterwards. Several reapers share the work.
-    """
-    return Statement(f"""
-        DELETE FROM {table}
-         WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table}
-                                  WHERE expires_at <= %(now)s
-                                  ORDER BY expires_at
-                                  LIMIT %(limit)s
-                                    FOR UPDATE SKIP LOCKED))
-    """)
+# Served by each table's index on `expires_at`. An open transaction may be using an expired key
+# again: the sweep must neither wait for it nor delete the key afterwards.
+EXPIRED = "WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT %(limit)s FOR UPDATE SKIP LOCKED"
 
 
 class Retention(PostgreSQL, common.Retention):
@@ -81,6 +69,17 @@ class Retention(PostgreSQL, common.Retention):
            FOR UPDATE SKIP LOCKED
     """)
 
-    PRUNE_ATTEMPTS = _prune("mqlite_receive_attempts")
-    PRUNE_KEYS = _prune("mqlite_dedup")
-    PRUNE_RECEIPTS = _prune("mqlite_settlement_receipts")
+    PRUNE_ATTEMPTS = Statement(f"""
+        DELETE FROM mqlite_receive_attempts
+         WHERE ctid = ANY (ARRAY(SELECT ctid FROM mqlite_receive_attempts {EXPIRED}))
+    """)
+
+    PRUNE_KEYS = Statement(f"""
+        DELETE FROM mqlite_dedup
+         WHERE ctid = ANY (ARRAY(SELECT ctid FROM mqlite_dedup {EXPIRED}))
+    """)
+
+    PRUNE_RECEIPTS = Statement(f"""
+        DELETE FROM mqlite_settlement_receipts
+         WHERE ctid = ANY (ARRAY(SELECT ctid FROM mqlite_settlement_receipts {EXPIRED}))
+    """)

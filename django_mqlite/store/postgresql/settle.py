@@ -59,7 +59,8 @@ class Settle(PostgreSQL, common.Settle):
         SELECT r.queue, r.message, r.lock_token
           FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
                AS lease (id, token, queue)
-         CROSS JOIN LATERAL (SELECT * FROM mqlite_settlement_receipts
+         CROSS JOIN LATERAL (SELECT queue, message, lock_token, verb, arguments, expires_at
+                               FROM mqlite_settlement_receipts
                               WHERE message = lease.id AND lock_token = lease.token OFFSET 0) AS r
          WHERE r.queue = lease.queue
            AND r.verb = %(verb)s AND r.arguments = %(arguments)s

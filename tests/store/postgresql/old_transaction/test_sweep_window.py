@@ -110,9 +110,9 @@ def test_overdue_commit_is_swept_within_a_minute(narrowed, clock):
 
 def test_searches_are_exact_again_after_the_transaction(narrowed, old, clock):
     old.commit()
-    for _ in range(2):
-        clock.advance(MAX_SECONDS)
-        narrowed.poll()
+    execute(connection, "VACUUM mqlite_messages")
+    clock.advance(MAX_SECONDS)
+    narrowed.poll()
     commit_overdue_message()
 
     narrowed.poll()
