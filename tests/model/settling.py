@@ -20,6 +20,7 @@ from tests.model.strategies import (
     requests,
     some_places,
 )
+from tests.model.values import New
 from tests.model.world import seconds
 
 
@@ -185,6 +186,16 @@ class Settling(Claiming):
             return self.model.claim(queue, limit, None, None, tokens)
 
         self.world.claim(real, expected)
+
+    @precondition(lambda self: not self.world.open)
+    @rule(
+        queue=queues, limit=limits, groups=st.lists(st.sampled_from("ab"), min_size=3, max_size=5)
+    )
+    def work(self, queue: str, limit: int, groups: Sequence[str]) -> None:
+        """Complete the live leases and claim, as a busy worker does in one round trip."""
+        self.enqueue_many(queue, [New(group=group) for group in groups])
+        for _ in range(3):
+            self.settle_and_claim(range(len(self.world.live())), ("complete",), queue, limit)
 
     @rule()
     def crash(self) -> None:
