@@ -117,12 +117,16 @@ LOST_PACKETS = {"the commit": b"Q\0\0\0\x0bCOMMIT", "its answer": b"C\0\0\0\x0bC
 
 
 @pytest.mark.rule("25.2")
-@pytest.mark.parametrize("lost", LOST_PACKETS)
+@pytest.mark.parametrize("lost", ["the completion", "its answer"])
 def test_worker_behind_a_hanging_proxy_loses_no_settle(database, proxy, lost):
     database.queue("jobs", lock_duration=600)
-    proxy.hang_at(RECEIPT, LOST_PACKETS[lost])
+    first = database.enqueue("jobs", subject="the first message")
+    completion = b"::mqlite_messages, '{%d}'" % first.pk
+    if lost == "the completion":
+        proxy.hang_at(b"the first message", completion)
+    else:
+        proxy.hang_at(completion, b"SELECT 1\0")
     worker = database.start("--threads=1", MQLITE_TEST_PROXY_PORT=str(proxy.port))
-    first = database.enqueue("jobs")
     assert proxy.has_hung.wait(PATIENCE)
 
     second = database.enqueue("jobs")
