@@ -203,12 +203,13 @@ def _claim_in_order(
     total, left = claim.limit, dict(shares)
     for queue in queues:
         share = queue if queue in left else None
-        if positions.covers(queue):  # or a later queue would get what one statement leaves
+        uses_lanes = for_connection(connection).exchanges and queue not in positions.declined
+        if uses_lanes:  # or a later queue would get what one statement leaves
             total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
             continue
         part, rows = claim._replace(limit=limit), None
-        if positions.covers(queue):
+        if uses_lanes:
             demand = _demand(positions.lanes([queue]), part, {None: limit})
             rows = claim_from_positions(connection, demand, positions)
         claimed = claim_rows(connection, queue, part, now=now) if rows is None else Claimed(rows)

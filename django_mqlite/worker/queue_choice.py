@@ -47,7 +47,9 @@ class QueueChoice:
     @property
     def is_due(self) -> bool:
         """True if claimable() may return a queue."""
-        return self.may_have_work or time.monotonic() >= self.limits_open_at
+        if self.may_have_work or self.positions.are_outdated:
+            return True
+        return time.monotonic() >= self.limits_open_at
 
     @property
     def is_exhausted(self) -> bool:
@@ -130,7 +132,8 @@ class QueueChoice:
         lanes = positions.lanes(own)
         unread = {queue for queue in own if positions.is_at_beginning(queue)}  # a claim reads them
         limits = self._messages.claimable_limits([one for one in lanes if one.queue not in unread])
-        if self._options.burst and not (limits or unread) and any(map(positions.covers, own)):
+        may_end = self._options.burst and unread.union(limits).issubset(self.standby.waiting)
+        if may_end and any(map(positions.covers, own)):
             limits = self._messages.claimable_limits()  # do not end while a message is behind them
             positions.start_again()
         positions.declined -= limits.keys()
