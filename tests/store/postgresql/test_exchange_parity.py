@@ -285,6 +285,8 @@ def outcome_of(arrange, *, is_general: bool) -> dict[str, Any]:
         call = arrange(clock)
         patch.setattr(claim.secrets, "token_hex", lambda size: "f" * 32)
         patch.setattr(claim, "complete_and_claim", attempt)
+        if is_general:
+            patch.setattr(claim, "claim_from_positions", lambda *arguments: None)
         signals.message_completed.connect(receive)
         try:
             options = {"limit": 8, "worker": "worker", **call.options}
