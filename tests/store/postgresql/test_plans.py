@@ -1,5 +1,7 @@
 """No statement of a worker scans a table or an index, whatever the statistics and cached plans."""
 
+from contextlib import closing
+
 import pytest
 from django.db import connection
 
@@ -58,11 +60,15 @@ TABLES += ["mqlite_dedup", "mqlite_meta"]
 FORGET_STATISTICS = "DELETE FROM pg_statistic WHERE starelid::regclass::text ~ '^mqlite_'"
 
 
+def without_triggers(*statements):
+    """Use another connection, because the setting would discard the plans of this one."""
+    with closing(connection.copy()) as other, other.cursor() as cursor:
+        for sql in ("SET session_replication_role = replica", *statements):
+            cursor.execute(sql)
+
+
 def fill():
-    with connection.cursor() as cursor:
-        cursor.execute("SET session_replication_role = replica")  # no triggers, so no cached plans
-        cursor.execute(FILL)
-        cursor.execute("RESET session_replication_role")
+    without_triggers(FILL)
 
 
 def analyze():
@@ -71,13 +77,11 @@ def analyze():
 
 def empty():
     """Delete the rows and keep their pages, as an old transaction does."""
-    with connection.cursor() as cursor:
-        cursor.execute("SET session_replication_role = replica")
-        for table in TABLES[:-1]:
-            cursor.execute(f"DELETE FROM {table}")
-        cursor.execute("DELETE FROM mqlite_meta WHERE key LIKE 'schedule:%'")
-        cursor.execute("RESET session_replication_role")
-        cursor.execute(f"VACUUM (TRUNCATE false, INDEX_CLEANUP on) {', '.join(TABLES)}")
+    without_triggers(
+        *(f"DELETE FROM {table}" for table in TABLES[:-1]),
+        "DELETE FROM mqlite_meta WHERE key LIKE 'schedule:%'",
+        f"VACUUM (TRUNCATE false, INDEX_CLEANUP on) {', '.join(TABLES)}",
+    )
 
 
 def add_a_few():
@@ -181,7 +185,7 @@ def test_statements_read_few_rows(queues, clock, history):
         use_functions()
         use_statements(clock)
 
-    assert [read for read in statements if read.rows > 300 or read.pages > 500] == []
+    assert {read.sql for read in statements if read.rows > 300 or read.pages > 500} == set()
 
 
 def test_release_of_a_dead_worker_reads_only_leases(queues):
