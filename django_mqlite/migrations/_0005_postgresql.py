@@ -29,14 +29,15 @@ $$
 # before the row gets its id, so that the ids of a line are in the order of the commits.
 #
 # The last value says whether a process wants a notification: it holds the lock of the listeners,
-# or it is a worker of an earlier release, which does not know that lock.
+# or it is a worker of an earlier release, which does not know that lock. Two settings of PINNED
+# suffice to read the workers by index.
 ENQUEUE = """
 CREATE OR REPLACE FUNCTION mqlite_enqueue(
     queue TEXT, body BYTEA, content_type TEXT, delay_ms BIGINT, visible_at BIGINT, ttl_ms BIGINT,
     priority BIGINT, max_delivery_count BIGINT, message_id TEXT, correlation_id TEXT,
     reply_to TEXT, group_id TEXT, subject TEXT, properties TEXT, unique_key TEXT,
     now BIGINT, deduplicated BOOLEAN)
-RETURNS TEXT LANGUAGE plpgsql AS $$
+RETURNS TEXT LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 #variable_conflict use_variable
 DECLARE
     ordering TEXT;

@@ -11,11 +11,15 @@ from pathlib import Path
 
 import httpx
 import pytest
+from django.db import connections
 
 from django_mqlite.doorbell.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message
 from django_mqlite.store.postgresql.locks import LISTENERS
+from django_mqlite.transactions import service_connection
+from django_mqlite.types import Completion
+from django_mqlite.verbs.settle import Settlement
 from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening
 from tests.http.serving import Client, free_port, lease_of, start_server
@@ -240,6 +244,25 @@ def test_listener_behind_a_pooler_is_never_muted(database, pooler, settings, mon
 
         assert not wakeup._doorbell._is_muted
         assert not database.scalar(f"SELECT mqlite_is_free({LISTENERS})")
+
+
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+def test_functions_leave_nothing_in_the_sessions_of_a_pooler(database, pooler):
+    connection, messages, claimed = connections[ALIAS], Message.objects.db_manager(ALIAS), []
+    database.queue("jobs")
+    connection.close()
+    connection.settings_dict.update(HOST="127.0.0.1", PORT=pooler)
+
+    with service_connection(ALIAS):
+        for _ in range(8):
+            settlements = [Settlement(message, Completion()) for message in claimed]
+            message = messages.enqueue("jobs", None, group_id="a")
+            held, claimed = messages.settle_and_claim(settlements, ["jobs"], limit=2, worker="w")
+            assert (all(held), claimed) == (True, [message])
+
+    here = "(SELECT oid FROM pg_database WHERE datname = current_database())"
+    locks = f"SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND database = {here}"
+    assert (database.scalar(locks), database.scalar("SHOW lock_timeout")) == (0, "0")
 
 
 def test_worker_warns_of_a_pool_that_is_too_small_for_its_threads(database):

@@ -411,6 +411,8 @@ $function$;
 CREATE OR REPLACE FUNCTION public.mqlite_enqueue(queue text, body bytea, content_type text, delay_ms bigint, visible_at bigint, ttl_ms bigint, priority bigint, max_delivery_count bigint, message_id text, correlation_id text, reply_to text, group_id text, subject text, properties text, unique_key text, now bigint, deduplicated boolean)
  RETURNS text
  LANGUAGE plpgsql
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
 AS $function$
 #variable_conflict use_variable
 DECLARE
