@@ -32,7 +32,12 @@ class _Placeholder:
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         # Threads that get here together generate equivalent methods. A lock could be inherited by
         # a forked process and never be released.
-        generated = vars(self.generate())
+        twin = self.generate()
+        generated = vars(twin)
+        for name in ("__setattr__", "__delattr__"):  # those of a frozen class refer to their class
+            for cell in getattr(generated.get(name), "__closure__", None) or ():
+                if cell.cell_contents is twin:
+                    cell.cell_contents = self.owner
         for name in GENERATED:
             if not isinstance(vars(self.owner).get(name), _Placeholder):
                 continue

@@ -56,6 +56,13 @@ def with_own_init(cls):
     return Fixed().total
 
 
+def with_own_attribute(cls):
+    point = type("Labeled", (cls,), {})(x=1)
+    point.label = "start"
+    del point.label
+    return vars(point)
+
+
 USES = {
     "create": lambda cls: dataclasses.asdict(cls(x=1)),
     "positional": lambda cls: cls(1).x,
@@ -65,6 +72,8 @@ USES = {
     "hash": lambda cls: len({cls(x=1), cls(x=1)}),
     "assign": lambda cls: setattr(cls(x=1), "x", 2),
     "delete": lambda cls: delattr(cls(x=1), "x"),
+    "assign no field": lambda cls: setattr(cls(x=1), "label", 2),
+    "delete no field": lambda cls: delattr(cls(x=1), "label"),
     "replace": lambda cls: repr(dataclasses.replace(cls(x=1), y=5)),
     "copy": lambda cls: repr(copy.deepcopy(cls(x=1))),
     "unpickle": lambda cls: repr(unpickled(cls)),
@@ -75,6 +84,7 @@ USES = {
     "members": lambda cls: (cls(x=1).x, sorted(dict(inspect.getmembers(cls)))),
     "extend": lambda cls: repr(extended(cls)),
     "subclass": with_own_init,
+    "attribute of a subclass": with_own_attribute,
 }
 
 
