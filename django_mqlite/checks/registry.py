@@ -1,6 +1,6 @@
-"""The list of the system checks. Their modules are imported when the checks run.
+"""The list of system checks.
 
-A web process in production never runs them.
+Their modules are imported when the checks run, which a web process in production never does.
 """
 
 from collections.abc import Iterable
@@ -8,6 +8,8 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Tags, register
 from django.utils.module_loading import import_string
+
+from ..store import VENDORS, store_class
 
 CONFIGURATION_CHECKS = (
     "declarations.check_declarations",
@@ -43,5 +45,7 @@ def check_databases(**options: Any) -> list[CheckMessage]:
 
 
 def _run(names: Iterable[str], options: dict[str, Any]) -> list[CheckMessage]:
+    for vendor in VENDORS:
+        store_class(vendor)  # threads that import a package and its modules at once can deadlock
     checks = [import_string(f"django_mqlite.checks.{name}") for name in names]
     return [message for check in checks for message in check(**options)]

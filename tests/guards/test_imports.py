@@ -66,16 +66,29 @@ MAX_MODULES = 145
 MAX_DATACLASSES = 12
 """Each adds about 0.6 ms, unless it comes from utils.lazy_dataclass and is not used at import."""
 
-VENDOR_MODULE = """
+PARENTS_FIRST = """
 import sys
-from django_mqlite import {package}
 
 def require_parent(event, arguments):
-    if event == "import" and arguments[0].startswith("django_mqlite.store.postgresql."):
-        assert "django_mqlite.store.postgresql" in sys.modules, arguments[0]
+    if event == "import" and arguments[0].startswith("django_mqlite.store."):
+        parent = arguments[0].rpartition(".")[0]
+        assert parent == "django_mqlite.store" or parent in sys.modules, arguments[0]
 
 sys.addaudithook(require_parent)
-{package}._module("postgresql")
+"""
+FIRST_USES = {
+    "doorbell": "from django_mqlite import doorbell; doorbell._module('postgresql')",
+    "transactions": "from django_mqlite import transactions; transactions._module('postgresql')",
+    "checks": "import django.core.checks; django.setup(); django.core.checks.run_checks()",
+}
+
+WORKER = """
+import sys
+import django
+
+django.setup()
+import django_mqlite.worker.process
+print(*sys.modules)
 """
 
 
@@ -125,10 +138,25 @@ def of_the_package(names):
     return {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
 
 
-@pytest.mark.parametrize("package", ["doorbell", "transactions"])
-def test_store_is_imported_before_its_modules(database, package):
+@pytest.mark.parametrize("code", FIRST_USES.values(), ids=FIRST_USES)
+def test_store_is_imported_before_its_modules(database, code):
     """Otherwise the import deadlocks with a thread that imports the store at the same time."""
-    run(VENDOR_MODULE.format(package=package), database)
+    run(PARENTS_FIRST + code, database)
+
+
+def test_worker_imports_at_its_start_what_the_verbs_import_later(database):
+    """An upgrade may replace the files while the worker runs."""
+    deferred = {
+        f"{package}.{name}"
+        for package in ("verbs", "schedules")
+        for path in (ROOT / "django_mqlite" / package).glob("*.py")
+        for name in re.findall(r"^ +from \.(\w+) import .*PLC0415", path.read_text(), re.MULTILINE)
+    }
+
+    imported = of_the_package(run(WORKER, database).split())
+
+    assert "verbs.routing" in deferred
+    assert deferred - imported == set()
 
 
 def test_every_check_is_in_the_registry():
