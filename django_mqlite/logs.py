@@ -97,7 +97,7 @@ def escaped_traceback(parts: list[str]) -> str:
 
 
 def is_logged(logger: logging.Logger, level: int) -> bool:
-    """Return whether a record of this level may be written, or be seen by code of the project.
+    """Return whether a record of this level may be written, or seen by the project's code.
 
     The level is not enough: by default, Django's loggers create INFO records and discard them in a
     filter unless DEBUG is on.

@@ -251,7 +251,7 @@ class Message(GuardedModel):
     """The delay of an uncounted retry, if this code could not start the delivery."""
 
     on_completed: "Callable[[Sequence[Message]], object] | None" = None
-    """A callback for this delivery's committed completion. Messages may share one call."""
+    """A callback to run after the completion is committed. One call may cover several messages."""
 
     duplicate = False
     """True if enqueue() returned an existing message instead of storing a new one.

@@ -1,4 +1,4 @@
-"""Detect the tools that observe a connection, because the queue may bypass Django's cursor."""
+"""Detect tools that observe Django's cursor. If there are none, the queue may bypass it."""
 
 from asyncio import _get_running_loop
 from functools import lru_cache

@@ -38,7 +38,7 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
 
 
 def _create_functions_early(connection: BaseDatabaseWrapper) -> None:
-    """Let a migration of the project use the queue, although it runs before the queue's own."""
+    """Let a project's migration use the queue even if it runs before the queue's migrations."""
     if connection.vendor == "postgresql" and needs_migration(connection):
         from .migrations import _0003_postgresql, _0005_postgresql  # noqa: PLC0415
 

@@ -65,7 +65,7 @@ class Failure:
 
 @dataclass(slots=True)  # frozen or keyword-only instances are slower to create
 class CallFacts:
-    """The facts about a task's message that are needed to run it.
+    """The facts that are needed to run a message's task.
 
     `options` are the call's own options beyond the framework's, as the backend stored them.
     `args` and `kwargs` are plain JSON. If they have types that JSON lacks, `typed_call` is the

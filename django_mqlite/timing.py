@@ -39,7 +39,7 @@ class SystemClock:
         return now
 
     def adjust(self, now: int, *, sent_at: int) -> None:
-        """Adjust the offset to the time in a server's answer that has just arrived."""
+        """Adjust the offset to the time in a server response that has just arrived."""
         self.offset_ms = min(max(self.offset_ms, now - machine_ms()), now - sent_at)
 
 

@@ -38,8 +38,6 @@ from .model_admin import SELECT_ACROSS, BaseAdmin, selects_all
 MAX_SECONDS = 2.0
 """Seconds that the batches of one request may take, so that the user sees progress and can stop."""
 
-"""Django's form field for an action on all matching rows instead of the selection."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:

@@ -25,6 +25,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 SELECT_ACROSS = "select_across"
+"""Django's form field for an action on all matching rows instead of the selection."""
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""

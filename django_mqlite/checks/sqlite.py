@@ -232,7 +232,7 @@ def _is_same(file: Path, other: Path | None) -> bool:
 
 def file_system_of(directory: Path) -> str:
     """Return the type of the directory's file system, or '' if it is unknown."""
-    import psutil  # noqa: PLC0415 - web processes import this module without running its checks
+    import psutil  # noqa: PLC0415 - only this check needs it
 
     mounted = {
         Path(partition.mountpoint): partition.fstype

@@ -37,7 +37,7 @@ __all__ = [
 
 @cache
 def _module(vendor: str) -> Any:
-    """Import and return the module of the vendor."""
+    """Import and return the vendor's doorbell module."""
     store_class(vendor)  # threads that import a package and its modules at once can deadlock
     return import_module(f"{__name__}.{vendor}")
 
@@ -48,7 +48,7 @@ class Doorbell(Protocol):
     def fileno(self) -> int: ...
 
     def expect(self, *, messages: bool) -> float:
-        """Set whether enqueues ring; return the maximum seconds to wait. Raises OSError."""
+        """Set whether enqueues must ring; return the longest wait in seconds. Raises OSError."""
 
     def drain(self) -> None:
         """Discard pending events. Raises OSError if the doorbell no longer works."""

@@ -7,8 +7,8 @@ A process that waits has a connection of its own to listen. Through a pooler tha
 transaction another connection, it hears nothing and polls; MQLITE["LISTEN"] can name the server.
 
 An enqueue sends a notification only while a listener holds a shared advisory lock. A busy worker
-mutes its listener by releasing that lock, because it claims again anyway. A muted listener still
-receives the notifications that are sent.
+mutes its listener by releasing that lock, because it will claim again anyway. A muted listener
+still receives the notifications that other listeners have requested.
 """
 
 import contextlib
@@ -82,10 +82,10 @@ def ring_results(connection: "DatabaseWrapper") -> None:
 
 
 MUTE_AFTER = 0.1
-"""Seconds that a process must expect no messages before it mutes its listener."""
+"""Seconds that a process must be busy before it mutes its listener."""
 
 FIRST_PAUSE = 0.002
-"""Seconds from the request for notifications to the first query for commits that sent none."""
+"""Seconds between unmuting and the first poll for messages that were committed unannounced."""
 
 
 class Listener:
@@ -121,7 +121,7 @@ class Listener:
 
     def _request_notifications(self) -> None:
         ((_, pid),) = self._connection.execute(f"{REQUEST_NOTIFICATIONS}, pg_backend_pid()")
-        # A pooler has ids of its own, and may pass the next statement to another session.
+        # A pooler reports its own process id, and may pass the next statement to another session.
         self._can_mute = pid == self._connection.info.backend_pid
         self._switched_at = time.monotonic()
 
@@ -132,9 +132,9 @@ class Listener:
     def expect(self, *, messages: bool) -> float:
         """Mute or unmute the listener; return the maximum seconds to wait for a notification.
 
-        A transaction that has enqueued while no listener held the lock commits without a
-        notification. The waits therefore start short and double. The server's answer is not
-        awaited here: it ends the next wait. Raises OSError if the connection is broken.
+        A transaction that enqueued while no listener held the lock commits without a notification,
+        so after unmuting, the waits start short and then double. This method does not block: the
+        server's response ends the next wait. Raises OSError if the connection is broken.
         """
         now = time.monotonic()
         self._busy_since = math.inf if messages else min(self._busy_since, now)

@@ -86,10 +86,10 @@ IN_ATTRIB = 0x4
 
 
 class FileWatch:
-    """The base of the watches. Touching a file is cheap, so every enqueue rings."""
+    """The base class of file watches. Touching a file is cheap, so every enqueue rings."""
 
     def expect(self, *, messages: bool) -> float:
-        """Return no limit for the wait."""
+        """Return infinity: a file watch is never muted, so the wait needs no limit."""
         return math.inf
 
 

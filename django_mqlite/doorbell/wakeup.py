@@ -46,7 +46,7 @@ class Wakeup:
     def wait(self, seconds: float, *, for_messages: bool = True) -> bool:
         """Wait for an event, at most this many seconds; return whether there was one.
 
-        Without `for_messages`, enqueues need not ring the doorbell.
+        If `for_messages` is false, enqueues need not ring the doorbell.
         """
         if self._doorbell is None and time.monotonic() >= self._reopen_at:
             self._open_doorbell()

@@ -72,7 +72,7 @@ def decode_own_json(text: str) -> Any:
 
 
 def decode_json(document: str | bytes) -> Any:
-    """Do what json.loads() does, but faster for UTF-8 without white space around it."""
+    """Parse JSON like json.loads(), but faster for UTF-8 without surrounding whitespace."""
     try:
         text = document if isinstance(document, str) else document.decode()
         value, end = _DECODER.raw_decode(text)

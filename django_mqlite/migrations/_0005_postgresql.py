@@ -1,7 +1,7 @@
 """The functions that enqueue, and that complete and claim, in one round trip each.
 
-A connection keeps the plans of a function's statements, also behind a transaction pooler, which
-prepared statements may not survive. The numbers are the advisory locks of
+A connection caches the plans of a function's statements. Unlike prepared statements, this works
+behind any transaction pooler. The numbers are the advisory locks of
 store/postgresql/locks.py. Variables take precedence over columns, which a later release may add.
 """
 
@@ -28,8 +28,8 @@ $$
 # FOR KEY SHARE waits for a change of the rules, and then reads the new ones. The line is locked
 # before the row gets its id, so that the ids of a line are in the order of the commits.
 #
-# The last value says whether a process wants a notification: it holds the lock of the listeners,
-# or it is a worker of an earlier release, which does not know that lock. Two settings of PINNED
+# The last value is true if a process needs a notification: it holds the listeners' lock, or it
+# is a worker of an earlier release, which does not take that lock. Two settings of PINNED
 # suffice to read the workers by index.
 ENQUEUE = """
 CREATE OR REPLACE FUNCTION mqlite_enqueue(
@@ -171,11 +171,11 @@ $$
 
 UNLIMITED = "max_in_flight = 0 AND rate_count = 0"
 
-# Claims at most `total` messages from the lanes in their order. A lane's fifth value is its place
-# in `rooms`, the most messages of all lanes that share it. The last three arguments are settings
-# for the transaction, because no statement precedes the call: see store/postgresql/transactions.py.
+# Claims at most `total` messages from the lanes in their order. A lane's fifth value is an index
+# into `rooms`, which limits all lanes with that index together. The last three arguments configure
+# the transaction, because no statement precedes the call: see store/postgresql/transactions.py.
 #
-# A last row follows the messages, with a report in `errors` for store/postgresql/exchanges.py.
+# An extra row follows the messages, with a report in `errors` for store/postgresql/exchanges.py.
 # Nothing is changed if a queue is missing or has limits, or if mqlite_complete() refuses. The
 # statement that takes messages checks their queue again, because it sees later commits.
 #
@@ -263,8 +263,8 @@ END
 $$
 """
 
-# The triggers of lines keep their rules. For `line = …` and min(id), the planner walks the ids if
-# one line is long, past all retained results.
+# The line triggers have the same rules as before, but pinned plans. With `line = …` and min(id),
+# the planner would scan the primary key, past all retained results, if one line is long.
 FIRST_WAITING = """(SELECT id FROM mqlite_messages
                   WHERE queue = NEW.queue AND line BETWEEN NEW.line AND NEW.line AND blocked
                   ORDER BY line, id LIMIT 1)"""
@@ -318,7 +318,7 @@ $$
 
 FUNCTIONS = [HAS_KEY, ENQUEUE, CLAIMABLE, COMPLETE, COMPLETE_AND_CLAIM]
 FUNCTIONS += [LINE_JOIN, LINE_LEAVE, LINE_RETURN]
-"""They can be created twice, because a migration of the project may need them earlier."""
+"""These statements are idempotent, because a project's migration may need the functions earlier."""
 
 DROP = [
     _0003_postgresql.LINE_JOIN,

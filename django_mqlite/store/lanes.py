@@ -19,7 +19,7 @@ class Lane(NamedTuple):
 class Demand(NamedTuple):
     """The messages to claim: at most `limit`, from the lanes in their order.
 
-    `shares` are the most messages of single queues; None stands for all others together.
+    `shares` limits individual queues; the key None limits all other queues together.
     """
 
     lanes: Sequence[Lane]
@@ -31,7 +31,7 @@ class Demand(NamedTuple):
 
 
 class Exchange(NamedTuple):
-    """The claimed rows in claim order, and what the claim has learned."""
+    """The claimed rows in claim order, and the facts needed to advance the positions."""
 
     rows: list[MessageRow]
     now: int
@@ -40,7 +40,7 @@ class Exchange(NamedTuple):
     emptied: list[Lane]
     """The lanes in which no claimable message is left."""
     newest_id: int | None
-    """The last id given to a message, if many entries were read and the user may read it."""
+    """The last assigned message id, if the claim read many entries and may read the sequence."""
 
 
 class Declined(NamedTuple):

@@ -14,7 +14,7 @@ TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)
 """The text options of a message: as columns, as columns of the table `m`, and as parameters."""
 
 RUNTIME_PREFIX = "runtime-schedule:"
-"""The beginning of the key of a schedule created at run time."""
+"""The key prefix of a schedule created at run time."""
 
 ATTEMPT_LIFE_MS = 30 * 60_000
 """The time during which a repeated attempt gets the same messages."""

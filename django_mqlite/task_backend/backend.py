@@ -83,7 +83,7 @@ class MqliteBackend(BaseTaskBackend):
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         self._valid: dict[int, AnyTask] = {}
-        """By the id() of each function, its task that was validated last. Tasks are frozen."""
+        """The last validated task of each function, by the function's id(). Tasks are frozen."""
         self._drafters: dict[object, tuple[AnyTask, Drafter]] = {}
         """For each function, the task that was enqueued last and its drafter."""
 

@@ -112,13 +112,13 @@ LOGGING_RECEIVERS = {
     "task_started": ("log_task_started", logging.INFO),
     "task_finished": ("log_task_finished", logging.INFO),
 }
-"""For each signal, the receiver that the framework connects, and its level unless a task failed."""
+"""For each signal, the framework's own receiver and its log level for a task that did not fail."""
 
 
 def is_observed(name: str) -> bool:
-    """Return whether anyone would notice this signal for a task that has not failed.
+    """Return whether sending this signal has any effect for a task that has not failed.
 
-    Nobody does if its only receiver is the framework's own, and the log record is discarded.
+    It has none if the only receiver is the framework's own and its log record is discarded.
     """
     if _is_observed_in(signals, name):
         return True

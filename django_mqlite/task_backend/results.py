@@ -309,7 +309,7 @@ def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskRes
 
 
 _SET_LATER: Any = None
-"""Stands for the arguments in the constructor, which would copy them although they are JSON."""
+"""A placeholder for the arguments, which the constructor would needlessly convert to JSON types."""
 
 
 def _set_arguments(result: MqliteTaskResult, args: list[Any], kwargs: dict[str, Any]) -> None:

@@ -107,13 +107,13 @@ def write_lock(using: str) -> Transaction:
 
 
 def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
-    """Prepare as write_lock() does, for a PostgreSQL statement that applies the settings itself."""
+    """Return a block for one PostgreSQL statement that sets its own timeouts."""
     begun: Transaction = _module(connection.vendor).OneStatement(connection)
     return begun
 
 
 def service_timeouts(connection: BaseDatabaseWrapper) -> tuple[float, float] | None:
-    """Return the seconds that PostgreSQL waits for a lock and for a service; None if it is none."""
+    """Return the lock and client timeouts of a service connection in seconds, otherwise None."""
     seconds = getattr(connection, "service_lock_timeout", None)
     return None if seconds is None else (seconds, _module("postgresql").ANSWER_TIMEOUT)
 

@@ -67,8 +67,8 @@ def write_lock(connection: "Connection") -> AbstractContextManager[tuple["Connec
 class OneStatement:
     """A block without a transaction of its own, which yields the time as write_lock() does.
 
-    Its statements reuse one cursor of the driver while nothing observes Django's. Creating and
-    wrapping a cursor costs about as much as the rest of an enqueue's Python.
+    Its statements reuse one cursor of the driver while nothing observes Django's cursor. Creating
+    and wrapping a cursor costs about as much as all other Python code of an enqueue.
     """
 
     def __init__(self, connection: "Connection") -> None:

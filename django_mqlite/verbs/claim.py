@@ -181,7 +181,7 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
 
 
 def most_per_statement(max_bytes: int = MAX_BYTES) -> int:
-    """Return the number of messages of which all but the last certainly fit into `max_bytes`."""
+    """Return the largest claim in which only the last message can exceed `max_bytes` in total."""
     return max_bytes // get_settings().max_body_bytes + 1
 
 
@@ -199,12 +199,12 @@ def _claim_in_order(
     *,
     now: int,
 ) -> Iterator[Claimed]:
-    """Claim from each queue what its share and the earlier queues leave of the limit."""
+    """Claim from each queue in turn, up to its share and the rest of the limit."""
     total, left = claim.limit, dict(shares)
     for queue in queues:
         share = queue if queue in left else None
         uses_lanes = for_connection(connection).exchanges and queue not in positions.declined
-        if uses_lanes:  # or a later queue would get what one statement leaves
+        if uses_lanes:  # otherwise later queues would get the rest of the limit out of turn
             total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
             continue
@@ -359,7 +359,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     def claimable_limits(self, lanes: Sequence[Lane] | None = None) -> dict[str, QueueLimits]:
         """Return the queues whose messages could be claimed but for their limits. Reads only.
 
-        With `lanes`, a database server reads nothing else.
+        If `lanes` are given, a database server reads only those ranges.
         """
         store = self._store
         if lanes is None or store.exchanges is None:
@@ -384,7 +384,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         each settlement whether its lease was still held, and the claimed messages. None means that
         a long transaction holds the message's group: the lease was renewed, so try again later.
         `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
-        On a database server, the call may end after most_per_statement() messages.
+        On a database server, a call may claim no more than most_per_statement() messages.
 
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.

@@ -1,8 +1,8 @@
 """The positions from which a worker claims while PostgreSQL cannot remove dead rows.
 
 An old transaction keeps the index entry of every message that has been claimed since it began, and
-a claim from the start of a queue reads them all. A worker that meets many therefore remembers how
-far it has come in each queue and priority. A message can become claimable behind that position,
+a claim from the start of a queue reads them all. A worker that encounters many therefore remembers
+its position in each queue and priority. A message can become claimable behind that position,
 for example a retry, so the worker regularly starts again from the beginning.
 """
 
@@ -13,21 +13,21 @@ from collections.abc import Iterable
 from ..store.lanes import Exchange, Lane
 
 MANY_ENTRIES = 5_000
-"""Index entries per claim from which a worker uses positions. Below it, the order is exact."""
+"""Index entries per claim at which a worker starts to use positions. Below, the order is exact."""
 
 SECONDS_PER_ENTRY = 5e-6
-"""The time until the next start from the beginning, per entry that the last one has read."""
+"""Seconds until the next scan from the beginning, for each entry that the last scan read."""
 
 MAX_SECONDS = 60.0
 
 OVERLAP = 100
-"""The ids behind a position that are read again, because transactions commit out of order."""
+"""The number of ids behind a position that are reread, because transactions commit out of order."""
 
 SOME_ENTRIES = 1_000
-"""Index entries per claim from which the position of an empty lane moves to the newest id."""
+"""Index entries per claim above which the position of an empty lane moves to the newest id."""
 
 MAX_LANES = 33
-"""The lanes of a queue, enough for 16 priorities and their gaps; each costs an index search."""
+"""The maximum lanes per queue: 16 priorities and their gaps. Each costs an index search."""
 
 BEGINNING = Lane("").first_id
 
@@ -39,7 +39,7 @@ class Positions:
         self.declined: set[str] = set()
         """The queues that are missing or have limits, and so need the general statements."""
         self._lanes: dict[str, list[Lane]] = {}
-        """By queue, in claim order. The lanes of a queue include every priority."""
+        """The lanes of each queue, in claim order. Together they cover every priority."""
         self._started_at = math.inf
         self._most_entries = 0
         self._highest_id = 0
@@ -77,7 +77,7 @@ class Positions:
         self._started_at, self._most_entries = math.inf, 0
 
     def advance(self, exchange: Exchange) -> None:
-        """Move the positions behind the messages that a claim has taken or found to be gone."""
+        """Move the positions past the messages that a claim has taken or found to be gone."""
         if not self._lanes and exchange.entries_read < MANY_ENTRIES:
             return
         self._started_at = min(self._started_at, time.monotonic())

@@ -134,12 +134,12 @@ def settle(
 
 
 def ring_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Settlement]) -> None:
-    """Wake the processes that may wait for the end of these deliveries."""
+    """Wake the processes that may be waiting for these deliveries to end."""
     has_task = False
     for settlement in settlements:
         message = settlement.message
         if message.line is not None or message.in_flight_limited:  # another may be claimable now
-            ring_after_commit(connection)  # those who wait for results listen to both doorbells
+            ring_after_commit(connection)  # waiting for a result uses both doorbells
             return
         has_task = has_task or message.content_type == TASK
     if has_task:

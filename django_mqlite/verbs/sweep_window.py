@@ -2,7 +2,8 @@
 
 An old transaction keeps the index entry of every lease that has ended since it began, and the
 search for the next expiry reads them all. A reaper whose search is slow therefore reads only the
-times around the present. A late commit can leave an event before them, so it regularly reads all.
+times around the present. A late commit can leave an earlier event, so it regularly repeats
+the full search.
 """
 
 import time
@@ -14,23 +15,23 @@ if TYPE_CHECKING:
     from ..store.common import Store
 
 SLOW_MS = 10
-"""The server's time for a search of all times, from which the reaper narrows its searches."""
+"""The duration of a full search on the server at which the reaper narrows its searches."""
 
 SEARCHES_APART = 20
-"""The time until the next search of all times, as a multiple of the last one's duration."""
+"""The time until the next full search, as a multiple of the last one's duration."""
 
 MAX_SECONDS = 60.0
 
 MARGIN_MS = 250
-"""The part of the past and of the future that a narrow search includes."""
+"""Milliseconds that a narrow search extends into the past and the future."""
 
 
 class SweepWindow:
-    """The state of one reaper's searches. Each is exact while they are quick."""
+    """The state of one reaper's searches. They cover all times as long as they are fast."""
 
     def __init__(self) -> None:
         self.since = 0
-        """The time before which nothing was due at the last search; 0 while searches are quick."""
+        """The time before which nothing was due at the last search; 0 while searches are fast."""
         self._narrow_until = 0.0
 
     def next_events(self, store: "Store") -> tuple[int | None, int | None]:

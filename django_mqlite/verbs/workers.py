@@ -138,7 +138,7 @@ def register(
     `tasks` are added to the rows of the tasks, all of them if this is the worker's last write.
     """
     values = {name: value for name, value in asdict(record).items() if name in RECORD_FIELDS}
-    values["mutes"] = True  # an enqueue on PostgreSQL always rings for a worker without this key
+    values["mutes"] = True  # on PostgreSQL, enqueues always notify workers that lack this key
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
         store.workers.write_record(record.worker, json.dumps(values), now=now)

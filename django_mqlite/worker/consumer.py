@@ -180,7 +180,7 @@ class Consumer:
     def _guess(self) -> list[str]:
         """Return the queues to claim from without a query, if an event makes a claim likely.
 
-        Other outcomes than completions need a transaction with statements for each queue.
+        Outcomes other than completions need a transaction with statements for each queue.
         """
         if not (self._queues.can_guess and (self._was_woken or self._settles.ready)):
             return []

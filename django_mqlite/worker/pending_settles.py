@@ -56,7 +56,7 @@ class PendingSettles:
 
     @property
     def are_completions(self) -> bool:
-        """True if no ready settlement has another outcome than a completion."""
+        """True if every ready settlement is a completion."""
         return all(isinstance(settlement.outcome, Completion) for settlement in self.ready)
 
     def collect(self) -> None:

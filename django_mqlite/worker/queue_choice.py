@@ -96,9 +96,9 @@ class QueueChoice:
         return [q for q in self._queues_in_order() if q not in full and q not in waiting]
 
     def record_guess(self, *, claimed: int, limit: int) -> None:
-        """Record the claim of a guess. If it fell short of its limit, the queues are empty.
+        """Record a guessed claim. If it fell short of its limit, the queues are empty.
 
-        A query follows an empty claim if a standby queue may have a task or a burst may end.
+        After an empty claim, query if a standby queue may have a task or a burst may be over.
         """
         if not claimed and (self.standby.waiting or self._options.burst):
             self._guess_until = 0.0
@@ -131,10 +131,12 @@ class QueueChoice:
         positions, own = self.positions, (*self.standby.served, *self.standby.waiting)
         lanes = positions.lanes(own)
         unread = {queue for queue in own if positions.is_at_beginning(queue)}  # a claim reads them
-        limits = self._messages.claimable_limits([one for one in lanes if one.queue not in unread])
+        limits = self._messages.claimable_limits(
+            [lane for lane in lanes if lane.queue not in unread]
+        )
         may_end = self._options.burst and unread.union(limits).issubset(self.standby.waiting)
         if may_end and any(map(positions.covers, own)):
-            limits = self._messages.claimable_limits()  # do not end while a message is behind them
+            limits = self._messages.claimable_limits()  # a message may be behind a position
             positions.start_again()
         positions.declined -= limits.keys()
         positions.declined.update(queue for queue in limits if limits[queue].is_set)

@@ -104,7 +104,7 @@ BATCHES_APART = 10
 """The time between two batches beside an old transaction, as a multiple of their duration."""
 
 SLOW_BATCH = 0.05
-"""Seconds from which a batch of housekeeping is followed by a pause of its own duration."""
+"""A housekeeping batch that takes this many seconds or more is followed by an equal pause."""
 
 IN_USE_PAUSE = 0.1
 """Seconds until messages are looked at again that are due, but in use by another transaction."""
@@ -181,7 +181,7 @@ class Reaper:
         return min(max(until_batch, BATCH_PAUSE), until_event, MAX_POLL_INTERVAL)
 
     def _keep_house(self) -> float:
-        """Run a batch of the housekeeping; return the monotonic time at which the next is due."""
+        """Run a housekeeping batch; return the monotonic time at which the next is due."""
         started = time.monotonic()
         self._round_started = self._round_started or timing.now_ms()
         swept = self._run_batch(self._housekeeping)

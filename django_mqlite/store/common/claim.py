@@ -101,7 +101,7 @@ class Claim(Subject, Protocol):
         return self.with_limits(self.CLAIMABLE.all(self.connection, now=now), now=now)
 
     def with_limits(self, rows: Sequence[tuple[Any, ...]], *, now: int) -> dict[str, QueueLimits]:
-        """Return the limits for rows of a queue's name and whether it has any."""
+        """Return the limits of each queue, given rows of (name, is_limited)."""
         limited = [name for name, is_limited in rows if is_limited]
         limits = self.store.limits.limits_of(limited, now=now) if limited else {}
         return {name: limits.get(name, UNLIMITED) for name, _ in rows}

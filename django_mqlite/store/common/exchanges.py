@@ -1,6 +1,6 @@
 """A worker's cycle in one round trip: complete some messages, and claim the next ones.
 
-Only a database server needs it. It covers the common case; in any other, it changes nothing, and
+Only a database server needs it. It covers the common case. In other cases it changes nothing, and
 the caller uses `settle` and `claim`.
 """
 

@@ -65,7 +65,7 @@ class Leases(Subject, Protocol):
     def release_expired_leases(self, *, now: int, limit: int, since: int = 0) -> list[Released]:
         """Return at most `limit` expired leases to their queues, or dead-letter their messages.
 
-        `since` as in `sweeps.next_events()`.
+        `since` has the same meaning as in `sweeps.next_events()`.
         """
         rows = self.RELEASE_EXPIRED_LEASES.all(
             self.connection,

@@ -1,7 +1,7 @@
 """The base of the subjects on PostgreSQL, and the parts that their statements share.
 
-After an ANALYZE that finds few live rows, for example beside an old transaction, the planner takes
-a scan of a whole index to be as cheap as one search. Statements therefore leave it no such choice:
+After an ANALYZE that finds few live rows, for example beside an old transaction, the planner rates
+a full index scan as cheap as one lookup. The statements therefore rule out such scans:
 they do not join a large table, but read it with `= ANY (array)` or in a sub-select for each row.
 `OFFSET 0` and `IS TRUE` keep a sub-select from becoming a join, `state || ''` and
 `expires_at + 0` hide the other indexes, and the ORDER BY of a sweep selects its index.
@@ -47,7 +47,7 @@ HAS_GIVEN_LEASE = f"m.id = ANY (%(ids)s::bigint[]) AND {PLACE} IS NOT NULL"
 """The condition that the message `m` has one of the leases of lease_values()."""
 
 IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
-"""A true condition that makes an index that begins with the queue usable, one search per queue."""
+"""An always-true condition that enables indexes that begin with `queue`: one lookup per queue."""
 
 
 class PostgreSQL(Subject):

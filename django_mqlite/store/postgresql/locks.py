@@ -22,7 +22,7 @@ UNIQUE_KEYS = 1836149762
 LINES = 1836149761
 
 LISTENERS = 1836149765
-"""The advisory lock that a connection shares while it wants a notification of each enqueue."""
+"""The shared advisory lock that a listener holds to request a notification for each enqueue."""
 
 GATE = "(SELECT pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(%(queue)s, ''))) IS NOT NULL"
 """A true condition that makes a new sender wait behind mqlite_lock_queue().

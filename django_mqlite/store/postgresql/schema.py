@@ -48,7 +48,7 @@ COLUMN = re.compile(r"^ {4}([a-z]\w*)\s+([A-Z]+)", re.MULTILINE)
 ADDED_COLUMN = re.compile(r"ALTER\s+TABLE\s+(mqlite_\w+)\s+ADD\s+COLUMN\s+(\w+)\s+([A-Z]+)")
 
 
-# Not to_regproc(), which finds no function that a later release has overloaded.
+# to_regproc() would not find a function that a later release has overloaded.
 LACKS_FUNCTIONS = """
     SELECT to_regclass('mqlite_messages') IS NOT NULL AND count(DISTINCT proname) < 2
       FROM pg_proc

@@ -12,8 +12,8 @@ def read_committed(connection: Connection) -> None:
 
 
 # The settings end with the transaction, so they pass through a pooler. The last two release the
-# locks of a machine that has vanished, between two statements or while it is sent large rows.
-# Other systems than Linux would log that they lack the last one.
+# locks of a client that disappears between two statements or while it receives large rows.
+# Servers on systems other than Linux would log that they do not support the last setting.
 LIMIT_WAITS = Statement("""
     SELECT mqlite_now(), set_config('lock_timeout', %(lock)s, true),
            set_config('idle_in_transaction_session_timeout', %(idle)s, true),
