@@ -7,11 +7,14 @@ from datetime import datetime
 from functools import cached_property, partial
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
 
 from django.apps import apps
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
 from django.db import connections
+from django.dispatch import receiver
 from django.utils import timezone
 
 from ..conf import get_settings, read_flag
@@ -86,6 +89,7 @@ class MqliteBackend(BaseTaskBackend):
         """The last validated task of each function, by the function's id(). Tasks are frozen."""
         self._drafters: dict[object, tuple[AnyTask, Drafter]] = {}
         """For each function, the task that was enqueued last and its drafter."""
+        _backends.add(self)
 
     @property
     def result_ttl_ms(self) -> int:
@@ -302,6 +306,15 @@ class MqliteBackend(BaseTaskBackend):
                 f"{duplicate.queue!r}; the task has ended and its result is no longer kept."
             )
         return readable_result(first)
+
+
+_backends: WeakSet[MqliteBackend] = WeakSet()
+
+
+@receiver(setting_changed)
+def _forget_valid_tasks(**kwargs: Any) -> None:
+    for backend in list(_backends):
+        backend._valid.clear()  # noqa: SLF001
 
 
 def _message_of_call(
