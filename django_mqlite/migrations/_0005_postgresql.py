@@ -263,7 +263,7 @@ END
 $$
 """
 
-# The line triggers have the same rules as before, but pinned plans. With `line = …` and min(id),
+# The line triggers of migrations 0001 and 0003, with pinned plans. With `line = …` and min(id),
 # the planner would scan the primary key, past all retained results, if one line is long.
 FIRST_WAITING = """(SELECT id FROM mqlite_messages
                   WHERE queue = NEW.queue AND line BETWEEN NEW.line AND NEW.line AND blocked
