@@ -43,8 +43,9 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     alias, is_file = connection.alias, connection.vendor == "sqlite"
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
+            steps = "Stop the workers, run" if is_file else "Run"
             hint = (
-                "Stop the workers, run `manage.py migrate`, and start them again. This warning is "
+                f"{steps} `manage.py migrate`, and then restart your processes. This warning is "
                 "expected in the output of `migrate` itself."
             )
             return [Warning(str(MigrationRequired(alias)), hint=hint, id="mqlite.W020")]

@@ -26,6 +26,7 @@ ADVICE = {
     "no such table": "run `manage.py migrate`",
     "disk i/o": "the disk is full or failing; check its free space and the system log",
     "does not exist": "run `manage.py migrate`, and check NAME in DATABASES",
+    "permission denied": "grant the user access to the queue's tables and functions",
     "read-only": "the server is a standby; connect to the primary",
     "connection": "check that the database server is running and can be reached",
     "too many clients": "increase `max_connections` of the server, or start fewer workers",
