@@ -64,7 +64,7 @@ def test_hook_runs_once_per_message_and_outside_a_retried_transaction(use):
         return {"request_id": request_id.get()}
 
     def execute(run, sql, *arguments):
-        if conflicts and "INSERT INTO mqlite_messages" in sql:
+        if conflicts and ("INSERT INTO mqlite_messages" in sql or "mqlite_enqueue" in sql):
             raise conflicts.pop()
         return run(sql, *arguments)
 
