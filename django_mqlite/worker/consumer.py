@@ -192,10 +192,11 @@ class Consumer:
         """Settle, and claim from queues that may have no messages."""
         if not self._sweeps.may_wait:
             self._sweep_and_register()
-        self._sweeps.run_soon()
         before, limit = self.claimed, min(self._free, most_per_statement())
         self._settle_and_claim(queues, limit=limit)
-        self._queues.record_guess(claimed=self.claimed - before, limit=limit)
+        claimed = self.claimed - before
+        self._sweeps.run_soon(has_backlog=claimed == limit > 1)
+        self._queues.record_guess(claimed=claimed, limit=limit)
 
     def _claim_chosen(self, *, claim: bool) -> list[str]:
         """Settle, and claim from the queues that have messages; return them."""

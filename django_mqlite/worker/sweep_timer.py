@@ -15,6 +15,9 @@ logger = get_logger("django_mqlite.worker")
 REAP_AFTER_COMMIT = 0.05
 """Maximum seconds between a commit and the next sweep; one sweep serves many commits."""
 
+REAP_BESIDE_BACKLOG = 0.25
+"""The same while a server's queues fill every thread, because its search costs a whole claim."""
+
 REAP_DELAY_LIMIT = 0.005
 """Maximum seconds that a sweep which is due may be delayed by claims."""
 
@@ -45,9 +48,10 @@ class SweepTimer:
         """True while the reaper works through the batches of due schedules."""
         return self.reaper is not None and self.reaper.is_dispatching
 
-    def run_soon(self) -> None:
+    def run_soon(self, *, has_backlog: bool = False) -> None:
         """Bring the next sweep forward, because a commit may have added an earlier event."""
-        self.due_at = min(self.due_at, max(time.monotonic() + REAP_AFTER_COMMIT, self._not_before))
+        seconds = REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT
+        self.due_at = min(self.due_at, max(time.monotonic() + seconds, self._not_before))
 
     def run(self) -> None:
         """Sweep one batch. An error that concerns only some rows is logged, not raised."""

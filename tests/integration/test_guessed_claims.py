@@ -15,7 +15,10 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.verbs import positions
 from django_mqlite.worker import queue_choice, standby_queues
 from django_mqlite.worker.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
-from django_mqlite.worker.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
+from django_mqlite.worker.sweep_timer import (
+    REAP_BESIDE_BACKLOG,
+    REAP_DELAY_LIMIT,
+)
 from tests.integration.test_consumer import (  # noqa: F401 - fixtures
     SLOW_POLL,
     FakeEntry,
@@ -387,6 +390,6 @@ def test_worker_sweeps_and_registers_while_guesses_succeed(idle, pool, clock, ha
     for _ in range(3):
         wake(consumer)
         pool.end(pool.running[0])
-        clock.advance(REAP_AFTER_COMMIT + 2 * REAP_DELAY_LIMIT)
+        clock.advance(REAP_BESIDE_BACKLOG + 2 * REAP_DELAY_LIMIT)
 
     assert events == (["swept", "registered"] if has_reaper else ["registered"]) * 3
