@@ -29,6 +29,7 @@ from ..store.postgresql.transactions import (
     notify_results,
     notify_waiting,
 )
+from ..transactions.reused_cursor import is_direct
 
 if TYPE_CHECKING:
     from django.db.backends.postgresql.base import DatabaseWrapper
@@ -120,9 +121,8 @@ class Listener:
             raise
 
     def _request_notifications(self) -> None:
-        ((_, pid),) = self._connection.execute(f"{REQUEST_NOTIFICATIONS}, pg_backend_pid()")
-        # A pooler reports its own process id, and may pass the next statement to another session.
-        self._can_mute = pid == self._connection.info.backend_pid
+        self._connection.execute(REQUEST_NOTIFICATIONS)
+        self._can_mute = is_direct(self._connection)  # a pooler may use another session next time
         self._switched_at = time.monotonic()
 
     def fileno(self) -> int:

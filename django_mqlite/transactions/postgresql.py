@@ -21,6 +21,7 @@ from .. import timing
 from ..observers import is_unobserved
 from ..store.postgresql.transactions import limit_waits, read_committed, sample_time, set_time
 from .conflicts import TransactionConflict
+from .reused_cursor import ReusedCursor
 
 if TYPE_CHECKING:
 
@@ -67,8 +68,7 @@ def write_lock(connection: "Connection") -> AbstractContextManager[tuple["Connec
 class OneStatement:
     """A block without a transaction of its own, which yields the time as write_lock() does.
 
-    Its statements reuse one cursor of the driver while nothing observes Django's cursor. Creating
-    and wrapping a cursor costs about as much as all other Python code of an enqueue.
+    Its statements reuse one cursor of the driver while nothing observes Django's cursor.
     """
 
     def __init__(self, connection: "Connection") -> None:
@@ -83,15 +83,13 @@ class OneStatement:
         return connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
 
     def _execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
-        connection = self._connection
-        cursor = vars(connection).get("mqlite_cursor")
+        connection, driver = self._connection, self._connection.connection
+        cursor: ReusedCursor | None = vars(connection).get("mqlite_cursor")
         with connection.wrap_database_errors:
-            if cursor is None or cursor.connection is not connection.connection:
-                cursor = vars(connection)["mqlite_cursor"] = connection.connection.cursor()
-            cursor.execute(sql, params)
-            result = cursor.fetchall(), cursor.rowcount
-            cursor.pgresult.clear()  # or it would keep a copy of the bodies
-            return result
+            if cursor is None or cursor.driver is not driver:
+                cursor = ReusedCursor(driver, is_service="wait" in vars(driver))
+                vars(connection)["mqlite_cursor"] = cursor
+            return cursor.execute(sql, params)
 
     def __exit__(self, error_class: object, error: BaseException | None, traceback: object) -> None:
         connection = self._connection
@@ -159,6 +157,7 @@ def service_connection(connection: "Connection", lock_timeout: float) -> Iterato
         yield
     finally:
         del connection.service_lock_timeout
+        vars(connection).pop("mqlite_cursor", None)
         if connection.connection is not None:
             vars(connection.connection).pop("wait", None)
 

@@ -125,7 +125,7 @@ LOST_PACKETS = {"the commit": b"Q\0\0\0\x0bCOMMIT", "its answer": b"C\0\0\0\x0bC
 def test_worker_behind_a_hanging_proxy_loses_no_settle(database, proxy, lost):
     database.queue("jobs", lock_duration=600)
     first = database.enqueue("jobs", subject="the first message")
-    completion = b"::mqlite_messages, '{%d}'" % first.pk
+    completion = b'{"%d": [' % first.pk
     if lost == "the completion":
         proxy.hang_at(b"the first message", completion)
     else:
@@ -263,6 +263,7 @@ def test_functions_leave_nothing_in_the_sessions_of_a_pooler(database, pooler):
     here = "(SELECT oid FROM pg_database WHERE datname = current_database())"
     locks = f"SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND database = {here}"
     assert (database.scalar(locks), database.scalar("SHOW lock_timeout")) == (0, "0")
+    assert database.scalar("SELECT count(*) FROM pg_prepared_statements") == 0
 
 
 def test_worker_warns_of_a_pool_that_is_too_small_for_its_threads(database):

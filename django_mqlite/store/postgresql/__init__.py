@@ -5,8 +5,8 @@ concerns rows that another transaction may be about to store.
 
 Statements that find rows by id write their guard as `state || '' = …`. The statistics of a queue
 are often out of date, and the planner would walk a partial index that it believes to be empty.
-No statement is prepared, because many poolers reject that. The most frequent operations call the
-functions of migration 0005 instead, whose plans the server keeps.
+Many poolers reject prepared statements, so the most frequent operations call the functions of
+migration 0005, whose plans the server keeps.
 """
 
 from ..common import Store, keys

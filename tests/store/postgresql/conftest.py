@@ -3,8 +3,9 @@
 from collections.abc import Callable
 
 import pytest
-from django.db import connection
+from django.db import connection, connections
 
+from django_mqlite.observers import is_unobserved
 from tests.support.sessions import Session
 
 
@@ -35,5 +36,8 @@ def second(open_session) -> Session:
 @pytest.fixture
 def unobserved(transactional_db, django_db_blocker):
     """Let statements bypass Django's cursor, as in production. Django's test case observes it."""
+    vars(connections["default"]).pop("cursor", None)  # left by a test that has replaced it
     with django_db_blocker.unblock():
+        connections["default"].ensure_connection()
+        assert is_unobserved(connections["default"])
         yield

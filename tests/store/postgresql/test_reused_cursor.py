@@ -10,6 +10,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
+from django_mqlite.transactions import service_connection
 from django_mqlite.utils.validation import MAX_INTEGER
 from tests.store.postgresql.exchanging import exchange, states
 from tests.support.engines import Running, execute
@@ -143,7 +144,7 @@ def test_cursor_does_not_keep_the_claimed_bodies():
 
     exchange()
 
-    assert reused_cursor().pgresult.ntuples == 0
+    assert reused_cursor().cursor.pgresult.ntuples == 0
 
 
 def test_threads_that_share_a_connection_get_their_own_ids(monkeypatch):
@@ -168,3 +169,30 @@ def test_threads_that_share_a_connection_get_their_own_ids(monkeypatch):
         shared.dec_thread_sharing()
 
     assert ids == {"first": 1, "second": 2}
+
+
+PREPARED = "SELECT count(*) FROM pg_prepared_statements"
+
+
+def test_only_a_service_prepares_its_exchange():
+    with configured():
+        enqueue("jobs", None)
+        exchange()
+        assert execute(connection, PREPARED) == [(0,)]
+
+    with configured(), service_connection("default"):
+        for _ in range(3):
+            exchange()
+        assert execute(connection, PREPARED) == [(1,)]
+        assert connection.connection.prepare_threshold is None
+
+
+def test_service_goes_on_after_a_rollback_has_dropped_its_prepared_statement():
+    with configured(), service_connection("default"):
+        exchange()
+        with transaction.atomic():
+            enqueue("jobs", "rolled back")
+            transaction.set_rollback(True)
+        message = enqueue("jobs", "kept")
+
+        assert exchange()[1] == [message]

@@ -1,0 +1,39 @@
+"""Run the most frequent statements on one cursor of psycopg instead of a new one of Django.
+
+Creating and wrapping a cursor costs about as much as all other Python code of an enqueue.
+"""
+
+from typing import Any
+
+import psycopg
+
+
+class ReusedCursor:
+    """A cursor of the driver. It prepares its statements only on a service's direct connection.
+
+    The project may reset its own sessions, and a pooler may pass the next statement to another one.
+    """
+
+    def __init__(self, driver: Any, *, is_service: bool) -> None:
+        self.driver = driver
+        self._prepares = is_service and is_direct(driver)
+        self.cursor = psycopg.Cursor(driver) if self._prepares else driver.cursor()
+
+    def execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
+        """Execute a statement that returns rows; return them and their number."""
+        cursor, threshold = self.cursor, self.driver.prepare_threshold
+        if self._prepares:
+            self.driver.prepare_threshold = 0
+        try:
+            cursor.execute(sql, params)
+        finally:
+            self.driver.prepare_threshold = threshold
+        result = cursor.fetchall(), cursor.rowcount
+        cursor.pgresult.clear()  # or it would keep a copy of the bodies
+        return result
+
+
+def is_direct(driver: Any) -> bool:
+    """Return whether the connection reaches the server without a pooler, which invents its ids."""
+    ((pid,),) = driver.execute("SELECT pg_backend_pid()")
+    return bool(pid == driver.info.backend_pid)
