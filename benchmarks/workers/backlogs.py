@@ -16,6 +16,7 @@ LAST_ID = "SELECT pg_sequence_last_value(pg_get_serial_sequence('mqlite_messages
 UNFINISHED = """
     FROM mqlite_messages WHERE id BETWEEN %(first)s AND %(last)s AND state || '' <> 'completed'
 """
+FIRST = "ORDER BY id LIMIT 1"
 
 
 def enqueue_messages(count: int, *, sleep_ms: int = 0) -> None:
@@ -35,10 +36,10 @@ def drain_rate(enqueue: Callable[[int], None], backlog: int, *, max_seconds: flo
     enqueue(backlog)
     started = time.monotonic()
     last = execute(LAST_ID)
-    while time.monotonic() < started + max_seconds:
-        if not execute(f"SELECT count(*) {UNFINISHED}", first=last, last=last):
-            break
+    oldest = last - backlog + 1  # the last one may finish first beside an old transaction
+    while oldest is not None and time.monotonic() < started + max_seconds:
         time.sleep(0.02)
+        oldest = execute(f"SELECT (SELECT id {UNFINISHED} {FIRST})", first=oldest, last=last)
     seconds = time.monotonic() - started
     ids = {"first": last - backlog + 1, "last": last}
     left = execute(f"SELECT count(*) {UNFINISHED}", **ids)
