@@ -17,7 +17,7 @@ class ReusedCursor:
     def __init__(self, driver: Any, *, is_service: bool) -> None:
         self.driver = driver
         self._prepares = is_service and is_direct(driver)
-        self.cursor = psycopg.Cursor(driver) if self._prepares else driver.cursor()
+        self.cursor: Any = psycopg.Cursor(driver) if self._prepares else driver.cursor()
 
     def execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement that returns rows; return them and their number."""
