@@ -34,9 +34,9 @@ def second(open_session) -> Session:
 
 
 @pytest.fixture
-def unobserved(transactional_db, django_db_blocker):
+def unobserved(transactional_db, django_db_blocker, monkeypatch):
     """Let statements bypass Django's cursor, as in production. Django's test case observes it."""
-    vars(connections["default"]).pop("cursor", None)  # left by a test that has replaced it
+    monkeypatch.setattr(connections["default"], "execute_wrappers", [])  # loaddata leaves one
     with django_db_blocker.unblock():
         connections["default"].ensure_connection()
         assert is_unobserved(connections["default"])
