@@ -5,6 +5,7 @@ import sqlite3
 from collections import defaultdict
 from contextlib import ExitStack, closing
 from itertools import pairwise
+from operator import itemgetter
 
 import pytest
 
@@ -60,8 +61,9 @@ def run(subprocesses, tmp_path_factory):
 
 
 def by(leases, *names):
+    """Group the leases, each group in the order of time. Several fit into one millisecond."""
     groups = defaultdict(list)
-    for lease in sorted(leases, key=lambda lease: (lease["from"], lease["delivery"], lease["id"])):
+    for lease in sorted(leases, key=itemgetter("from", "until", "id", "delivery")):
         groups[tuple(lease[name] for name in names)].append(lease)
     return groups
 
@@ -122,3 +124,11 @@ def test_oracle_detects_an_overlap(start_at, caught):
     first = {"from": 0, "until": 10}
 
     assert bool(overlapping([first, {"from": start_at, "until": 20}])) is caught
+
+
+@pytest.mark.parametrize(("first_until", "caught"), [(5, False), (6, True)])
+def test_oracle_orders_leases_that_begin_in_one_millisecond(first_until, caught):
+    first = {"id": 1, "delivery": 4, "from": 5, "until": first_until}
+    second = {"id": 2, "delivery": 1, "from": 5, "until": 6}
+
+    assert bool(overlapping(by([second, first])[()])) is caught
