@@ -5,7 +5,7 @@ from importlib import import_module
 from pkgutil import iter_modules
 from typing import Any
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections, router
@@ -15,7 +15,7 @@ from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
-from . import migrations
+from .extensions import extensions
 from .logs import escape_tracebacks
 
 
@@ -65,36 +65,38 @@ def create_schema_without_migrations(*, using: str, **_: Any) -> None:
 
     Django would create them from the models, without defaults, triggers and partial indexes.
     """
-    if not _has_migrations() and _needs_tables(using):
-        state = ProjectState()
-        with connections[using].schema_editor() as editor:
-            for migration in _package_migrations():
-                state = migration.apply(state, editor)
+    state = ProjectState()
+    first_tables = {label: next(iter(app.tables)) for label, app in extensions.items()}
+    for label, table in {MqliteConfig.name: "mqlite_queues", **first_tables}.items():
+        if not _has_migrations(label) and _needs_table(using, table):
+            with connections[using].schema_editor() as editor:
+                for migration in _package_migrations(label):
+                    state = migration.apply(state, editor)
 
 
-def _has_migrations() -> bool:
+def _has_migrations(label: str) -> bool:
     from django.db.migrations.loader import MigrationLoader  # noqa: PLC0415
 
-    module, _is_explicit = MigrationLoader.migrations_module(MqliteConfig.name)
+    module, _is_explicit = MigrationLoader.migrations_module(label)
     return module is not None
 
 
-def _needs_tables(using: str) -> bool:
+def _needs_table(using: str, table: str) -> bool:
     from .models import Queue  # noqa: PLC0415 - the registry is ready only now
     from .store import VENDORS  # noqa: PLC0415
 
     connection = connections[using]
     if connection.vendor not in VENDORS or not router.allow_migrate_model(using, Queue):
         return False
-    return Queue._meta.db_table not in connection.introspection.table_names()
+    return table not in connection.introspection.table_names()
 
 
-def _package_migrations() -> Iterator[Migration]:
-    """Yield the package's migrations in order, regardless of MIGRATION_MODULES."""
-    for name in sorted(module.name for module in iter_modules(migrations.__path__)):
+def _package_migrations(label: str) -> Iterator[Migration]:
+    """Yield the migrations of one of the package's apps, regardless of MIGRATION_MODULES."""
+    package = import_module(f"{apps.get_app_config(label).name}.migrations")
+    for name in sorted(module.name for module in iter_modules(package.__path__)):
         if not name.startswith("_"):
-            module = import_module(f"{migrations.__name__}.{name}")
-            yield module.Migration(name, MqliteConfig.name)
+            yield import_module(f"{package.__name__}.{name}").Migration(name, label)
 
 
 def prepare_upgrade(

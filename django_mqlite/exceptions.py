@@ -181,7 +181,20 @@ class AccessKeyNotFound(MqliteError):
         )
 
 
-LeaseVerb = Literal["complete", "abandon", "reject", "defer", "renew", "set the progress of"]
+class RedriveRefused(MqliteError, ValueError):
+    """The redrive would give a workflow's run a new id, and so separate it from its steps."""
+
+    def __init__(self, id: int) -> None:
+        self.id = id
+        super().__init__(
+            f"Dead letter #{id} is a workflow run or a batch, whose steps are stored under its id: "
+            "redrive it in its own queue and with its own body."
+        )
+
+
+LeaseVerb = Literal[
+    "complete", "abandon", "reject", "defer", "renew", "set the progress of", "record a step of"
+]
 """A verb that needs a lease."""
 
 

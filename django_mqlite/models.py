@@ -253,6 +253,12 @@ class Message(GuardedModel):
     on_completed: "Callable[[Sequence[Message]], object] | None" = None
     """A callback to run after the completion is committed. One call may cover several messages."""
 
+    is_suspended = False
+    """True if the delivery ended because its workflow waits: neither a success nor a failure."""
+
+    batch: Any = None
+    """During a delivery, the batch of which the task is a member or the callback."""
+
     duplicate = False
     """True if enqueue() returned an existing message instead of storing a new one.
 

@@ -8,6 +8,7 @@ from django.db import router
 from django.db.models import Model
 
 from .conf import InvalidSettings, get_settings
+from .extensions import extensions
 
 APP_LABEL = "django_mqlite"
 
@@ -19,19 +20,23 @@ class MqliteRouter:
     """
 
     def db_for_read(self, model: type[Model], **hints: Any) -> str | None:
-        return get_settings().database if model._meta.app_label == APP_LABEL else None
+        return get_settings().database if _is_own(model._meta.app_label) else None
 
     def db_for_write(self, model: type[Model], **hints: Any) -> str | None:
         return self.db_for_read(model, **hints)
 
     def allow_migrate(self, db: str, app_label: str, **hints: Any) -> bool | None:
-        if app_label != APP_LABEL:
+        if not _is_own(app_label):
             return None
         try:
             database = get_settings().database
         except ImproperlyConfigured:
             return False  # the system checks, which call this as well, report the mistakes
         return None if database is None else db == database
+
+
+def _is_own(app_label: str) -> bool:
+    return app_label == APP_LABEL or app_label in extensions
 
 
 def queue_alias() -> str:

@@ -57,6 +57,7 @@ INSTALLED_APPS = [
     "django.contrib.messages",
     "django.contrib.sessions",
     "django_mqlite",
+    "django_mqlite.workflows",
 ]
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]

@@ -68,6 +68,8 @@ class Handler:
     atomic: bool = False
     timeout_ms: int | None = None
     retries: RetryPolicy = DEFAULT_POLICY
+    admits: Callable[["Message"], bool] | None = None
+    """A check before the middleware and the transaction. False: it has settled the message."""
     location: SourceLocation = field(
         default=SourceLocation("?", 0, None), compare=False, repr=False
     )

@@ -11,6 +11,9 @@ if TYPE_CHECKING:
 ORIGIN, FROM_OUTSIDE = "origin", "http"
 """The property, and its value, with which the broker marks a task that a client has sent."""
 
+ROLE = "mqlite.workflow"
+"""The property of a task that needs the workflows app: "run", "batch" or "child"."""
+
 
 def stored_timeout_ms(value: object) -> int | None:
     """Return the timeout that a task's property `timeout_ms` stores, or None if it is not valid."""

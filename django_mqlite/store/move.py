@@ -5,7 +5,7 @@ so that a column of a later migration is moved too.
 """
 
 import json
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from hashlib import sha256
 from typing import Any
 
@@ -177,11 +177,11 @@ class Table:
         return digest.digest()
 
 
-def tables(target: Connection) -> list[Table]:
-    """Return the queue's tables, in the order in which they can be copied."""
+def tables(target: Connection, keys: Mapping[str, tuple[str, ...]]) -> list[Table]:
+    """Return the queue's tables and those in `keys`, in the order in which they can be copied."""
     return [
         Table(
             name=name, key=key, types=dict.fromkeys(key, "") | dict(COLUMNS.all(target, table=name))
         )
-        for name, key in KEYS.items()
+        for name, key in {**KEYS, **keys}.items()
     ]

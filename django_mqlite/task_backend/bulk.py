@@ -36,10 +36,10 @@ def enqueue_tasks(calls: Iterable[Call]) -> list[Any]:
 
     If one of the tasks has another backend, for example in tests, all are enqueued one by one.
     """
-    calls = _checked_calls(calls)
+    calls = checked_calls(calls, "enqueue_tasks()")
     if not all(isinstance(call.task.get_backend(), MqliteBackend) for call in calls):
         return [call.task.enqueue(*call.args, **call.kwargs) for call in calls]
-    return _enqueue_calls(calls)
+    return results_of(calls, store_drafts(message_manager(), draft_calls(calls)))
 
 
 async def aenqueue_tasks(calls: Iterable[Call]) -> list[Any]:
@@ -47,56 +47,63 @@ async def aenqueue_tasks(calls: Iterable[Call]) -> list[Any]:
     return await sync_to_async(enqueue_tasks, thread_sensitive=True)(calls)
 
 
-def _enqueue_calls(calls: Sequence[Call]) -> list[Any]:
-    manager = message_manager()
-    drafts: dict[str, dict[int, NewMessage]] = {}
+def draft_calls(calls: Sequence[Call]) -> list[NewMessage]:
+    """Return the message of each call. This runs the project's code, so call it only once."""
+    manager, has_middleware = message_manager(), bool(get_settings().middleware)
     drafters: dict[int, Drafter] = {}
-    has_middleware = bool(get_settings().middleware)
-    for index, call in enumerate(calls):
+    drafts = []
+    for call in calls:
         task = call.task
         if id(task) not in drafters:
             drafters[id(task)] = _backend_of(call).drafter(task)
             check_dedup_window(manager, task)
         draft = drafters[id(task)](call.args, call.kwargs)
-        if has_middleware:  # before the transaction, which may be repeated
-            draft = with_middleware_properties(draft)
-        drafts.setdefault(task.queue_name, {})[index] = draft
-    messages = _store(without_middleware(manager), drafts)
+        drafts.append(with_middleware_properties(draft) if has_middleware else draft)
+    return drafts
+
+
+@verb(retries=True)
+def store_drafts(
+    manager: "MessageManager[Message]", drafts: Sequence[NewMessage]
+) -> "list[Message]":
+    """Store the messages in one transaction, with one statement per queue; keep their order."""
+    by_queue: dict[str, dict[int, NewMessage]] = {}
+    for index, draft in enumerate(drafts):
+        by_queue.setdefault(draft.queue, {})[index] = draft
+    messages: dict[int, Message] = {}
+    with write_transaction(manager.database):
+        for queue, by_index in by_queue.items():
+            stored = without_middleware(manager).enqueue_many(queue, by_index.values())
+            messages.update(zip(by_index, without_conflicts(stored), strict=True))
+    return [messages[index] for index in range(len(drafts))]
+
+
+def results_of(calls: Sequence[Call], messages: "Sequence[Message]") -> list[Any]:
+    """Return the results of stored calls. After the commit, send signals and run eager calls."""
+    manager = message_manager()
     results = [
-        _backend_of(call).stored_results(manager, call.task, [messages[index]])[0]
-        for index, call in enumerate(calls)
+        _backend_of(call).stored_results(manager, call.task, [message])[0]
+        for call, message in zip(calls, messages, strict=True)
     ]
     if eager := [results[index] for index, call in enumerate(calls) if _backend_of(call).eager]:
         run_when_committed(manager.database, eager)
     return results
 
 
-@verb(retries=True)
-def _store(
-    manager: "MessageManager[Message]", drafts: dict[str, dict[int, NewMessage]]
-) -> "dict[int, Message]":
-    messages: dict[int, Message] = {}
-    with write_transaction(manager.database):
-        for queue, by_index in drafts.items():
-            stored = without_conflicts(manager.enqueue_many(queue, by_index.values()))
-            messages.update(zip(by_index, stored, strict=True))
-    return messages
-
-
 def _backend_of(call: Call) -> MqliteBackend:
     return call.task.get_backend()  # type: ignore[no-any-return]
 
 
-def _checked_calls(calls: object) -> list[Call]:
+def checked_calls(calls: object, caller: str) -> list[Call]:
+    """Return the calls as a list. Raises TypeError unless each is a Call with a task."""
     if not isinstance(calls, Iterable):
-        raise TypeError(f"enqueue_tasks() takes a list of Call objects, not {safe_repr(calls)}")
+        raise TypeError(f"{caller} takes a list of Call objects, not {safe_repr(calls)}")
     checked = list(calls)
     for call in checked:
         if not isinstance(call, Call):
             raise TypeError(
-                "enqueue_tasks() takes objects of django_mqlite.task_backend.Call, not "
-                f"{safe_repr(call)}"
+                f"{caller} takes objects of django_mqlite.task_backend.Call, not {safe_repr(call)}"
             )
         if call.task is None:
-            raise TypeError("enqueue_tasks() needs the task of each call: write Call(task, …).")
+            raise TypeError(f"{caller} needs the task of each call: write Call(task, …).")
     return checked

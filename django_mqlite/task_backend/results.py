@@ -15,8 +15,10 @@ from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
 from .. import timing
+from ..extensions import extensions
 from ..handlers.discovery import task_modules
 from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
+from ..message.task_properties import ROLE
 from ..message.typed_json import plain_value
 from ..task_facts import CallFacts, TaskFacts, task_facts
 from .compat import (
@@ -97,6 +99,9 @@ def readable_result(message: "Message") -> "MqliteTaskResult":
     except UnknownTask as error:
         task = _task_as_stored(message, facts, error)
     result = result_from(facts, task)
+    if ROLE in (message.properties or ()):
+        for app in extensions.values():
+            object.__setattr__(result, "batch", app.batch_of(message))
     if facts.typed_result is not None:
         with suppress(Exception):  # raised again when it is read
             _ = result.return_value  # here, because a coroutine that reads it cannot query
@@ -109,15 +114,15 @@ def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) 
         function = named_task(message).func
     except UnknownTask:
         function = _missing_function(unknown)
-    stored = {
-        "func": function,
-        "takes_context": False,
-        **_framework_options(message, facts),
-        **decode_options(facts.options),
-    }
-    task = object.__new__(MqliteTask)  # the constructor would raise InvalidTask
+    options = _framework_options(message, facts) | decode_options(facts.options)
+    return unchecked_task(func=function, takes_context=False, **options)
+
+
+def unchecked_task(**values: Any) -> MqliteTask:
+    """Return a Task with these fields, for which the constructor might raise InvalidTask."""
+    task = object.__new__(MqliteTask)
     for field in fields(MqliteTask):
-        object.__setattr__(task, field.name, stored.get(field.name))
+        object.__setattr__(task, field.name, values.get(field.name))
     return task
 
 
@@ -189,12 +194,13 @@ def _framework_options(message: "Message", call: CallFacts) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
-    """A TaskResult with the `progress` that the task has set.
+    """A TaskResult with the `progress` that the task has set, and the counts of a `batch`.
 
-    It is None, or a dict with `fraction`, `text` and `updated_at` in epoch milliseconds.
+    `progress` is None, or a dict with `fraction`, `text` and `updated_at` in epoch milliseconds.
     """
 
     progress: Any = None
+    batch: Any = None
 
     @property
     def return_value(self) -> Any:
@@ -250,7 +256,7 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         return await sync_to_async(self.discard)()
 
     def _copy(self, current: object) -> None:
-        for name in (*TASK_REFRESH_ATTRS, "progress"):
+        for name in (*TASK_REFRESH_ATTRS, "progress", "batch"):
             object.__setattr__(self, name, getattr(current, name))
 
 
@@ -264,6 +270,11 @@ class MqliteTaskContext(TaskContext):
     def lease_lost(self) -> bool:
         """True once the worker knows that the result of this attempt will be ignored."""
         return self.message.lease_lost
+
+    @property
+    def batch(self) -> Any:
+        """The Batch of which the task is a member or the callback, or None."""
+        return self.message.batch
 
     def set_progress(self, fraction: float, text: str = "") -> None:
         """Record how much of the work is done, as Message.set_progress() does."""

@@ -18,9 +18,11 @@ from django.dispatch import receiver
 
 from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
+from ..extensions import extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, decode_own_json, encode_json
+from ..message.task_properties import ROLE
 from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
@@ -84,7 +86,8 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
         send()
 
 
-def _send_succeeded(messages: "Sequence[Message]") -> None:
+def send_succeeded(messages: "Sequence[Message]") -> None:
+    """Send task_finished for these completed messages."""
     if is_observed("task_finished"):
         for message in messages:
             run_guarded(partial(send_task_finished, message))
@@ -142,8 +145,21 @@ def handler_of(message: "Message") -> Handler:
     except BaseException as error:
         if is_interrupt(error):
             raise
-        return Handler(queue=message.queue, function=run)  # which raises what is wrong
+        handler = Handler(queue=message.queue, function=run)  # which raises what is wrong
+    if message.properties and ROLE in message.properties:
+        return _extended(message, handler)
     return handler
+
+
+def _extended(message: "Message", handler: Handler) -> Handler:
+    for app in extensions.values():
+        handler = app.handler_of(message, handler)
+    return handler if extensions else Handler(queue=message.queue, function=_raise_missing_app)
+
+
+def _raise_missing_app(message: "Message") -> None:
+    postpone(message)
+    raise UnknownTask(message.subject or "", "add django_mqlite.workflows to INSTALLED_APPS")
 
 
 _last_handlers: dict[object, tuple[AnyTask, object, Handler]] = {}
@@ -256,7 +272,7 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        self.message.on_completed = _send_succeeded
+        self.message.on_completed = send_succeeded
         if value is None:
             self.message.result = None
             return _completed_with_none(self.retain_ms)

@@ -18,7 +18,7 @@ from ..utils.validation import checked_integer
 from ..worker.dispatcher import Dispatcher
 from ..worker.inline import claim, deliver
 from ..worker.inline_connections import worker_connections
-from ..worker.reaper import URGENT, run_round
+from ..worker.reaper import run_round, urgent_sweeps
 from .fake_clock import FakeClock
 
 
@@ -148,7 +148,7 @@ def _next_queue(
     If no message can be delivered, move the clock to the next retry or the next token of a rate.
     """
     while True:
-        if any(run_round(URGENT, using).values()):
+        if any(run_round(urgent_sweeps(), using).values()):
             continue  # more messages may be due
         limits = Message.objects.db_manager(using).claimable_limits()
         waiting = {queue: limits[queue] for queue in queues if queue in limits}

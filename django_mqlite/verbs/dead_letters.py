@@ -12,6 +12,7 @@ from .. import signals, timing
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import GroupRequired, UniqueKeyTaken
+from ..extensions import extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
 from ..signals import send_count_after_commit
@@ -208,6 +209,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             if letter is None:
                 return None
             require_unreferenced(connection, id, "redrive_with")
+            _check_new_ids(connection, [id])
             new_id = store.dead_letters.copy_edited(id, body, content_type, now=now)
             if new_id is None:
                 if not letters.filter(pk=id).exists():
@@ -358,6 +360,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         now: int,
     ) -> BulkCount:
         ids = [redelivery.id for redelivery in redeliveries]
+        _check_new_ids(connection, ids)
         referenced_ids = self._referenced(connection, ids)
         ids = [id for id in ids if id not in referenced_ids]
         duplicates = self._store.dead_letters.duplicates_in_queue(ids, into)
@@ -396,6 +399,11 @@ def _redrive_in_place(
         return BulkCount(redriven)
     ids = [redelivery.id for redelivery in redeliveries]
     return BulkCount(redriven, duplicates=store.dead_letters.skipped_duplicates(ids))
+
+
+def _check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
+    for app in extensions.values():
+        app.check_new_ids(connection.alias, ids)
 
 
 def _key_taken(connection: BaseDatabaseWrapper, letter: "Message") -> UniqueKeyTaken:

@@ -7,6 +7,7 @@ from django.db import DatabaseError, DataError, IntegrityError, connections, tra
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import MoveUnfinished
+from ..extensions import extensions
 from ..schema import check_schema, schema_differences
 from ..store import for_connection
 from ..store import move as store
@@ -37,7 +38,7 @@ class Move:
             )
         _check_ready(self._source)
         _check_ready(self._target)
-        self._tables = store.tables(self._target)
+        self._tables = store.tables(self._target, _tables_of_apps())
 
     def counts(self) -> dict[str, int]:
         """Return the number of rows in each table of the source."""
@@ -132,6 +133,10 @@ class Move:
         return None
 
 
+def _tables_of_apps() -> dict[str, tuple[str, ...]]:
+    return {name: key for app in extensions.values() for name, key in app.tables.items()}
+
+
 def _is_bad_value(error: DatabaseError) -> bool:
     too_large_for_an_index = getattr(error.__cause__, "sqlstate", None) == "54000"
     return isinstance(error, DataError | IntegrityError) or too_large_for_an_index
@@ -143,7 +148,7 @@ def _newest_id(connection: BaseDatabaseWrapper) -> int:
 
 def _check_ready(connection: BaseDatabaseWrapper) -> None:
     alias = connection.alias
-    if "mqlite_meta" not in connection.introspection.table_names():
+    if {"mqlite_meta", *_tables_of_apps()} - set(connection.introspection.table_names()):
         raise NotPossible(
             f"Database {alias!r} does not have the queue's tables: run "
             f"`manage.py migrate --database {alias}`."

@@ -5,7 +5,7 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import cast
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 from ..conf import get_settings
@@ -33,7 +33,9 @@ def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
 async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     """Await a coroutine handler; an exception becomes the error of the result."""
     try:
-        if get_settings().middleware:
+        if handler.admits and not await sync_to_async(handler.admits)(message):
+            returned = None
+        elif get_settings().middleware:
             returned = await await_in_middleware(message, partial(_run_async, handler, message))
         else:
             returned = await _run_async(handler, message)
@@ -54,6 +56,8 @@ async def _call_async(handler: Handler, message: Message) -> object:
 
 def run_handler(handler: Handler, message: Message, using: str) -> object:
     """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
+    if handler.admits and not handler.admits(message):
+        return None
     if get_settings().middleware:
         run = partial(_run_atomic, using=using) if handler.atomic else call
         return call_in_middleware(message, partial(run, handler, message))

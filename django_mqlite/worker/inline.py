@@ -17,7 +17,7 @@ from .delivery_result import DeliveryResult, delivery_result, failed
 from .handler_calls import run_handler
 from .inline_connections import worker_connections
 from .inline_timeouts import with_timeout
-from .reaper import URGENT, run_round
+from .reaper import run_round, urgent_sweeps
 from .timeouts import timeout_ms
 
 LEASE = timedelta(hours=1)
@@ -60,7 +60,7 @@ class InlineWorker:
 
     @worker_connections()
     def _read(self, task_id: str, queue: str) -> Message | None:
-        while any(run_round(URGENT, self._messages.database).values()):
+        while any(run_round(urgent_sweeps(), self._messages.database).values()):
             pass  # more messages may be due
         message = self._messages.of_task(task_id, queue)
         if message and message.delivery_count > 0 and self._skip_backoff(message):
@@ -76,7 +76,7 @@ class InlineWorker:
 
     def _skip_backoff(self, message: Message) -> bool:
         """Make a retry due now, unless the task keeps polling with Retry(counts=False)."""
-        if message.state != State.SCHEDULED:
+        if message.state != State.SCHEDULED or message.is_suspended:
             return False
         stored = self._messages.using(self._messages.database).filter(pk=message.pk)
         is_polling = stored.filter(uncounted_retries__gt=MAX_POSTPONEMENTS).exists()

@@ -10,6 +10,7 @@ from functools import partial
 from django.db import Error
 
 from .. import timing
+from ..extensions import extensions
 from ..store.rows import LinePosition
 from ..transactions import service_connection, yield_to_other_writers
 from ..utils.foreign_code import get_logger
@@ -48,6 +49,14 @@ URGENT: Mapping[str, Sweep] = {
 """Sweeps that messages wait for; they run as soon as they are due."""
 
 
+def urgent_sweeps() -> Mapping[str, Sweep]:
+    """Return URGENT and the sweeps of the optional apps."""
+    return {
+        **URGENT,
+        **{f"rows of {label} checked": app.sweep for label, app in extensions.items()},
+    }
+
+
 def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
     """Return the sweeps that free space; they run every HOUSEKEEPING_INTERVAL."""
     return {
@@ -66,7 +75,7 @@ def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
 def run_all(using: str) -> dict[str, int]:
     """Run all sweeps until nothing is due; return the row count of each."""
     retention = Retention()
-    sweeps = {**URGENT, **housekeeping(retention)}
+    sweeps = {**urgent_sweeps(), **housekeeping(retention)}
     total = dict.fromkeys(sweeps, 0)
     started = timing.now_ms()
     while True:
@@ -143,7 +152,9 @@ class Reaper:
         if time.monotonic() >= self._repair_at:
             self._repair_lines()
         until_sweep, until_created = next_events_in(self._using, self._window)
-        waits = (self._sweep(until_sweep), until_tick, self._dispatch_created(until_created))
+        waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
+        if sum(app.sweep(self._using, limit=BATCH) for app in extensions.values()) >= BATCH:
+            waits.append(BATCH_PAUSE)
         return min(wait for wait in waits if wait is not None)
 
     def _repair_lines(self) -> None:

@@ -61,6 +61,8 @@ class WorkerEntry:
 
         The run ends with the handler, so that a wait for the database does not make it look slow.
         """
+        if message.is_suspended:
+            return
         task = (message.subject, message.id) if message.content_type in kind_content_types else None
         now = ended_ms or timing.now_ms()
         self._ended.append(

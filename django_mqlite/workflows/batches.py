@@ -1,0 +1,155 @@
+"""A batch: a run whose children are enqueued together with it, and whose function is a callback."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import cached_property
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+from ..message.task_properties import ROLE
+from ..models import Message
+from ..task_backend import Call
+from ..task_backend.bulk import checked_calls, results_of, store_drafts
+from ..task_backend.results import unchecked_task
+from ..transactions import write_transaction
+from ..types import NewMessage
+from ..verbs.support.decorator import verb
+from .children import Children, drafts_of, listed, outcome_of
+from .exceptions import Cancelled, StepOutcome
+from .journal import Journal
+from .store import BATCH, Counts, Row, steps_of
+
+
+class Batch:
+    """The members of a batch: their `total`, and how many `succeeded`, `failed` or are `pending`.
+
+    It is `result.batch` of a batch, and `context.batch` of its callback and its members.
+    """
+
+    def __init__(self, message: Message, *, is_member: bool = False) -> None:
+        self._message = message
+        self._using = str(message._state.db)
+        self._takes_siblings = is_member
+        self._siblings: list[Children] = []
+        if not is_member:  # here, because a coroutine that reads the counts cannot query
+            self._step = (message.pk, BATCH)
+            _ = self._counts
+
+    def __repr__(self) -> str:
+        return f"<Batch: {self.succeeded} succeeded, {self.failed} failed, {self.pending} pending>"
+
+    @cached_property
+    def _step(self) -> tuple[int, str]:
+        parent = steps_of(connections[self._using]).parent(self._message.pk)
+        return (0, "") if parent is None else parent[:2]
+
+    @cached_property
+    def _counts(self) -> Counts:
+        return steps_of(connections[self._using]).counts(*self._step)
+
+    @property
+    def total(self) -> int:
+        return sum(self._counts)
+
+    @property
+    def succeeded(self) -> int:
+        return self._counts.done
+
+    @property
+    def failed(self) -> int:
+        return self._counts.failed
+
+    @property
+    def pending(self) -> int:
+        return self._counts.open
+
+    def outcomes(self) -> list[StepOutcome]:
+        """Return the outcomes of the members that have ended, in the order of the calls."""
+        rows = steps_of(connections[self._using]).children(*self._step)
+        return [outcome_of(row) for row in rows if row.state != "open"]
+
+    def add(self, calls: Iterable[Call]) -> None:
+        """Add members, which are enqueued only if this member succeeds, and in the same commit."""
+        if not self._takes_siblings:
+            raise TypeError(
+                "Only a running member can add to its batch. A workflow uses flow.gather()."
+            )
+        self._siblings.append(Children(calls, "batch.add()"))
+
+
+def batch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
+    """Enqueue the calls in the caller's transaction, and run `then` once all of them have ended.
+
+    Returns the TaskResult of `then`, whose `batch` has the counts. The callback also runs if there
+    are no calls or some have failed. Raises the errors of enqueue(), and then stores nothing.
+    """
+    members = Children(given := listed(calls), "batch()")
+    (then,) = checked_calls([_without_callback(given) if then is None else then], "batch(then=…)")
+    if then.task.run_after is not None:
+        raise ValueError("batch(then=…) cannot have a run_after: use a workflow with flow.sleep().")
+    (draft,) = drafts_of([then], "batch", "batch(then=…)")
+    message = _store(Message.objects.database, draft, members)
+    if not message.duplicate:
+        members.announce()
+    (result,) = results_of([then], [message])
+    if result.batch is None and not message.duplicate:
+        object.__setattr__(result, "batch", Batch(message))
+    return result
+
+
+async def abatch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
+    """Run batch() from a coroutine; the arguments, result and errors are the same."""
+    return await sync_to_async(batch)(calls, then=then)
+
+
+@verb(retries=True)
+def _store(using: str, draft: NewMessage, members: Children) -> Message:
+    with write_transaction(using) as (connection, now):
+        (message,) = store_drafts(Message.objects.db_manager(using), [draft])
+        if not message.duplicate:
+            steps = steps_of(connection)
+            steps.reach(message.pk, Row(BATCH, "gather", "open", ordinal=1, started_at=now))
+            if members:
+                members.store(using, message.pk, BATCH, now=now)
+                steps.park(message.pk)
+    return message
+
+
+def _end() -> None:
+    """End a batch that has no callback."""
+
+
+_end.__name__ = _end.__qualname__ = "end_of_batch"
+end_of_batch = unchecked_task(
+    func=_end, takes_context=False, priority=0, queue_name="default", backend="default"
+)
+"""Not checked here, because a project need not have this queue or this backend."""
+
+
+def _without_callback(calls: Any) -> Call:
+    """Return a callback that does nothing, in the queue of the first call."""
+    first = calls[0].task if calls else end_of_batch
+    return Call(replace(end_of_batch, queue_name=first.queue_name, backend=first.backend))
+
+
+def batch_of(message: Message) -> Batch | None:
+    """Return the batch whose callback the message is, or None."""
+    return Batch(message) if (message.properties or {}).get(ROLE) == "batch" else None
+
+
+def admits_callback(message: Message) -> bool:
+    """Return whether all members have ended; if not, suspend the batch again. Raises Cancelled."""
+    journal = Journal(message)
+    step = journal.steps.find(message.pk, BATCH)
+    if step is not None and step.state == "open":
+        step = journal.join(step)
+        if step.state == "open":
+            journal.suspend(step)
+            return False
+        message.delivery_count = 1
+    if step is not None and step.state == "cancelled":
+        raise Cancelled(BATCH)
+    message.batch = Batch(message)
+    return True

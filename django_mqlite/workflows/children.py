@@ -1,0 +1,114 @@
+"""Enqueue the children of a step, and read their outcomes."""
+
+import json
+from collections.abc import Iterable, Sequence
+from itertools import islice
+
+from django.db import connections
+
+from ..message import decode_own_json, encode_json
+from ..message.task_properties import ROLE
+from ..message.typed_json import TYPES
+from ..models import Message
+from ..task_backend import Call, MqliteBackend
+from ..task_backend.bulk import checked_calls, draft_calls, results_of, store_drafts
+from ..task_backend.values import decoded
+from ..types import NewMessage
+from .exceptions import StepOutcome
+from .store import Row, steps_of
+
+MAX_CHILDREN = 100_000
+"""Maximum calls that are added at once, because one transaction stores them."""
+
+REPLY_TO = "workflow:"
+"""The beginning of a child's `reply_to`, for the triggers. The id of its run follows."""
+
+
+def listed(calls: object) -> object:
+    """Return an iterable as a list that is at most one item longer than the limit."""
+    return list(islice(calls, MAX_CHILDREN + 1)) if isinstance(calls, Iterable) else calls
+
+
+def drafts_of(calls: Sequence[Call], role: str, caller: str) -> list[NewMessage]:
+    """Return the messages of the calls, marked so that only a worker with this app runs them."""
+    for task in {id(call.task): call.task for call in calls}.values():
+        if not isinstance(task.get_backend(), MqliteBackend):
+            raise TypeError(
+                f"{caller} needs tasks of MqliteBackend, but {task.name}() uses the backend "
+                f"{task.backend!r}. In tests, keep MqliteBackend and call drain()."
+            )
+    return [_marked(draft, role) for draft in draft_calls(calls)]
+
+
+def _marked(draft: NewMessage, role: str) -> NewMessage:
+    """Set the role. Workers of earlier releases postpone a call in the form for typed values."""
+    properties = json.loads(draft.properties or "{}")
+    if role == "batch" or ROLE not in properties:
+        properties[ROLE] = role
+    body, typed = draft.body, f'{{"{TYPES}":'.encode()
+    if not body.startswith(typed):
+        body = b'%b[],"value":%b}' % (typed, body)
+    return draft._replace(body=body, properties=encode_json(properties, "properties"))
+
+
+class Children:
+    """Calls that are checked and encoded, so that storing them runs none of the project's code."""
+
+    def __init__(self, calls: object, caller: str) -> None:
+        """Raise the errors of enqueue(), and TypeError or ValueError for a call that is refused."""
+        self._caller = caller
+        self._calls = checked_calls(listed(calls), caller)
+        if len(self._calls) > MAX_CHILDREN:
+            raise ValueError(
+                f"{caller} takes at most {MAX_CHILDREN:,} calls: give each call several items."
+            )
+        self._drafts = drafts_of(self._calls, "child", caller)
+        for call, draft in zip(self._calls, self._drafts, strict=True):
+            if draft.unique_key or getattr(call.task, "message_id", None):
+                raise ValueError(
+                    f"{caller} cannot wait for {call.task.name}(), because with `unique` or a "
+                    "`message_id` the call might not be stored: use .using(unique=False), and no "
+                    "message_id."
+                )
+        self._messages: list[Message] = []
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    def store(self, using: str, run: int, name: str, *, now: int, new: bool = True) -> None:
+        """Enqueue the calls as children of a step. Requires a write transaction."""
+        drafts = [draft._replace(reply_to=f"{REPLY_TO}{run}") for draft in self._drafts]
+        self._messages = store_drafts(Message.objects.db_manager(using), drafts)
+        self._check_lines(using, run)
+        ids = [message.pk for message in self._messages]
+        steps_of(connections[using]).add_children(run, name, ids, now=now, new=new)
+
+    def _check_lines(self, using: str, run: int) -> None:
+        """Refuse a child that would wait behind one of its ancestors, which waits for the child."""
+        children = {(m.queue, m.line): m for m in self._messages if m.line is not None}
+        ancestor: tuple[int, str, str] | None = (run, "", "")
+        while children and ancestor:
+            row = Message.objects.using(using).filter(pk=ancestor[0]).values_list("queue", "line")
+            if child := children.get(row.first()):  # type: ignore[arg-type]
+                raise ValueError(
+                    f"{self._caller} would never end, because {child.subject} would wait behind "
+                    f"its own run in queue {child.queue!r}: give it another group_id or queue."
+                )
+            ancestor = steps_of(connections[using]).parent(ancestor[0])
+
+    def announce(self) -> None:
+        """Send task_enqueued for the stored calls, after the caller's commit if there is one."""
+        results_of(self._calls, self._messages)
+
+
+def outcome_of(row: Row) -> StepOutcome:
+    """Return the outcome of a step or a child that has ended. It may load model instances."""
+    document = decode_own_json(row.value or "null")
+    if row.state == "done":
+        return StepOutcome(row.child, decoded(document))
+    reason, error_class, text = (document.get(key) for key in ("reason", "class", "message"))
+    if reason in ("Discarded", "TTLExpired"):  # the class is that of an earlier attempt
+        error_class = None
+    label = error_class if reason in (None, "MaxDeliveryCountExceeded") else None
+    error = ": ".join(filter(None, (label or reason, text)))
+    return StepOutcome(row.child, error=error, error_class=error_class)

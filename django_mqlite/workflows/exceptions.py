@@ -1,0 +1,57 @@
+"""The exceptions of a workflow. If one is not caught, the run becomes a dead letter at once."""
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from ..exceptions import Reject
+
+
+class StepOutcome(NamedTuple):
+    """The return value of a step or a child, or the `error` that ended it, as text.
+
+    `id` is the sequence number of a child's message, and None for a step.
+    """
+
+    id: int | None
+    value: Any = None
+    error: str | None = None
+    error_class: str | None = None
+
+    @property
+    def succeeded(self) -> bool:
+        """True if the step or the child has returned a value."""
+        return self.error is None
+
+
+class StepFailed(Reject):
+    """The step has used up its attempts, or a child has failed. `outcomes` has one per call."""
+
+    def __init__(self, step: str, outcomes: Sequence[StepOutcome]) -> None:
+        self.step = step
+        self.outcomes = list(outcomes)
+        errors = [outcome.error for outcome in outcomes if not outcome.succeeded]
+        share = f" in {len(errors)} of {len(outcomes)} calls" if len(outcomes) > 1 else ""
+        super().__init__("StepFailed", f"step {step!r} failed{share}: {errors[0]}")
+
+
+class WaitTimeout(Reject):
+    """The event did not arrive before the deadline."""
+
+    def __init__(self, step: str) -> None:
+        self.step = step
+        super().__init__("WaitTimeout", f"the event {step!r} did not arrive in time")
+
+
+class Cancelled(Reject):
+    """The run was cancelled. Later steps still run, so the workflow can compensate."""
+
+    def __init__(self, step: str) -> None:
+        self.step = step
+        super().__init__("Cancelled", f"the run was cancelled at step {step!r}")
+
+
+class WorkflowError(Reject):
+    """The workflow's code breaks a rule, and cannot catch this. Fix it, then redrive the run."""
+
+    def __init__(self, description: str) -> None:
+        super().__init__("WorkflowError", description)

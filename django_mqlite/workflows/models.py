@@ -1,0 +1,31 @@
+"""The model of the table of steps, for dumpdata, flush and queries. The store writes its rows."""
+
+from django.db import models
+
+from ..fields import EpochMillisecondsField
+
+
+class Step(models.Model):
+    """A step of a run at position 0, or one of the step's children."""
+
+    pk = models.CompositePrimaryKey("run", "name", "position")
+    run = models.BigIntegerField()
+    name = models.TextField()
+    position = models.BigIntegerField(default=0)
+    kind = models.TextField()
+    state = models.TextField()
+    ordinal = models.BigIntegerField(default=0)
+    child = models.BigIntegerField(null=True)
+    unseen = models.BooleanField(default=False)
+    redriven = models.BooleanField(default=False)
+    started_at = EpochMillisecondsField()
+    due = EpochMillisecondsField()
+    finished_at = EpochMillisecondsField()
+    value = models.TextField(null=True)
+
+    class Meta:
+        db_table = "mqlite_steps"
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return f"{self.name} of #{self.run}"

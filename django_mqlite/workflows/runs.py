@@ -1,0 +1,107 @@
+"""Define a workflow, and choose the handler of a run, a batch or a child."""
+
+import inspect
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial, wraps
+from typing import Any, Concatenate, ParamSpec, TypeVar, overload
+
+from django.apps import apps
+
+from ..exceptions import RedriveRefused
+from ..handlers import Handler, is_generator_function
+from ..message.task_properties import ROLE
+from ..models import DeadLetter, Message
+from ..task_backend import MqliteTask
+from ..task_backend.compat import InvalidTask, Task, task
+from ..task_backend.options import options_of
+from ..task_backend.results import MqliteTaskContext
+from ..task_facts import is_task
+from .batches import admits_callback
+from .children import REPLY_TO
+from .exceptions import WorkflowError
+from .flow import Flow
+from .members import as_member
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+@overload
+def workflow(function: Callable[Concatenate[Flow, P], R], /) -> MqliteTask: ...
+@overload
+def workflow(**options: Any) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask]: ...
+def workflow(function: Any = None, /, **options: Any) -> Any:
+    """Make a Task of a function whose first parameter is a Flow. It takes the options of @task."""
+    if function is None:
+        return partial(workflow, **options)
+    _check_function(function)
+
+    @wraps(function)
+    def run(context: Any, /, *args: Any, **kwargs: Any) -> object:
+        if not isinstance(context, MqliteTaskContext):
+            raise TypeError(
+                f"The workflow {function.__name__}() runs only with MqliteBackend: call its "
+                "enqueue(), and in tests then drain()."
+            )
+        flow = Flow(context)
+        return flow._run(partial(function, flow, *args, **kwargs))  # noqa: SLF001
+
+    # The framework requires the name "context", and calls are checked against this signature.
+    signature = inspect.signature(function)
+    first, *others = signature.parameters.values()
+    parameters = [first.replace(name="context"), *others]
+    vars(run).update(__signature__=signature.replace(parameters=parameters), mqlite_role="run")
+    defined = task(takes_context=True, **options)(run)
+    if options_of(defined).atomic:
+        raise InvalidTask(
+            f"The workflow {function.__name__}() cannot be atomic: use atomic_step()."
+        )
+    return defined
+
+
+def _check_function(function: Any) -> None:
+    if isinstance(function, Task) or not inspect.isfunction(function):
+        raise TypeError("Write @workflow directly above a function, in place of @task.")
+    parameters = list(inspect.signature(function).parameters.values())
+    if inspect.iscoroutinefunction(function) or is_generator_function(function):
+        problem = "must be a plain function, without async or yield; its children may be async"
+    elif not parameters or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
+        problem = "needs `flow` as its first parameter"
+    elif any(parameter.name == "context" for parameter in parameters[1:]):
+        problem = "cannot have a parameter named `context`: use flow.context, or rename it"
+    elif not apps.is_installed("django_mqlite.workflows"):
+        problem = "needs django_mqlite.workflows in INSTALLED_APPS"
+    else:
+        return
+    raise InvalidTask(f"The workflow {function.__name__}() {problem}.")
+
+
+def is_run(message: Message) -> bool:
+    """Return whether the message is a run of a workflow, or a batch."""
+    properties = message.properties if isinstance(message.properties, dict) else {}
+    return is_task(message) and properties.get(ROLE) in ("run", "batch")
+
+
+def extended(message: Message, handler: Handler) -> Handler:
+    """Return the handler of a task's message that has the property ROLE."""
+    if is_run(message) and "imported_from" in message.properties:
+        return Handler(queue=message.queue, function=_refuse_imported)
+    if message.properties[ROLE] == "batch":
+        return replace(handler, admits=admits_callback)
+    return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
+
+
+def _refuse_imported(message: Message) -> None:
+    raise WorkflowError(
+        "This run was imported without its steps, and would repeat them: enqueue a new run."
+    )
+
+
+def check_new_ids(using: str, ids: Sequence[int]) -> None:
+    """Raise RedriveRefused if one of these dead letters is a run."""
+    for letter in (
+        DeadLetter.objects.using(using).filter(pk__in=ids).only("content_type", "properties")
+    ):
+        if is_run(letter):
+            raise RedriveRefused(letter.pk)

@@ -1,0 +1,13 @@
+"""The SQL of the table of steps. `common` declares it, and each database has a module."""
+
+from ...store.statement import Connection
+from .common import BATCH, CANCEL, Counts, Row, Steps
+from .postgresql import PostgreSQLSteps
+from .sqlite import SQLiteSteps
+
+__all__ = ["BATCH", "CANCEL", "Counts", "Row", "Steps", "steps_of"]
+
+
+def steps_of(connection: Connection) -> Steps:
+    """Return the store of the connection."""
+    return (SQLiteSteps if connection.vendor == "sqlite" else PostgreSQLSteps)(connection)
