@@ -12,6 +12,7 @@ from django.db import connection, models
 from django_mqlite.fields import EpochMillisecondsField
 from django_mqlite.models import Message
 from django_mqlite.store.rows import MessageRow
+from django_mqlite.workflows.models import Step
 from tests.support.schema import golden, schema_of
 
 pytestmark = pytest.mark.django_db
@@ -42,8 +43,14 @@ def test_schema_equals_the_golden_schema():
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
 
 
+def test_schema_of_the_workflows_app_is_the_pinned_one():
+    pinned = golden(connection, workflows=True).read_text(encoding="utf-8")
+
+    assert schema_of(connection, workflows=True) == pinned
+
+
 @pytest.mark.sqlite_only("reads the catalog of SQLite")
-def test_eight_tables_are_strict():
+def test_tables_are_strict():
     with connection.cursor() as cursor:
         cursor.execute("PRAGMA table_list")
         strict = {
@@ -52,7 +59,7 @@ def test_eight_tables_are_strict():
             if schema == "main" and kind == "table" and name.startswith("mqlite_")
         }
 
-    assert strict == dict.fromkeys(TABLES, True)
+    assert strict == dict.fromkeys([*TABLES, "mqlite_steps"], True)
 
 
 def test_each_table_has_a_managed_model():
@@ -60,7 +67,7 @@ def test_each_table_has_a_managed_model():
     assert all(model._meta.managed for model in TABLE_MODELS)
 
 
-@pytest.mark.parametrize("model", TABLE_MODELS, ids=lambda model: model._meta.model_name)
+@pytest.mark.parametrize("model", [*TABLE_MODELS, Step], ids=lambda model: model._meta.model_name)
 @pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_fields_have_name_type_and_nullability_of_their_columns(model):
     kinds = {"TEXT": (models.TextField, models.JSONField), "BLOB": (models.BinaryField,)}

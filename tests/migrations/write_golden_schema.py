@@ -1,6 +1,6 @@
-"""Write the golden schema from the migrations; review the diff afterwards.
+"""Write the golden schemas from the migrations; review the diff afterwards.
 
-`MQLITE_TEST_ENGINE=postgresql` writes that of PostgreSQL.
+`MQLITE_TEST_ENGINE=postgresql` writes those of PostgreSQL.
 """
 
 import os
@@ -23,7 +23,9 @@ def main() -> None:
 
         django.setup()
         call_command("migrate", verbosity=0)
-        golden(connection).write_text(schema_of(connection), encoding="utf-8")
+        for workflows in (False, True):
+            schema = schema_of(connection, workflows=workflows)
+            golden(connection, workflows=workflows).write_text(schema, encoding="utf-8")
         connection.close()
 
 

@@ -58,13 +58,14 @@ _OBJECTS = {"sqlite": _SQLITE, "postgresql": _POSTGRESQL}
 GOLDEN = MIGRATIONS / "golden_schema_sqlite.sql"
 
 
-def golden(connection) -> Path:
-    """Return the file with the schema that the migrations create."""
-    return MIGRATIONS / f"golden_schema_{connection.vendor}.sql"
+def golden(connection, *, workflows: bool = False) -> Path:
+    """Return the file with the schema that the migrations of the core or of the app create."""
+    return MIGRATIONS / f"golden_{'workflows' if workflows else 'schema'}_{connection.vendor}.sql"
 
 
-def schema_of(connection) -> str:
-    """Return the definitions of the objects of the queue, as the database reports them."""
+def schema_of(connection, *, workflows: bool = False) -> str:
+    """Return the definitions of the core's or the app's objects, as the database reports them."""
     with connection.cursor() as cursor:
         cursor.execute(_OBJECTS[connection.vendor])
-        return "\n".join(f"{sql.strip()};\n" for (sql,) in cursor.fetchall())
+        objects = [sql for (sql,) in cursor.fetchall() if ("mqlite_steps" in sql) == workflows]
+    return "\n".join(f"{sql.strip()};\n" for sql in objects)

@@ -1,0 +1,76 @@
+CREATE TABLE mqlite_steps (
+    run bigint NOT NULL,
+    name text COLLATE "C" NOT NULL,
+    position bigint NOT NULL DEFAULT 0,
+    kind text COLLATE "C" NOT NULL,
+    state text COLLATE "C" NOT NULL,
+    ordinal bigint NOT NULL DEFAULT 0,
+    child bigint,
+    unseen boolean NOT NULL DEFAULT false,
+    redriven boolean NOT NULL DEFAULT false,
+    started_at bigint NOT NULL,
+    due bigint NOT NULL DEFAULT 0,
+    finished_at bigint NOT NULL DEFAULT 0,
+    value text COLLATE "C",
+    PRIMARY KEY (run, name, "position"),
+    FOREIGN KEY (run) REFERENCES mqlite_messages(id) ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED
+) WITH (autovacuum_vacuum_threshold=1000, autovacuum_vacuum_scale_factor=0.01, autovacuum_analyze_threshold=1000, autovacuum_analyze_scale_factor=0.05);
+
+CREATE INDEX mqlite_steps_child ON public.mqlite_steps USING btree (child) WHERE (child IS NOT NULL);
+
+CREATE INDEX mqlite_steps_open ON public.mqlite_steps USING btree (run, name, "position") WHERE ((state = 'open'::text) AND (child IS NOT NULL));
+
+CREATE UNIQUE INDEX mqlite_steps_pkey ON public.mqlite_steps USING btree (run, name, "position");
+
+CREATE INDEX mqlite_steps_unseen ON public.mqlite_steps USING btree (run) WHERE unseen;
+
+CREATE OR REPLACE FUNCTION public.mqlite_steps_follow()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+DECLARE
+    own mqlite_steps;
+    last BIGINT;
+BEGIN
+    IF TG_OP = 'DELETE' THEN
+        UPDATE mqlite_steps SET state = 'failed', value = '{"reason": "Deleted"}', unseen = true
+         WHERE child = OLD.id AND state || '' = 'open';
+    ELSIF NEW.state IN ('completed', 'dead_lettered') THEN
+        UPDATE mqlite_steps
+           SET state = CASE NEW.state WHEN 'completed' THEN 'done' ELSE 'failed' END,
+               value = CASE NEW.state WHEN 'completed' THEN NEW.result
+                       ELSE json_build_object('reason', NEW.dead_letter_reason,
+                                              'class', NEW.error_class,
+                                              'message', NEW.dead_letter_description) END,
+               finished_at = NEW.finished_at, unseen = true
+         WHERE child = NEW.id AND state || '' = 'open';
+        IF NEW.dead_letter_reason = 'Discarded' THEN
+            UPDATE mqlite_steps SET unseen = true
+             WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state = 'open';
+        END IF;
+    ELSE
+        SELECT * INTO own FROM mqlite_steps WHERE child = NEW.id;
+        PERFORM FROM mqlite_steps
+          WHERE run = own.run AND name = own.name AND position = 0 AND state = 'open' FOR SHARE;
+        IF FOUND THEN
+            UPDATE mqlite_steps SET state = 'open', value = NULL, finished_at = 0
+             WHERE child = NEW.id;
+        END IF;
+        SELECT max(ordinal) INTO last FROM mqlite_steps WHERE run = NEW.id;
+        UPDATE mqlite_steps SET state = 'open', redriven = true, finished_at = 0
+         WHERE run = NEW.id AND ordinal = last AND kind = 'gather' AND state IN ('open', 'failed');
+        DELETE FROM mqlite_steps
+         WHERE run = NEW.id AND ordinal = last AND kind = 'step' AND state = 'failed';
+    END IF;
+    RETURN NULL;
+END
+$function$;
+
+CREATE TRIGGER mqlite_steps_delete AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.reply_to ~~ 'workflow:%'::text) AND (old.finished_at = 0))) EXECUTE FUNCTION mqlite_steps_follow();
+
+CREATE TRIGGER mqlite_steps_update AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN ((((new.state = 'dead_lettered'::text) <> (old.state = 'dead_lettered'::text)) OR ((new.state = 'completed'::text) AND (new.reply_to ~~ 'workflow:%'::text)))) EXECUTE FUNCTION mqlite_steps_follow();
