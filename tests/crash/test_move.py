@@ -7,6 +7,7 @@ import pytest
 from django.apps import apps
 from django.core.management import CommandError, call_command
 
+from django_mqlite.extensions import extensions
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
 from django_mqlite.store import move as store
@@ -27,7 +28,8 @@ old, new = Message.objects.db_manager(OLD), Message.objects.db_manager(ALIAS)
 
 @pytest.fixture(autouse=True)
 def source(database, tmp_path, monkeypatch):
-    """A SQLite database with the queue `jobs`. Batches have two rows."""
+    """A SQLite database with the queue `jobs`, without the optional app. Batches have two rows."""
+    monkeypatch.delitem(extensions, "mqlite_workflows")
     monkeypatch.setattr(store, "BATCH_ROWS", 2)
     database.rows("DELETE FROM mqlite_queues WHERE name <> 'jobs'")
     with engines.database(OLD, str(tmp_path / "old.sqlite3")) as connection:

@@ -29,7 +29,7 @@ def migrate(transactional_db, monkeypatch):
         call_command("migrate", "django_mqlite", *target, verbosity=0)
 
     yield migrate
-    migrate()
+    call_command("migrate", verbosity=0)
 
 
 def test_reversal_keeps_the_messages_and_requires_migrate_again(queue, migrate):
@@ -65,9 +65,10 @@ def test_overload_of_a_later_release_requires_no_migration(db):
 def test_functions_use_the_tables_on_the_search_path(queue, migrate):
     enqueue("jobs", "public")
     (public,) = exchange()[1]
+    migrations = schema.package_migrations("django_mqlite")
     execute(connection, "CREATE SCHEMA other; SET search_path = other")
     try:
-        for statement in schema._statements("postgresql", tuple(schema._migration_names())):
+        for statement in schema._statements("postgresql", migrations):
             execute(connection, statement)
         Queue.objects.create_queue("jobs")
         enqueue("jobs", "other")

@@ -109,7 +109,9 @@ class NoMigrations:
 
 @COMMITTED
 @pytest.mark.parametrize(
-    "modules", [{"django_mqlite": None}, NoMigrations()], ids=["one app", "every app"]
+    "modules",
+    [{"django_mqlite": None, "mqlite_workflows": None}, NoMigrations()],
+    ids=["own apps", "every app"],
 )
 def test_migrate_without_migrations_creates_same_schema(migrated_again, settings, modules):
     call_command("migrate", "django_mqlite", "zero", verbosity=0)
@@ -121,7 +123,7 @@ def test_migrate_without_migrations_creates_same_schema(migrated_again, settings
 
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
     assert list(Queue.objects.values_list("name", flat=True)) == ["declared"]
-    call_command("migrate", "django_mqlite", fake=True, verbosity=0)
+    call_command("migrate", "mqlite_workflows", fake=True, verbosity=0)
 
 
 def test_nomigrations_of_pytest_creates_same_schema(subprocesses):

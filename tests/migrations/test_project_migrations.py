@@ -49,7 +49,7 @@ def accounts(transactional_db, settings, tmp_path, monkeypatch):
     settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "accounts"]
     yield
     call_command("migrate", "accounts", "zero", verbosity=0)
-    call_command("migrate", "django_mqlite", verbosity=0)
+    call_command("migrate", "mqlite_workflows", verbosity=0)
     for name in [name for name in sys.modules if name.partition(".")[0] == "accounts"]:
         del sys.modules[name]
 

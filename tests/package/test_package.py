@@ -82,6 +82,7 @@ def test_wheel_contains_the_package_and_nothing_else(wheel):
     assert {
         "django_mqlite/py.typed",
         "django_mqlite/migrations/0001_initial.py",
+        "django_mqlite/workflows/migrations/0001_initial.py",
         "django_mqlite/templates/admin/django_mqlite/confirm.html",
     } <= files
 

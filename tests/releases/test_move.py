@@ -8,6 +8,7 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_mqlite import DuplicateConflict
+from django_mqlite.extensions import extensions
 from django_mqlite.models import Message
 from tests.releases.releases import DIRECTORY, FORMAT_1
 from tests.support import engines
@@ -17,8 +18,9 @@ pytestmark = [pytest.mark.postgresql_only("moves to PostgreSQL"), pytest.mark.ru
 
 
 @pytest.fixture
-def source(database, tmp_path):
-    """A file of format 1 at the alias `old`."""
+def source(database, tmp_path, monkeypatch):
+    """A file of format 1 at the alias `old`, of a project without the workflows app."""
+    monkeypatch.delitem(extensions, "mqlite_workflows")
     name = str(tmp_path / "old.sqlite3")
     with closing(sqlite3.connect(name)) as driver:
         driver.executescript((DIRECTORY / FORMAT_1 / "sqlite.sql").read_text(encoding="utf-8"))
