@@ -1,11 +1,9 @@
 """The app config: registers checks, log receivers, and the steps before and after migrate."""
 
-from collections.abc import Iterator, Sequence
-from importlib import import_module
-from pkgutil import iter_modules
+from collections.abc import Sequence
 from typing import Any
 
-from django.apps import AppConfig, apps
+from django.apps import AppConfig
 from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections, router
@@ -65,12 +63,19 @@ def create_schema_without_migrations(*, using: str, **_: Any) -> None:
 
     Django would create them from the models, without defaults, triggers and partial indexes.
     """
+    from .schema import package_migrations  # noqa: PLC0415 - the registry is ready only now
+
     state = ProjectState()
     first_tables = {label: next(iter(app.tables)) for label, app in extensions.items()}
     for label, table in {MqliteConfig.name: "mqlite_queues", **first_tables}.items():
         if not _has_migrations(label) and _needs_table(using, table):
+            if label in extensions and _needs_table(using, "mqlite_queues"):
+                raise CommandError(
+                    f"MIGRATION_MODULES turns off the migrations of {label!r}, but not those of "
+                    f"{MqliteConfig.name!r}, whose tables it needs first: turn off both or neither."
+                )
             with connections[using].schema_editor() as editor:
-                for migration in _package_migrations(label):
+                for migration in package_migrations(label):
                     state = migration.apply(state, editor)
 
 
@@ -89,14 +94,6 @@ def _needs_table(using: str, table: str) -> bool:
     if connection.vendor not in VENDORS or not router.allow_migrate_model(using, Queue):
         return False
     return table not in connection.introspection.table_names()
-
-
-def _package_migrations(label: str) -> Iterator[Migration]:
-    """Yield the migrations of one of the package's apps, regardless of MIGRATION_MODULES."""
-    package = import_module(f"{apps.get_app_config(label).name}.migrations")
-    for name in sorted(module.name for module in iter_modules(package.__path__)):
-        if not name.startswith("_"):
-            yield import_module(f"{package.__name__}.{name}").Migration(name, label)
 
 
 def prepare_upgrade(

@@ -349,14 +349,17 @@ class MoveUnfinished(MqliteError):
 
 
 class MigrationRequired(MqliteError):
-    """The tables in the database belong to an earlier release, and `migrate` has not run yet."""
+    """The tables belong to an earlier release, or one is missing: `migrate` has not run yet."""
 
-    def __init__(self, database: str) -> None:
+    def __init__(self, database: str, missing: str | None = None) -> None:
         self.database = database
         option = "" if database == "default" else f" --database {database}"
+        problem = "are from an earlier release of django-mqlite"
+        if missing:
+            problem = f"do not include {missing} yet"
         super().__init__(
-            f"The queue's tables in database {database!r} are from an earlier release of "
-            f"django-mqlite. Run `manage.py migrate{option}`."
+            f"The queue's tables in database {database!r} {problem}. "
+            f"Run `manage.py migrate{option}`."
         )
 
 

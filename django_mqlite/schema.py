@@ -1,17 +1,21 @@
 """Compare the database's tables with those that this release expects."""
 
-from collections.abc import Iterator
-from functools import cache
+from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pkgutil import iter_modules
+from typing import TYPE_CHECKING
 
+from django.apps import apps
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from . import migrations
 from .exceptions import MigrationRequired, SchemaVersionMismatch
+from .extensions import extensions
 from .store import for_connection
 from .store.rows import Fact
 from .store.rules import SCHEMA
+
+if TYPE_CHECKING:
+    from django.db.migrations import Migration
 
 _known: set[tuple[str, str]] = set()
 
@@ -66,11 +70,19 @@ def check_migrated(connection: BaseDatabaseWrapper) -> None:
         raise MigrationRequired(connection.alias)
 
 
+def missing_app_table(connection: BaseDatabaseWrapper) -> str | None:
+    """Return a table of an optional app that is missing beside the queue's own tables, or None."""
+    tables = connection.introspection.table_names() if extensions else []
+    missing = (name for app in extensions.values() for name in app.tables if name not in tables)
+    return next(missing, None) if "mqlite_queues" in tables else None
+
+
 def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     """Return descriptions of the schema parts that its migrations create but the database lacks.
 
     Additions of a newer release are ignored. A database without these tables has no differences,
-    because `migrate` has not run yet. One without recorded migrations is compared with all.
+    because `migrate` has not run yet; the same goes for the tables of an optional app. A database
+    without recorded migrations is compared with all.
     """
     from django.db.migrations.recorder import MigrationRecorder  # noqa: PLC0415
 
@@ -81,10 +93,15 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     if not shape:
         return []
     recorded = MigrationRecorder(connection).applied_migrations()
-    applied = tuple(name for name in _migration_names() if ("django_mqlite", name) in recorded)
-    statements = _statements(connection.vendor, applied or tuple(_migration_names()))
-    expected = store.schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
     objects = {fact.object for fact in shape}
+    statements: tuple[str, ...] = ()
+    for label in ("django_mqlite", *extensions):
+        known = list(package_migrations(label))
+        applied = [migration for migration in known if (label, migration.name) in recorded]
+        tables = extensions[label].tables if label in extensions else ()
+        if applied or all(f"table {table}" in objects for table in tables):
+            statements += _statements(connection.vendor, applied or known)
+    expected = store.schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
     differences = (_difference(fact, objects) for fact in sorted(expected - shape))
     return list(dict.fromkeys(differences))
 
@@ -97,20 +114,21 @@ def _difference(fact: Fact, objects: set[str]) -> str:
     return f"{fact.object} differs from its original definition"
 
 
-def _migration_names() -> Iterator[str]:
-    names = (module.name for module in iter_modules(migrations.__path__))
-    return (name for name in names if not name.startswith("_"))
+def package_migrations(label: str) -> Iterator["Migration"]:
+    """Yield the migrations of one of the package's apps, regardless of MIGRATION_MODULES."""
+    package = import_module(f"{apps.get_app_config(label).name}.migrations")
+    for name in sorted(module.name for module in iter_modules(package.__path__)):
+        if not name.startswith("_"):
+            yield import_module(f"{package.__name__}.{name}").Migration(name, label)
 
 
-@cache
-def _statements(vendor: str, names: tuple[str, ...]) -> tuple[str, ...]:
+def _statements(vendor: str, migrations: Iterable["Migration"]) -> tuple[str, ...]:
     """Return the statements with which these migrations create the schema."""
     from .migrations._vendor_sql import RunVendorSQL  # noqa: PLC0415
 
-    loaded = (import_module(f"{migrations.__name__}.{name}").Migration for name in names)
     return tuple(
         statement
-        for migration in loaded
+        for migration in migrations
         for operation in migration.operations
         if isinstance(operation, RunVendorSQL)
         for statement in operation.statements(vendor)

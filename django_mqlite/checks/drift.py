@@ -10,10 +10,11 @@ from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..exceptions import MigrationRequired
+from ..extensions import extensions
 from ..handlers import queues_of_kinds
 from ..handlers.discovery import broken_modules
 from ..handlers.periodic import all_schedules
-from ..schema import needs_migration, schema_differences
+from ..schema import missing_app_table, needs_migration, schema_differences
 from ..store import VENDORS, for_connection
 from ..types import OrderingMode, QueueConfig
 from ..utils.validation import suggestion
@@ -70,10 +71,15 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
 def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
     differences = schema_differences(connection)
     if not differences:
-        return []
+        if (missing := missing_app_table(connection)) is None:
+            return []
+        hint = "Workers do not start until then. This warning is expected from `migrate` itself."
+        text = str(MigrationRequired(connection.alias, missing))
+        return [Warning(text, hint=hint, id="mqlite.W020")]
+    commands = (f"`manage.py sqlmigrate {label} 0001`" for label in ("django_mqlite", *extensions))
     hint = (
         "Messages may be stored and never delivered. Restore a backup, or create what is missing "
-        "in `manage.py dbshell`; `manage.py sqlmigrate django_mqlite 0001` prints the statements"
+        f"in `manage.py dbshell`; {' or '.join(commands)} prints the statements"
     )
     if connection.vendor == "sqlite":
         hint += f". If a trigger was missing, also stop all workers and run: {REPAIR_GROUPS}"

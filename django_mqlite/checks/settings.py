@@ -9,15 +9,18 @@ from django.apps import AppConfig, apps
 from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import find_commands, get_commands
+from django.db import connections, router
+from django.db.models import Model
 from django.utils.module_loading import import_string
 
 from ..conf import InvalidSettings, get_settings
 from ..exceptions import HandlersNotImported
+from ..extensions import extensions
 from ..handlers import Handler, get_handlers, prepare_task
 from ..handlers.discovery import broken_modules
 from ..handlers.periodic import all_schedules
 from ..message import new_message
-from ..routers import queue_alias
+from ..routers import APP_LABEL, queue_alias
 from ..schedules import Schedule
 from ..schedules.cron import Cron
 from ..schedules.cron_spellings import surprises
@@ -55,7 +58,7 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
         ]
     configured, alias = get_settings().database, queue_alias()
     if configured in (None, alias):
-        return []
+        return [warning for label in extensions for warning in _check_routing(label)]
     return [
         Warning(
             f"MQLITE['DATABASE'] is {configured!r}, but the queue's tables are in {alias!r}.",
@@ -63,6 +66,26 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
             id="mqlite.W005",
         )
     ]
+
+
+def _check_routing(label: str) -> list[CheckMessage]:
+    """Check that the routers expect an optional app's tables where `migrate` creates them."""
+    core, models = apps.get_model(APP_LABEL, "Message"), apps.get_app_config(label).get_models()
+    if all(_routes_of(model) == _routes_of(core) for model in models):
+        return []
+    return [
+        Warning(
+            f"The routers treat the app {label!r} differently from {APP_LABEL!r}, although its "
+            "tables are beside those of the queue: `dumpdata`, `flush` and tests may fail.",
+            hint=f"Route both labels alike, or set MQLITE['DATABASE'] to {queue_alias()!r} and add "
+            "'django_mqlite.routers.MqliteRouter' at the start of DATABASE_ROUTERS.",
+            id="mqlite.W005",
+        )
+    ]
+
+
+def _routes_of(model: type[Model]) -> list[bool]:
+    return [router.allow_migrate_model(alias, model) for alias in connections]
 
 
 def check_commands(**_: Any) -> list[CheckMessage]:

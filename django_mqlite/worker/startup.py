@@ -6,10 +6,10 @@ from collections.abc import Set as AbstractSet
 
 from django.db import Error, connections
 
-from ..exceptions import MqliteError, QueueNotFound
+from ..exceptions import MigrationRequired, MqliteError, QueueNotFound
 from ..handlers import Handler, open_queues, queues_of_tasks
 from ..models import Queue
-from ..schema import check_schema, schema_differences
+from ..schema import check_schema, missing_app_table, schema_differences
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..utils.foreign_code import get_logger
@@ -36,6 +36,7 @@ def check_writable(using: str) -> None:
             store = for_connection(connection)
             store.storage.acquire_write_lock()
             differences = schema_differences(connection)
+            missing = missing_app_table(connection)
     except Error as error:
         raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
     if differences:
@@ -44,6 +45,8 @@ def check_writable(using: str) -> None:
             f"{'; '.join(differences)}. Restore a backup, or create what is missing: "
             "`manage.py mqlite doctor` explains how."
         )
+    if missing:
+        raise MigrationRequired(using, missing)
 
 
 def served_queues(

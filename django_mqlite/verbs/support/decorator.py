@@ -8,9 +8,11 @@ from typing import Any, ParamSpec, TypeVar, overload
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import IntegrityError, connections
+from django.db import DatabaseError, IntegrityError, connections
+from django.db.models import Model
 
-from ...exceptions import MessageReferenced
+from ...exceptions import MessageReferenced, MigrationRequired
+from ...extensions import extensions
 from ...tracing import traced
 from ...transactions import TransactionConflict
 from .references import referring_tables
@@ -35,7 +37,8 @@ def verb(
 ) -> Any:
     """Decorate a verb, whose first parameter is a manager, an instance or a database alias.
 
-    In an event loop, the error that Django raises names the verb's async twin.
+    In an event loop, the error that Django raises names the verb's async twin. If the table of
+    an optional app is missing, the verb raises MigrationRequired.
 
     - `retries`: the verb is one transaction and can be called again. If PostgreSQL cancels that
       transaction because of a conflict, and it is not the caller's, it is tried up to five times.
@@ -58,7 +61,7 @@ def verb(
             except TransactionConflict:
                 if attempt == attempts or not _is_own_transaction(owner):
                     raise
-            except (SynchronousOnlyOperation, IntegrityError) as error:
+            except (SynchronousOnlyOperation, DatabaseError) as error:
                 if (clearer := _clearer_error(error, owner, name, deletes=deletes)) is None:
                     raise
                 raise clearer from error
@@ -69,7 +72,21 @@ def verb(
 
 
 def _is_own_transaction(owner: Any) -> bool:
-    return connections[owner if isinstance(owner, str) else owner.database].get_autocommit()
+    return connections[_alias_of(owner)].get_autocommit()
+
+
+def _alias_of(owner: Any) -> str:
+    if isinstance(owner, Model):
+        return str(owner._state.db)
+    return owner if isinstance(owner, str) else str(owner.database)
+
+
+def _missing_app_table(error: Exception) -> str | None:
+    """Return the table of an optional app that the error reports as missing, or None."""
+    text = str(error).partition("\n")[0]
+    if "no such table" not in text and getattr(error.__cause__, "sqlstate", None) != "42P01":
+        return None
+    return next((name for app in extensions.values() for name in app.tables if name in text), None)
 
 
 def _clearer_error(error: Exception, owner: Any, name: str, *, deletes: bool) -> Exception | None:
@@ -80,8 +97,10 @@ def _clearer_error(error: Exception, owner: Any, name: str, *, deletes: bool) ->
             f"{name}() cannot be called in an event loop: use `await {twin}()`, or call "
             f"{name}() in a function that sync_to_async() runs."
         )
-    if deletes and "foreign key" in str(error).lower():
+    if deletes and isinstance(error, IntegrityError) and "foreign key" in str(error).lower():
         return MessageReferenced(name, referring_tables(owner.connection))
+    if table := _missing_app_table(error):
+        return MigrationRequired(_alias_of(owner), table)
     return None
 
 
