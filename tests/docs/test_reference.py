@@ -9,7 +9,7 @@ import pytest
 from django.apps import apps
 
 import django_mqlite
-from django_mqlite import conf, managers, models, signals, sqlite3, task_backend, testing
+from django_mqlite import conf, managers, models, signals, sqlite3, task_backend, testing, workflows
 from django_mqlite.message import MessageOptions
 from django_mqlite.schedules import ScheduleOptions
 from django_mqlite.types import QueueConfig, State
@@ -20,8 +20,8 @@ from . import write_api
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
 WITHOUT_PROMISE = {
-    "Message": """claimed_at claimed_token in_flight_limited lease_lost newest_progress
-        on_completed postponed_ms read_error save written_progress""",
+    "Message": """batch claimed_at claimed_token in_flight_limited is_suspended lease_lost
+        newest_progress on_completed postponed_ms read_error save written_progress""",
     "Queue": "save",
     "MessageManager": """arrivals claimable claimable_limits connection data_version database
         get_queryset heads_of ids_enqueued newest_id of_task renew_leases set_progress settle
@@ -36,7 +36,7 @@ WITHOUT_PROMISE = {
 MODELS_WITHOUT_PROMISE = {"Dedup", "MetaEntry", "ReceiveAttempt", "SettlementReceipt", "Task"}
 """The models that exist only so that Django knows their tables."""
 
-PACKAGES = (django_mqlite, sqlite3, task_backend, testing)
+PACKAGES = (django_mqlite, sqlite3, task_backend, testing, workflows)
 VERBS = {
     "abandon", "claim", "complete", "defer", "enqueue", "publish", "purge", "redrive", "reject",
     "renew", "schedule", "settle",

@@ -33,8 +33,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         QueueNotFound TopicNotFound ScheduleNotFound ScheduleExists
         AccessKeyNotFound AccessKeyExists NameConflict
         QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused DuplicateConflict
-        UniqueKeyTaken LockLost TransactionRefused MessageReferenced MoveUnfinished
-        MigrationRequired SchemaVersionMismatch"""
+        UniqueKeyTaken RedriveRefused LockLost TransactionRefused MessageReferenced
+        MoveUnfinished MigrationRequired SchemaVersionMismatch"""
     ),
     "django_mqlite.task_backend": {
         "MqliteBackend": "",
@@ -51,7 +51,14 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.task_backend.results": {
         "MqliteTaskResult": "wait await_finished discard",
-        "MqliteTaskContext": "set_progress lease_lost",
+        "MqliteTaskContext": "set_progress lease_lost batch",
+    },
+    "django_mqlite.workflows": {
+        **without_members("workflow batch send cancel Call"),
+        "Flow": "step atomic_step call gather wait sleep version idempotency_key",
+        "Batch": "total succeeded failed pending outcomes add",
+        "StepOutcome": "succeeded",
+        **without_members("StepFailed WaitTimeout Cancelled WorkflowError"),
     },
     "django_mqlite.models": {
         "Message": """data idempotency_key lease lease_fingerprint duplicate complete abandon reject

@@ -17,7 +17,6 @@ from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import FakeClock, drain
 from tests.support.pages import python_block
-from tests.support.sessions import Caller
 from tests.support.verbs import dead_letter
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -34,32 +33,25 @@ def reader(monkeypatch):
 
 
 @pytest.fixture
-def workflow(reader, make_queue):
-    """The models and tasks of the workflow. `mails` has the stored texts at each "done" mail."""
-
-    class Base(models.Model):
-        class Meta:
-            abstract = True
-            app_label = "reader"
-            apps = Apps()
-
-    def send_done_mail(batch_id):
-        pages = reader.Page.objects.filter(batch=batch_id).order_by("pk")
-        reader.mails.append([page.text for page in pages])
-
-    vars(reader).update(Base=Base, download=str.upper, send_done_mail=send_done_mail, mails=[])
-    exec(
-        python_block("workflows.md", "class Page").replace("(models.Model)", "(Base)"), vars(reader)
-    )
-    exec(python_block("workflows.md", "def start"), vars(reader))
+def importer(reader, make_queue, clock):
+    """The batch of the workflows page."""
     make_queue("default")
-    with connection.schema_editor() as editor:
-        editor.create_model(reader.Import)
-        editor.create_model(reader.Page)
-    yield reader
-    with connection.schema_editor() as editor:
-        editor.delete_model(reader.Page)
-        editor.delete_model(reader.Import)
+    vars(reader).update(save=Mock(), send_report=Mock())
+    exec(python_block("workflows.md", "def start_import"), vars(reader))
+    return reader
+
+
+@pytest.fixture
+def shop(reader, make_queue, settings):
+    """The workflow of the workflows page."""
+    settings.MQLITE = {"QUEUES": {"default": {}}}
+    make_queue("default")
+    functions = {"charge": "payment-1", "refund": None, "ask_for_review": None}
+    vars(reader).update({name: Mock(return_value=value) for name, value in functions.items()})
+    vars(reader).update(task=task, shipped=[])
+    exec("@task\ndef ship(parcel): shipped.append(parcel)", vars(reader))
+    exec(python_block("workflows.md", "def fulfill"), vars(reader))
+    return reader
 
 
 def fail_after_its_work(task, failing_call: int) -> None:
@@ -79,61 +71,46 @@ def calls_of(task, deliveries: list[Message]) -> int:
     return [message.subject for message in deliveries].count(task.module_path)
 
 
-@pytest.mark.parametrize("urls", [[], ["a"], ["a", "b", "c"]], ids=["empty", "one", "three"])
-def test_workflow_finishes_once_with_all_pages(workflow, urls):
-    workflow.start.enqueue(urls)
+@pytest.mark.parametrize("rows", [[], ["a"], ["a", "b", "c"]], ids=["empty", "one", "three"])
+def test_batch_reports_once_after_all_rows(importer, rows):
+    importer.start_import(rows, "ada@example.com")
 
     drain("default")
 
-    assert workflow.mails == [[url.upper() for url in urls]]
+    assert [call.args[0] for call in importer.save.call_args_list] == rows
+    importer.send_report.assert_called_once_with("ada@example.com", len(rows), 0)
 
 
-def test_redelivered_step_does_not_finish_the_workflow_early(workflow):
-    workflow.download = {"a": "A"}.__getitem__  # "b" becomes a dead letter
-    fail_after_its_work(workflow.fetch, failing_call=1)
-    workflow.start.enqueue(["a", "b"])
+@pytest.mark.parametrize("failing_call", [1, 2], ids=["first row", "last row"])
+def test_redelivered_row_is_counted_once_and_delays_the_report(importer, failing_call):
+    fail_after_its_work(importer.import_row, failing_call)
+    importer.start_import(["a", "b"], "ada@example.com")
 
-    deliveries = drain("default")
-
-    assert calls_of(workflow.store, deliveries) == 2  # both for "a"
-    assert workflow.mails == []
-
-    workflow.download = str.upper
-    DeadLetter.objects.redrive_queue("default")
+    drain("default", retries=False)
+    importer.send_report.assert_not_called()
     drain("default")
 
-    assert workflow.mails == [["A", "B"]]
+    assert importer.save.call_count == 3
+    importer.send_report.assert_called_once_with("ada@example.com", 2, 0)
 
 
-@pytest.mark.rule("3.10")
-@pytest.mark.parametrize("failing_call", [1, 2], ids=["first page", "last page"])
-def test_step_that_fails_after_its_writes_is_counted_once(workflow, failing_call):
-    fail_after_its_work(workflow.store, failing_call)
-    workflow.start.enqueue(["a", "b"])
+def test_workflow_gets_through_its_week(shop):
+    exec(python_block("workflows.md", "with FakeClock"), vars(shop))
 
-    deliveries = drain("default")
-
-    assert calls_of(workflow.store, deliveries) == 3
-    assert workflow.mails == [["A", "B"]]
+    assert shop.fulfill.get_result(shop.run.id).status == "SUCCESSFUL"
+    assert (shop.charge.call_count, shop.refund.call_count, shop.shipped) == (1, 0, [42])
+    shop.ask_for_review.assert_called_once_with(7)
 
 
-@pytest.mark.postgresql_only("SQLite has one writer at a time")
-@pytest.mark.parametrize(
-    ("second_page", "mails"), [(0, []), (1, [["A", "B"]])], ids=["same page", "last pages"]
-)
-def test_overlapping_steps_count_each_page_once(workflow, second_page, mails):
-    batch = workflow.Import.objects.create(remaining=2)
-    pages = [workflow.Page.objects.create(batch=batch).pk for _ in range(2)]
-    first, second = Caller(), Caller()
+def test_workflow_refunds_an_order_that_is_not_packed(shop, clock):
+    shop.fulfill.enqueue(7)
+    drain()
 
-    first.inside(lambda: workflow.store.func(batch.pk, pages[0], "A"))
-    second.start_in_transaction(lambda: workflow.store.func(batch.pk, pages[second_page], "B"))
-    second.wait_for_lock()
-    first.commit()
-    second.commit()
-    drain("default")
+    clock.advance(timedelta(days=2))
+    drain()
 
-    assert workflow.mails == mails
+    shop.refund.assert_called_once_with("payment-1")
+    assert DeadLetter.objects.get().dead_letter_reason == "WaitTimeout"
 
 
 def test_tick_just_after_midnight_has_the_local_date(reader, make_queue, settings):
