@@ -256,6 +256,9 @@ class Message(GuardedModel):
     is_suspended = False
     """True if the delivery ended because its workflow waits: neither a success nor a failure."""
 
+    is_worker_stopping = False
+    """True once the worker is shutting down. A workflow then stops before its next step."""
+
     batch: Any = None
     """During a delivery, the batch of which the task is a member or the callback."""
 

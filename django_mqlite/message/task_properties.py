@@ -14,6 +14,9 @@ ORIGIN, FROM_OUTSIDE = "origin", "http"
 ROLE = "mqlite.workflow"
 """The property of a task that needs the workflows app: "run", "batch" or "child"."""
 
+REPLY_TO = "workflow:"
+"""The beginning of the `reply_to` of a workflow's child. The sequence number of its run follows."""
+
 
 def stored_timeout_ms(value: object) -> int | None:
     """Return the timeout that a task's property `timeout_ms` stores, or None if it is not valid."""

@@ -16,12 +16,13 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from ..apps import imported_backends
+from ..message.task_properties import REPLY_TO
 from ..transactions import after_commit
 from ..transactions.django_internals import after_test_transaction, is_in_test_case
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import run_guarded
 from .compat import task_backends
-from .results import MqliteTaskResult, readable_result
+from .results import MqliteTaskResult, readable_result, shared_backend
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -53,6 +54,19 @@ def run_when_committed(using: str, results: Sequence[MqliteTaskResult]) -> None:
     when_committed(using, partial(_run, using, list(results)))
 
 
+def resume_when_committed(run: "Message") -> None:
+    """With EAGER, deliver a workflow's run after the commit, then the runs that wait for it."""
+    if not getattr(shared_backend(run.properties.get("backend", "default")), "eager", False):
+        return
+    using, results = str(run._state.db), [readable_result(run)]
+    messages = type(run).objects.using(using)
+    while (run.reply_to or "").startswith(REPLY_TO) and (
+        parent := messages.filter(pk=int(str(run.reply_to).removeprefix(REPLY_TO))).first()
+    ):
+        results.append(readable_result(run := parent))
+    run_when_committed(using, results)
+
+
 def _run(using: str, results: Sequence[MqliteTaskResult]) -> None:
     """Run the calls one after the other.
 
@@ -65,12 +79,13 @@ def _run(using: str, results: Sequence[MqliteTaskResult]) -> None:
         calls.extend(results)
         return
     worker = InlineWorker(using, name="eager", tasks=len(results))
+    finish = partial(_finish, worker)
     token = _calls.set(calls := deque(results))
     try:
         while calls:
             result = calls[0]
-            if message := _finish(worker, result.id, result.task.queue_name):
-                result._copy(readable_result(message))  # noqa: SLF001
+            if messages := worker.finish_with_children(result.id, result.task.queue_name, finish):
+                result._copy(readable_result(messages[0]))  # noqa: SLF001
             calls.popleft()
     finally:
         calls.clear()  # a coroutine that a task has started may outlive it

@@ -225,6 +225,7 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
 
         With EAGER, and in a test that has no worker, this runs the task and the messages ahead of
         it in its queue. It skips backoff, and moves a FakeClock to a run_after within the timeout.
+        For a workflow or a batch, it also runs the children, and moves a FakeClock through waits.
         """
         from .waiting import wait  # noqa: PLC0415 - only projects that wait need it
 

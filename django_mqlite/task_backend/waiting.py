@@ -92,10 +92,13 @@ class Waiting:
         """Run what is due; return the seconds until the next attempt, or 0 if there is none."""
         while True:
             started = timing.now_ms()
-            self.message = worker.finish(self.result.id, self.queue)
+            messages = worker.finish_with_children(self.result.id, self.queue, worker.finish)
+            self.message = messages[0] if messages else None
             if self.message is None or self.message.state not in UNFINISHED:
                 return 0
-            left, due_in = self._deadline - time.monotonic(), _due_in(self.message, since=started)
+            waits = (_due_in(message, since=started) for message in messages)
+            due_in = min((wait for wait in waits if wait is not None), default=None)
+            left = self._deadline - time.monotonic()
             is_due_in_time = due_in is not None and due_in <= left
             advance = getattr(timing.clock_in_use(), "advance", None)  # of a FakeClock
             if not (due_in and is_due_in_time and advance):
@@ -127,7 +130,7 @@ class Waiting:
 
 
 def _due_in(message: Message, *, since: int) -> float | None:
-    """Return the seconds until the message's run_after or its queue's rate lets it run, if any.
+    """Return the seconds until the message is due and its queue's rate lets it run, if it waits.
 
     The result is 0 if the message became due after `since`, the time of the last claim.
     """

@@ -4,10 +4,9 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from django.db.models import QuerySet
-
 from ..conf import get_settings
 from ..message import TASK, encode_json
+from ..message.task_properties import ROLE
 from ..models import Message, Queue
 from ..types import State
 from ..utils.foreign_code import safe_repr
@@ -34,8 +33,9 @@ def assert_enqueued(
     `kwargs`; arguments that are not passed are not compared. Without `task`, `args` and `kwargs`
     match a call of any task. The queue defaults to the task's. `count` is the exact number of
     matching messages and may be 0; by default at least one must match. Active and scheduled
-    messages wait; locked, deferred and finished ones do not. Raises QueueNotFound, and TypeError
-    for an argument that no message could match.
+    messages wait, and so do suspended workflows and the callbacks of batches; locked, deferred and
+    finished messages do not. Raises QueueNotFound, and TypeError for an argument that no message
+    could match.
     """
     if queue is None and task is None:
         raise TypeError("assert_enqueued() needs a queue or a task")
@@ -45,7 +45,7 @@ def assert_enqueued(
     # count=0 would always hold for a misspelled name.
     Queue.objects.db_manager(using).named(queue)
     waiting = _waiting(queue, using)
-    matching = list(waiting)
+    matching = waiting
     if data is not ANYTHING:
         matching = [message for message in matching if _equals(message.data, data)]
     if task is not None or args is not ANYTHING or kwargs is not ANYTHING:
@@ -69,10 +69,14 @@ def _check_call(task: object, args: object, kwargs: object) -> None:
         raise TypeError(f"kwargs must be a dict, not {safe_repr(kwargs)}")
 
 
-def _waiting(queue: str, using: str | None) -> "QuerySet[Message]":
+def _waiting(queue: str, using: str | None) -> list[Message]:
     messages = Message.objects.using(using or Message.objects.database)
-    waiting = messages.filter(queue=queue, state__in=[State.ACTIVE, State.SCHEDULED])
-    return waiting.order_by("pk")
+    states = [State.ACTIVE, State.SCHEDULED, State.DEFERRED]
+    return [
+        message
+        for message in messages.filter(queue=queue, state__in=states).order_by("pk")
+        if message.state != State.DEFERRED or ROLE in (message.properties or {})
+    ]
 
 
 def _is_call(
@@ -99,7 +103,7 @@ def _equals(stored: object, expected: object) -> bool:
         return False
 
 
-def _listing(waiting: "QuerySet[Message]") -> str:
+def _listing(waiting: Sequence[Message]) -> str:
     lines = [
         f"#{message.pk} {message.state} {message.subject or ''} {str(message.data)[:200]}"
         for message in waiting[:MAX_LISTED]

@@ -51,7 +51,8 @@ def drain(
 
     With `retries`, failed messages are retried without waiting: the FakeClock in use is moved to
     the time of the retry, or a FakeClock that lasts for this call. Messages that were scheduled for
-    later are not delivered; move a FakeClock to deliver them.
+    later are not delivered; move a FakeClock to deliver them. The same holds for a workflow that
+    sleeps or waits for an event; a delivery in which it begins to wait is not an error.
 
     The limits of a queue apply. With `retries`, the clock is also moved to the next token of a
     `rate`; without, the messages above the rate are left. Messages that wait because the caller

@@ -107,6 +107,8 @@ class Consumer:
         timeout = self._options.shutdown_timeout
         while self._has_unfinished and timeout > 0 and not self._shutdown.requested:
             self._wakeup.wait(min(timeout, self.poll(claim=False)), for_messages=False)
+        for message in self._pool.running:
+            message.is_worker_stopping = True
         deadline = time.monotonic() + timeout
         while self._has_unfinished and (left := deadline - time.monotonic()) > 0:
             self._wakeup.wait(min(left, self.poll(claim=False)), for_messages=False)

@@ -1,6 +1,6 @@
 """Inline delivery: handle messages as a worker would, in the caller's thread and connection."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import copy_context
 from datetime import timedelta
 
@@ -8,10 +8,11 @@ from ..exceptions import TransactionLeftOpen
 from ..handlers import Handler, get_handlers, handler_of
 from ..handlers.retries import MAX_POSTPONEMENTS
 from ..logs import CurrentMessage, current_message
+from ..message.task_properties import REPLY_TO, ROLE
 from ..models import Message
 from ..timing import SystemClock, clock_in_use
 from ..tracing import delivery_span
-from ..types import State
+from ..types import UNFINISHED, State
 from .cleanup import sync_state_from_database
 from .delivery_result import DeliveryResult, delivery_result, failed
 from .handler_calls import run_handler
@@ -57,6 +58,33 @@ class InlineWorker:
             deliver(claimed[0], handlers, using)
             self._after_delivery(claimed[0], awaited=message)
         return message
+
+    def finish_with_children(
+        self, task_id: str, queue: str, finish: Callable[[str, str], Message | None]
+    ) -> list[Message]:
+        """Call `finish` for the task and, while it waits for children, for each of those.
+
+        Returns the task's message, followed by its unfinished descendants; [] if it is gone.
+        """
+        before, descendants = None, list[Message]()
+        while message := finish(task_id, queue):
+            if message.state != State.DEFERRED or ROLE not in (message.properties or {}):
+                return [message]
+            children = self._unfinished_children(message)
+            if (now := (self.deliveries_left, children)) == before:
+                return [message, *descendants]
+            before, descendants = now, []
+            for child in children:
+                messages = self.finish_with_children(*child, finish)
+                descendants += [message for message in messages if message.state in UNFINISHED]
+        return []
+
+    def _unfinished_children(self, run: Message) -> list[tuple[str, str]]:
+        """Return the task id and the queue of each."""
+        messages = self._messages.using(self._messages.database)
+        children = messages.filter(state__in=UNFINISHED, reply_to=f"{REPLY_TO}{run.pk}")
+        rows = children.order_by("pk").values_list("message_id", "queue")
+        return [(task_id, queue) for task_id, queue in rows if task_id]
 
     @worker_connections()
     def _read(self, task_id: str, queue: str) -> Message | None:
