@@ -12,14 +12,16 @@ from ..message.task_properties import ROLE
 from ..models import Message
 from ..task_backend import Call
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
-from ..task_backend.results import unchecked_task
+from ..task_backend.options import options_of
+from ..task_backend.results import new_result_id, unchecked_task
 from ..transactions import write_transaction
 from ..types import NewMessage
 from ..verbs.support.decorator import verb
 from .children import Children, drafts_of, listed, outcome_of
 from .exceptions import Cancelled, StepOutcome
-from .journal import Journal
+from .journal import Journal, retrying_database_errors
 from .store import BATCH, Counts, Row, steps_of
+from .validation import require_app
 
 
 class Batch:
@@ -28,22 +30,16 @@ class Batch:
     It is `result.batch` of a batch, and `context.batch` of its callback and its members.
     """
 
-    def __init__(self, message: Message, *, is_member: bool = False) -> None:
+    def __init__(self, message: Message) -> None:
         self._message = message
         self._using = str(message._state.db)
-        self._takes_siblings = is_member
-        self._siblings: list[Children] = []
-        if not is_member:  # here, because a coroutine that reads the counts cannot query
-            self._step = (message.pk, BATCH)
-            _ = self._counts
 
     def __repr__(self) -> str:
         return f"<Batch: {self.succeeded} succeeded, {self.failed} failed, {self.pending} pending>"
 
     @cached_property
     def _step(self) -> tuple[int, str]:
-        parent = steps_of(connections[self._using]).parent(self._message.pk)
-        return (0, "") if parent is None else parent[:2]
+        return self._message.pk, BATCH
 
     @cached_property
     def _counts(self) -> Counts:
@@ -70,13 +66,23 @@ class Batch:
         rows = steps_of(connections[self._using]).children(*self._step)
         return [outcome_of(row) for row in rows if row.state != "open"]
 
+    async def aoutcomes(self) -> list[StepOutcome]:
+        """Call outcomes() from async code."""
+        return await sync_to_async(self.outcomes)()
+
     def add(self, calls: Iterable[Call]) -> None:
         """Add members, which are enqueued only if this member succeeds, and in the same commit."""
-        if not self._takes_siblings:
-            raise TypeError(
-                "Only a running member can add to its batch. A workflow uses flow.gather()."
-            )
-        self._siblings.append(Children(calls, "batch.add()"))
+        raise TypeError(
+            "Only a running member can add to its batch, and only until it returns. A workflow "
+            "uses flow.gather(), and other code a new batch()."
+        )
+
+
+def _counted(message: Message) -> Batch:
+    """Return the batch of a callback with its counts read, because a coroutine cannot query."""
+    members = Batch(message)
+    _ = members.total
+    return members
 
 
 def batch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
@@ -85,17 +91,23 @@ def batch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
     Returns the TaskResult of `then`, whose `batch` has the counts. The callback also runs if there
     are no calls or some have failed. Raises the errors of enqueue(), and then stores nothing.
     """
+    require_app("batch()")
     members = Children(given := listed(calls), "batch()")
     (then,) = checked_calls([_without_callback(given) if then is None else then], "batch(then=…)")
     if then.task.run_after is not None:
         raise ValueError("batch(then=…) cannot have a run_after: use a workflow with flow.sleep().")
     (draft,) = drafts_of([then], "batch", "batch(then=…)")
+    if draft.unique_key:
+        raise ValueError(
+            f"batch(then=…) cannot be unique, because another call of {then.task.name}() would "
+            "keep the members from being stored: use .using(unique=False), or a unique workflow."
+        )
     message = _store(Message.objects.database, draft, members)
     if not message.duplicate:
         members.announce()
     (result,) = results_of([then], [message])
     if result.batch is None and not message.duplicate:
-        object.__setattr__(result, "batch", Batch(message))
+        object.__setattr__(result, "batch", _counted(message))
     return result
 
 
@@ -131,14 +143,18 @@ end_of_batch = unchecked_task(
 def _without_callback(calls: Any) -> Call:
     """Return a callback that does nothing, in the queue of the first call."""
     first = calls[0].task if calls else end_of_batch
-    return Call(replace(end_of_batch, queue_name=first.queue_name, backend=first.backend))
+    group = options_of(first).group_id and new_result_id()  # the queue may require one
+    return Call(
+        replace(end_of_batch, queue_name=first.queue_name, backend=first.backend, group_id=group)
+    )
 
 
 def batch_of(message: Message) -> Batch | None:
     """Return the batch whose callback the message is, or None."""
-    return Batch(message) if (message.properties or {}).get(ROLE) == "batch" else None
+    return _counted(message) if (message.properties or {}).get(ROLE) == "batch" else None
 
 
+@retrying_database_errors()
 def admits_callback(message: Message) -> bool:
     """Return whether all members have ended; if not, suspend the batch again. Raises Cancelled."""
     journal = Journal(message)
@@ -148,8 +164,7 @@ def admits_callback(message: Message) -> bool:
         if step.state == "open":
             journal.suspend(step)
             return False
-        message.delivery_count = 1
     if step is not None and step.state == "cancelled":
         raise Cancelled(BATCH)
-    message.batch = Batch(message)
+    message.batch = _counted(message)
     return True

@@ -54,11 +54,11 @@ def _marked(draft: NewMessage, role: str) -> NewMessage:
 class Children:
     """Calls that are checked and encoded, so that storing them runs none of the project's code."""
 
-    def __init__(self, calls: object, caller: str) -> None:
+    def __init__(self, calls: object, caller: str, *, beside: int = 0) -> None:
         """Raise the errors of enqueue(), and TypeError or ValueError for a call that is refused."""
         self._caller = caller
         self._calls = checked_calls(listed(calls), caller)
-        if len(self._calls) > MAX_CHILDREN:
+        if beside + len(self._calls) > MAX_CHILDREN:
             raise ValueError(
                 f"{caller} takes at most {MAX_CHILDREN:,} calls: give each call several items."
             )
@@ -92,7 +92,7 @@ class Children:
             if child := children.get(row.first()):  # type: ignore[arg-type]
                 raise ValueError(
                     f"{self._caller} would never end, because {child.subject} would wait behind "
-                    f"its own run in queue {child.queue!r}: give it another group_id or queue."
+                    f"its own run in queue {child.queue!r}: move one to another group or queue."
                 )
             ancestor = steps_of(connections[using]).parent(ancestor[0])
 

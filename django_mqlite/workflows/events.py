@@ -13,10 +13,10 @@ from ..task_backend.runner import encoded_value
 from ..transactions import after_commit, write_transaction
 from ..utils.foreign_code import safe_repr
 from ..verbs.support.decorator import verb
-from .flow import checked_name
 from .runs import is_run
 from .store import steps_of
 from .sweep import sweep_promptly
+from .validation import checked_name, require_app
 
 
 def send(run: Any, name: str, value: Any = None) -> bool:
@@ -82,6 +82,7 @@ def store_cancel(using: str, run: int) -> bool:
 
 def _run_of(run: Any) -> Message | None:
     """Return the message of a run, or None if it has been deleted."""
+    require_app("Sending to a run or cancelling it")
     run_id = getattr(run, "id", run)
     if not isinstance(run_id, str | UUID):
         raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")

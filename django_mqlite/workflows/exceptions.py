@@ -47,7 +47,8 @@ class Cancelled(Reject):
 
     def __init__(self, step: str) -> None:
         self.step = step
-        super().__init__("Cancelled", f"the run was cancelled at step {step!r}")
+        text = f"the run was cancelled at step {step!r}"
+        super().__init__("Cancelled", "the batch was cancelled" if step == ":batch" else text)
 
 
 class WorkflowError(Reject):

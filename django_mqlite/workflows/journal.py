@@ -1,11 +1,13 @@
 """The writes of a run's delivery. Each is fenced by the lease, and raises LockLost without it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
-from django.db import connections
+from django.db import Error, connections
 
+from .. import timing
 from ..doorbell import ring_after_commit
-from ..exceptions import LockLost
+from ..exceptions import LockLost, MqliteError
 from ..models import DeadLetter, Message
 from ..transactions import write_lock, write_transaction
 from ..types import Lease, State
@@ -13,6 +15,19 @@ from ..verbs.progress import keep_newest_progress
 from ..verbs.support.batches import change_ids
 from .children import Children
 from .store import BATCH, CANCEL, Row, Steps, steps_of
+
+
+class JournalError(MqliteError):
+    """The database failed while the steps of a run were read or written."""
+
+
+@contextmanager
+def retrying_database_errors() -> Iterator[None]:
+    """Raise a database's error as one of the package, which `retry_on` need not name."""
+    try:
+        yield
+    except Error as error:
+        raise JournalError(f"{type(error).__name__}: {error}") from error
 
 
 class Journal:
@@ -32,13 +47,25 @@ class Journal:
         return LockLost(self._lease.queue, self.run, "record a step of")
 
     def _hold(self, now: int) -> None:
+        """Lock the run and reset its attempts. Call it only after progress, or retries go on."""
         if not self.steps.hold(self._lease, now=now):
             raise self._lost()
+        self._message.delivery_count = 1
+
+    @retrying_database_errors()
+    def load(self) -> list[Row]:
+        """Return the steps, each followed by its children."""
+        return self.steps.load(self.run)
+
+    @retrying_database_errors()
+    def children(self, name: str) -> list[Row]:
+        """Return the children of a step, in the order of the calls."""
+        return self.steps.children(self.run, name)
 
     def is_cancelled(self) -> bool:
         """Return whether Cancelled is due. If so, discard the open children first."""
         is_cancelled = self.steps.is_cancelled(self._lease)
-        if is_cancelled is None:
+        if is_cancelled is None or self._message.lease_lost:  # also set by the task's timeout
             raise self._lost()
         while is_cancelled and (children := self.steps.open_children(self.run)):
             if not Message.objects.db_manager(self.using).discard_many(children):
@@ -50,14 +77,24 @@ class Journal:
         with write_lock(self.using) as (_, now):
             if not self.steps.record(self._lease, step, now=now):
                 raise self._lost()
+        self._message.delivery_count = 1
         return step
 
-    def record_cancel(self, step: Row) -> Row:
-        """Store the new step at which the run raises Cancelled."""
+    @retrying_database_errors()
+    def record_end(self, step: Row, state: str, value: str) -> Row:
+        """Store a new step that has ended, with its value or its error as JSON."""
+        return self.record(step._replace(state=state, value=value, finished_at=timing.now_ms()))
+
+    @retrying_database_errors()
+    def record_cancel(self, step: Row) -> Row | None:
+        """If Cancelled is due, store and return the new step at which the run raises it."""
+        if not self.is_cancelled():
+            return None
         with write_transaction(self.using) as (_, now):
             self.steps.end(self.run, CANCEL, "done", now=now)
             return self.record(step._replace(state="cancelled", finished_at=now))
 
+    @retrying_database_errors()
     def record_gather(self, step: Row, children: Children) -> Row:
         """Store a new step together with its children."""
         if not children:
@@ -68,16 +105,26 @@ class Journal:
         children.announce()
         return step
 
+    @retrying_database_errors()
+    def renumber(self, step: Row) -> Row:
+        """Store the new ordinal of an open gather; return it."""
+        with write_transaction(self.using) as (_, now):
+            self._hold(now)
+            return self.steps.reach(self.run, step)
+
+    @retrying_database_errors()
     def join(self, step: Row) -> Row:
         """End an open gather if all its children have ended; return it."""
         if step.redriven:
             self._redrive_children(step.name)
         self.is_cancelled()
+        if self.steps.counts(self.run, step.name).open:
+            return step
         with write_transaction(self.using) as (_, now):
             self._hold(now)
             self.steps.lock(self.run, step.name)
             counts = self.steps.counts(self.run, step.name)
-            if counts.open:
+            if counts.open:  # a child was redriven
                 return step
             is_batch = step.name == BATCH
             state = "failed" if counts.failed and not is_batch else "done"
@@ -103,20 +150,24 @@ class Journal:
             self._hold(now)
             self.steps.end(self.run, name, "open", now=0)
 
-    def wait(self, step: Row, due: Callable[[int], int]) -> Row:
-        """Store a wait or a sleep unless it exists, and end it if it can end; return it."""
+    @retrying_database_errors()
+    def wait(self, step: Row, due: Callable[[int], int] | None) -> Row:
+        """Store a wait or a sleep, which is new if it has `due`; end it if it can; return it."""
         is_cancelled = self.is_cancelled()
         with write_transaction(self.using) as (_, now):
-            step = self.steps.reach(self.run, step._replace(started_at=now, due=due(now)))
+            step = step._replace(started_at=now, due=due(now)) if due else step
+            step = self.steps.reach(self.run, step)
             if step.state == "open" and (is_cancelled or 0 < step.due <= now):
                 state = "done" if step.kind == "sleep" else "timed_out"
                 step = step._replace(state="cancelled" if is_cancelled else state)
                 self.steps.end(self.run, step.name, step.state, now=now)
                 if is_cancelled:
                     self.steps.end(self.run, CANCEL, "done", now=now)
-            self._hold(now)
+            if due or step.state != "open":
+                self._hold(now)
         return step
 
+    @retrying_database_errors()
     def suspend(self, step: Row) -> None:
         """Settle the delivery: the run waits without a lease until the step can end."""
         message = self._message

@@ -1,9 +1,9 @@
 """The delivery of a child: keep its value, store the siblings that it adds, and wake its run."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from functools import partial
-from typing import Any
+from functools import cached_property, partial
+from typing import Any, Self
 
 from asgiref.sync import sync_to_async
 from django.db import connections
@@ -12,14 +12,43 @@ from ..exceptions import LockLost
 from ..handlers import Handler
 from ..message.task_properties import ROLE
 from ..models import Message
+from ..task_backend import Call
 from ..task_backend.runner import send_succeeded
 from ..transactions import write_transaction
 from ..types import Completion, HandlerResult, State
 from .batches import Batch
 from .children import Children
 from .exceptions import WorkflowError
+from .journal import retrying_database_errors
 from .store import steps_of
 from .sweep import sweep_promptly
+from .validation import as_misuse
+
+
+class Member(Batch):
+    """The `context.batch` of a child, which collects the siblings that the child adds."""
+
+    def __init__(self, message: Message) -> None:
+        super().__init__(message)
+        self.siblings: list[Children] = []
+        self._can_add = message.properties[ROLE] == "child"
+
+    def __enter__(self) -> Self:
+        self._message.batch = self
+        return self
+
+    def __exit__(self, *details: object) -> None:
+        self._can_add = False
+
+    @cached_property
+    def _step(self) -> tuple[int, str]:
+        parent = steps_of(connections[self._using]).parent(self._message.pk)
+        return (0, "") if parent is None else parent[:2]
+
+    def add(self, calls: Iterable[Call]) -> None:
+        if not self._can_add:
+            super().add(calls)
+        self.siblings.append(Children(calls, "batch.add()", beside=sum(map(len, self.siblings))))
 
 
 def as_member(handler: Handler) -> Handler:
@@ -28,23 +57,17 @@ def as_member(handler: Handler) -> Handler:
 
 
 def _run(function: Any, message: Message) -> HandlerResult:
-    siblings = _join(message)
-    return _finish(message, function(message), siblings)
+    with Member(message) as member:
+        result = function(message)
+    return _finish(message, result, member.siblings)
 
 
 async def _arun(function: Any, message: Message) -> HandlerResult:
-    siblings = _join(message)
-    result = await function(message)
-    if siblings:
-        return await sync_to_async(_finish)(message, result, siblings)
-    return _finish(message, result, siblings)
-
-
-def _join(message: Message) -> list[Children]:
-    """Give the task its `context.batch`; return the list of the siblings that it adds."""
-    message.batch = batch = Batch(message, is_member=True)
-    batch._takes_siblings = message.properties[ROLE] == "child"  # noqa: SLF001
-    return batch._siblings  # noqa: SLF001
+    with Member(message) as member:
+        result = await function(message)
+    if member.siblings:
+        return await sync_to_async(_finish)(message, result, member.siblings)
+    return _finish(message, result, [])
 
 
 def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -> HandlerResult:
@@ -59,16 +82,23 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
     return HandlerResult(outcome=outcome)
 
 
+@retrying_database_errors()
 def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
     using = str(message._state.db)
     try:
         with write_transaction(using) as (connection, now):
             parent = steps_of(connection).parent(message.pk)
             if parent is None or parent[2] != "open":
-                raise WorkflowError("batch.add() came too late: the batch has ended or is gone.")
+                raise WorkflowError(
+                    "batch.add() came too late, because nothing waits for this member any more: "
+                    "enqueue it in a new batch()."
+                )
+            run, name, _ = parent
             for children in siblings:
-                children.store(using, *parent[:2], now=now, new=False)
-            if not Message.objects.db_manager(using).settle(message, completion):
+                with as_misuse(name):
+                    children.store(using, run, name, now=now, new=False)
+            messages = Message.objects.db_manager(using)
+            if message.lease_lost or not messages.settle(message, completion):
                 raise LockLost(message.queue, message.pk, "complete")
     except BaseException:
         message.state = State.LOCKED

@@ -6,8 +6,6 @@ from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
-from django.apps import apps
-
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
 from ..message.task_properties import ROLE
@@ -21,7 +19,10 @@ from .batches import admits_callback
 from .children import REPLY_TO
 from .exceptions import WorkflowError
 from .flow import Flow
+from .journal import Journal
 from .members import as_member
+from .replay import Replay
+from .validation import require_app
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -35,7 +36,8 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
     """Make a Task of a function whose first parameter is a Flow. It takes the options of @task."""
     if function is None:
         return partial(workflow, **options)
-    _check_function(function)
+    _check_function(function, options)
+    require_app("@workflow")
 
     @wraps(function)
     def run(context: Any, /, *args: Any, **kwargs: Any) -> object:
@@ -44,8 +46,8 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
                 f"The workflow {function.__name__}() runs only with MqliteBackend: call its "
                 "enqueue(), and in tests then drain()."
             )
-        flow = Flow(context)
-        return flow._run(partial(function, flow, *args, **kwargs))  # noqa: SLF001
+        replay = Replay(Journal(context.message))
+        return replay.run(partial(function, Flow(context, replay), *args, **kwargs))
 
     # The framework requires the name "context", and calls are checked against this signature.
     signature = inspect.signature(function)
@@ -60,7 +62,7 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
     return defined
 
 
-def _check_function(function: Any) -> None:
+def _check_function(function: Any, options: dict[str, Any]) -> None:
     if isinstance(function, Task) or not inspect.isfunction(function):
         raise TypeError("Write @workflow directly above a function, in place of @task.")
     parameters = list(inspect.signature(function).parameters.values())
@@ -70,8 +72,8 @@ def _check_function(function: Any) -> None:
         problem = "needs `flow` as its first parameter"
     elif any(parameter.name == "context" for parameter in parameters[1:]):
         problem = "cannot have a parameter named `context`: use flow.context, or rename it"
-    elif not apps.is_installed("django_mqlite.workflows"):
-        problem = "needs django_mqlite.workflows in INSTALLED_APPS"
+    elif "takes_context" in options:
+        problem = "cannot have the option takes_context: use flow.context"
     else:
         return
     raise InvalidTask(f"The workflow {function.__name__}() {problem}.")

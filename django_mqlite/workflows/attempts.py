@@ -1,0 +1,89 @@
+"""Call the function of a step, and record its value or its final failure."""
+
+import json
+from collections.abc import Callable
+from functools import partial
+
+from django.db import transaction
+
+from ..exceptions import NothingHasRun
+from ..handlers import check_has_run, retries
+from ..models import Queue
+from ..task_backend import ReturnValueRefused
+from ..task_backend.options import options_of
+from ..task_backend.results import MqliteTaskContext, shared_backend
+from ..task_backend.runner import encoded_value
+from ..transactions import write_transaction
+from ..types import Abandonment
+from ..utils.error_text import describe_error
+from .exceptions import WorkflowError
+from .replay import Replay
+from .store import Row
+
+
+class Attempts:
+    """The attempts of a run's steps, which follow the retry options of its task."""
+
+    def __init__(self, context: MqliteTaskContext, replay: Replay) -> None:
+        self._message = context.message
+        self._task = context.task_result.task
+        self._typed = shared_backend(context.task_result.backend).conversion.typed
+        self._replay = replay
+        self._journal = replay.journal
+
+    def make(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
+        """Run and record the step. Raise its error instead if the run has another attempt."""
+        using, attempt = self._journal.using, self._message.delivery_count
+        committed: list[bool] = []
+        try:
+            if not atomic:
+                value = self._value_of(step, function)
+            else:
+                with write_transaction(using):
+                    transaction.on_commit(partial(committed.append, True), using=using)
+                    value = self._value_of(step, function)
+                    if transaction.get_rollback(using):
+                        raise transaction.TransactionManagementError(
+                            f"Step {step.name!r} returned, but its transaction is marked for "
+                            "rollback: catch database errors outside an inner atomic()."
+                        )
+                    return self._journal.record_end(step, "done", value)
+        except Exception as error:
+            if committed:  # the error is that of an on_commit() callback
+                raise
+            self._message.delivery_count = attempt  # a failed commit has not reset it
+            if not self._is_last(error):
+                raise
+            return self._journal.record_end(step, "failed", _as_json(error))
+        return self._journal.record_end(step, "done", value)
+
+    def _value_of(self, step: Row, function: Callable[[], object]) -> str:
+        """Call the function, and return its value as JSON."""
+        try:
+            value = function()
+        finally:
+            self._replay.raise_if_ending()
+        try:
+            check_has_run(value)
+            return encoded_value(value, typed=self._typed)
+        except NothingHasRun:
+            problem = "a coroutine or a generator: use async_to_sync(), or return a list."
+        except ReturnValueRefused as error:
+            problem = f"a value that cannot be stored, so return another: {error.description}"
+        raise self._replay.abort(WorkflowError(f"Step {step.name!r} returned {problem}"))
+
+    def _is_last(self, error: Exception) -> bool:
+        message, options = self._message, options_of(self._task)
+        policy = retries.retry_policy(options.retry_on, options.give_up_on)
+        outcome = retries.outcome_of(error, policy)
+        if not isinstance(outcome, Abandonment):
+            return True
+        queues = Queue.objects.using(self._journal.using)
+        limit = message.max_delivery_count or queues.get(pk=message.queue).max_delivery_count
+        return outcome.counts and message.delivery_count >= limit
+
+
+def _as_json(error: Exception) -> str:
+    details = describe_error(error)
+    name = details.kind.rpartition(".")[2]
+    return json.dumps({"class": name, "message": details.message, "traceback": details.traceback})
