@@ -33,6 +33,8 @@ class Attempts:
 
     def make(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
         """Run and record the step. Raise its error instead if the run has another attempt."""
+        if self._message.is_worker_stopping:  # due in the past, so another worker goes on at once
+            self._replay.suspend_if_open(step._replace(due=1))
         using, attempt = self._journal.using, self._message.delivery_count
         committed: list[bool] = []
         try:

@@ -7,7 +7,7 @@ from itertools import islice
 from django.db import connections
 
 from ..message import decode_own_json, encode_json
-from ..message.task_properties import ROLE
+from ..message.task_properties import REPLY_TO, ROLE
 from ..message.typed_json import TYPES
 from ..models import Message
 from ..task_backend import Call, MqliteBackend
@@ -19,9 +19,6 @@ from .store import Row, steps_of
 
 MAX_CHILDREN = 100_000
 """Maximum calls that are added at once, because one transaction stores them."""
-
-REPLY_TO = "workflow:"
-"""The beginning of a child's `reply_to`, for the triggers. The id of its run follows."""
 
 
 def listed(calls: object) -> object:

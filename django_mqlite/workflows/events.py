@@ -8,6 +8,7 @@ from asgiref.sync import sync_to_async
 
 from ..models import Message
 from ..task_backend import ReturnValueRefused
+from ..task_backend.eager import resume_when_committed
 from ..task_backend.results import shared_backend
 from ..task_backend.runner import encoded_value
 from ..transactions import after_commit, write_transaction
@@ -33,7 +34,9 @@ def send(run: Any, name: str, value: Any = None) -> bool:
         encoded = encoded_value(value, typed=typed)
     except ReturnValueRefused as error:
         raise TypeError(f"The event {name!r} cannot be stored: {error.description}") from error
-    return store_event(str(message._state.db), message.pk, name, encoded)
+    if is_stored := store_event(str(message._state.db), message.pk, name, encoded):
+        resume_when_committed(message)
+    return is_stored
 
 
 async def asend(run: Any, name: str, value: Any = None) -> bool:
@@ -47,8 +50,10 @@ def cancel(run: Any) -> bool:
     Its open children are discarded, and it raises Cancelled at its current wait or its next step.
     A run that has no step left still succeeds. Only the first call returns True.
     """
-    message = _run_of(run)
-    return message is not None and store_cancel(str(message._state.db), message.pk)
+    if (message := _run_of(run)) is None or not store_cancel(str(message._state.db), message.pk):
+        return False
+    resume_when_committed(message)
+    return True
 
 
 async def acancel(run: Any) -> bool:

@@ -8,7 +8,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
-from ..message.task_properties import ROLE
+from ..message.task_properties import REPLY_TO, ROLE
 from ..models import DeadLetter, Message
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask, Task, task
@@ -16,7 +16,6 @@ from ..task_backend.options import options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
 from .batches import admits_callback
-from .children import REPLY_TO
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
