@@ -4,6 +4,11 @@ An enqueue is a span, whose trace context is stored in the message's properties 
 W3C. A delivery is a span of its own trace, linked to that context, because it may run much later
 and several times. Names and attributes follow the semantic conventions for messaging.
 
+`messaging.system` is `django_mqlite`, `messaging.message.id` is the sequence number, and
+`messaging.message.conversation_id` is the correlation id. Deliveries add
+`django_mqlite.message_id`, `django_mqlite.subject` and `django_mqlite.delivery_count`. A failed
+delivery records its exception and `error.type`; raising Retry does not count as a failure.
+
 The span of an enqueue ends when the call returns, not when the caller's transaction commits.
 Without a tracer provider, nothing is stored outside a trace.
 """

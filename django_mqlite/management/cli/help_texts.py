@@ -32,6 +32,9 @@ DETAILS = {
 
         Workers record the last hour's figures every 15 s. The figures omit messages that were
         settled without a worker, and whatever a killed worker had not yet recorded.
+
+        With --json, `wait` and `run` give the median and the 95th percentile in seconds, and
+        `blocked_by` is the id of the message that the oldest blocked message waits for.
     """,
     "list": f"""
         Without a filter, or with --group, the newest messages come first. The messages of a queue
@@ -132,7 +135,11 @@ DETAILS = {
         A `jump` is a rise within the last day that chance does not explain: the median run time
         has reached three times its earlier value plus 20 ms, or the failure rate has doubled and
         grown by 10 percentage points. It takes at least 20 runs before the rise and 5 slow or
-        failed ones after it.
+        failed ones after it. A jump ends when the task recovers, or after a day.
+
+        Up to 200 pairs of a task and a queue are counted by name. A further pair replaces one that
+        has been idle for a day, or else counts as `(other)`. A worker saves 32 pairs at a time, so
+        its figures lag longer if it runs more tasks than that.
 
         With --json, each task also has its last 20 runs, and a `trend` by hour or by 5 minutes.
     """,
@@ -163,6 +170,8 @@ DETAILS = {
     "backup": """
         The command uses SQLite's backup API. It does not block writers, but the write-ahead log
         cannot shrink until it ends. The copy gets its name only when it is complete and verified.
+        SQLite's VACUUM INTO works too if another process runs it, and makes a smaller copy.
+
         On PostgreSQL, use pg_dump or a base backup instead.
     """,
     "vacuum": """
@@ -170,6 +179,31 @@ DETAILS = {
         pages per transaction and requires auto_vacuum=INCREMENTAL, which is not SQLite's default.
         --full rewrites the file and enables that mode; meanwhile, other writers may fail with
         "database is locked". On PostgreSQL, autovacuum makes the command unnecessary.
+    """,
+    "move": """
+        The database user must own the queue's tables in the target, which it does if it ran
+        `migrate`.
+
+        If the queue has its own database, set MQLITE['DATABASE'] to the target's alias before you
+        migrate the target, and pass the old alias to --from. Update the setting again if you rename
+        the alias after the move.
+
+        If the move fails, fix the reported cause and run the command again. Until it succeeds,
+        every queue operation on the target raises MoveUnfinished. Two queues cannot be merged, so
+        recreate and migrate a target that holds test data. If a declared queue exists only in the
+        target, run `migrate` on the source too. PostgreSQL cannot store text with a NUL character.
+    """,
+    "schedules": """
+        A schedule's status is `waiting` until its next tick, `due` until a worker dispatches that
+        tick, or `paused`. `skipping` means that the last tick was dropped because the previous run
+        is unfinished. `failing` means that the message cannot be enqueued; the tick is retried
+        every minute. `ended` means that there is no tick in the next 50 years.
+
+        `not_started` and `changed` mean that the workers do not have this version of the schedule,
+        so restart them. `clock_set_back` means that the schedule waits until the clock passes its
+        last tick again; to resume now, change a timing option such as `phase`.
+
+        The JSON output of `why` has the status in `code`.
     """,
 }
 """Blank lines separate the paragraphs, which are wrapped to the width of the terminal."""
