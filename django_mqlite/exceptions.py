@@ -182,13 +182,18 @@ class AccessKeyNotFound(MqliteError):
 
 
 class RedriveRefused(MqliteError, ValueError):
-    """The redrive would give a workflow's run a new id, and so separate it from its steps."""
+    """The redrive would give a workflow's run a new id, and so separate it from its steps.
 
-    def __init__(self, id: int) -> None:
+    `redriven` is the number of dead letters that earlier batches of the same call have redriven.
+    """
+
+    def __init__(self, id: int, redriven: int = 0) -> None:
         self.id = id
+        self.redriven = redriven
+        before = f" Other dead letters redriven before this: {redriven:,}." if redriven else ""
         super().__init__(
             f"Dead letter #{id} is a workflow run or a batch, whose steps are stored under its id: "
-            "redrive it in its own queue and with its own body."
+            f"redrive it in its own queue and with its own body.{before}"
         )
 
 

@@ -12,6 +12,8 @@ from django_mqlite.store import VENDORS, common, postgresql, sqlite, store_class
 from tests.support.source import PACKAGE, python_files, tree_of
 from tests.support.statements import statements
 
+STORES = (PACKAGE / "store", PACKAGE / "workflows" / "store")
+
 each_store = pytest.mark.parametrize("store", [sqlite, postgresql], ids=["sqlite", "postgresql"])
 
 
@@ -88,7 +90,7 @@ def test_public_method_of_a_database_overrides_a_declared_one(vendor):
 
 @each_store
 def test_no_statement_is_used_outside_the_store(store):
-    outside = [path for path in python_files(PACKAGE) if PACKAGE / "store" not in path.parents]
+    outside = [path for path in python_files(PACKAGE) if not set(STORES) & set(path.parents)]
     attributes = chains_read(outside)
 
     assert "claim.claim" in attributes
@@ -113,6 +115,8 @@ def is_literal(node: ast.expr) -> bool:
             return all(map(is_literal, parts))
         case ast.Name(id=name) | ast.FormattedValue(value=ast.Name(id=name)):
             return name.isupper()
+        case ast.FormattedValue(value=ast.Attribute(value=ast.Name(id="common"), attr=name)):
+            return name.isupper()
     return False
 
 
@@ -120,7 +124,8 @@ def test_statements_are_not_formatted_at_run_time():
     """Statements are put together from literals at import: values can only be bound parameters."""
     formatted = [
         f"{path.name}:{node.lineno}"
-        for path in python_files(PACKAGE / "store")
+        for store in STORES
+        for path in python_files(store)
         for node in ast.walk(tree_of(path))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Name)

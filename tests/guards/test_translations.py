@@ -39,7 +39,7 @@ def texts_of_template(path: Path) -> set[str]:
 def texts() -> set[str]:
     """Return every text to translate; a text with a plural by its singular."""
     code = {forms[0] for path in python_files(PACKAGE) for forms in texts_of_code(tree_of(path))}
-    templates = sorted((PACKAGE / "templates").rglob("*.html"))
+    templates = sorted(PACKAGE.rglob("templates/**/*.html"))
     return code.union(*map(texts_of_template, templates))
 
 

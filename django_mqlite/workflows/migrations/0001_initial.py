@@ -22,7 +22,7 @@ class RunBesideQueue(RunVendorSQL):
 STEP = migrations.CreateModel(
     name="Step",
     fields=[
-        ("pk", models.CompositePrimaryKey("run", "name", "position")),
+        ("pk", models.CompositePrimaryKey("run", "name", "position", serialize=False)),
         ("run", models.BigIntegerField()),
         ("name", models.TextField()),
         ("position", models.BigIntegerField(default=0)),

@@ -211,12 +211,12 @@ class Steps(Protocol):
     REACH: Statement = Statement(f"""
         {INSERT} VALUES (%(run)s, {VALUES})
         ON CONFLICT (run, name, position) DO UPDATE
-           SET ordinal = coalesce(nullif(mqlite_steps.ordinal, 0), excluded.ordinal)
+           SET ordinal = excluded.ordinal
         RETURNING {COLUMNS}
     """)
 
     def reach(self, run: int, step: Row) -> Row:
-        """Store the step unless it exists; lock and return the stored one."""
+        """Store the step, or only its ordinal if it exists; lock and return the stored one."""
         return self._rows(self.REACH, run=run, **step._asdict())[0]
 
     @abstractmethod
