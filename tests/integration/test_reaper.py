@@ -9,6 +9,7 @@ from django.core.management import call_command
 from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 
+from django_mqlite.extensions import extensions
 from django_mqlite.models import Message
 from django_mqlite.verbs.retention import Retention
 from django_mqlite.verbs.workers import registered_workers
@@ -62,7 +63,12 @@ def states(messages):
     return [state_of(message) for message in messages]
 
 
-def test_reaper_without_due_messages_reads_and_waits(reaper, queue):
+@pytest.mark.parametrize(("has_workflows", "reads"), [(False, 1), (True, 2)])
+def test_reaper_without_due_messages_reads_and_waits(
+    reaper, queue, monkeypatch, has_workflows, reads
+):
+    if not has_workflows:
+        monkeypatch.delitem(extensions, "mqlite_workflows")
     with CaptureQueriesContext(connection) as captured:
         assert reaper.poll() == MAX_POLL_INTERVAL
     assert len(captured) > 1
@@ -70,7 +76,7 @@ def test_reaper_without_due_messages_reads_and_waits(reaper, queue):
 
     with CaptureQueriesContext(connection) as captured:
         reaper.poll()
-    assert len(captured) == 1, "housekeeping is not due at every poll"
+    assert len(captured) == reads, "housekeeping is not due at every poll"
 
 
 @pytest.mark.rule("8.1")
@@ -139,7 +145,9 @@ def test_each_batch_is_a_transaction_of_its_own(queue, clock):
 def test_run_all_sweeps_and_counts_everything_due(queue, clock):
     schedule(queue, 1, count=3)
     expire(queue, clock, 5)
-    nothing = dict.fromkeys([*URGENT, *housekeeping(Retention())], 0)
+    nothing = dict.fromkeys(
+        [*URGENT, "rows of mqlite_workflows checked", *housekeeping(Retention())], 0
+    )
 
     swept = run_all("default")
 

@@ -86,6 +86,7 @@ SAMPLES = [
     exceptions.WorkerDied("killed"),
     exceptions.MessageReferenced("complete", ["orders"]),
     exceptions.UniqueKeyTaken(7, "report", 9),
+    exceptions.RedriveRefused(7, redriven=1_000),
     exceptions.MigrationRequired("default"),
     exceptions.MoveUnfinished(),
     exceptions.SchemaVersionMismatch("9", "1"),
