@@ -3,9 +3,17 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
+from .message.task_properties import ROLE
+
 if TYPE_CHECKING:
+    from django.http import HttpRequest, HttpResponse
+
+    from .admin.message_page import MessagePage
     from .handlers import Handler
     from .models import Message
+    from .store.rows import MessageStatus
+    from .types import Explanation
+    from .verbs.explain import ExplainContext
 
 
 class Extension(Protocol):
@@ -29,6 +37,30 @@ class Extension(Protocol):
     def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
         """Raise RedriveRefused if one of these dead letters must keep its id."""
 
+    def explain(
+        self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"
+    ) -> "Explanation":
+        """Return the explanation of a message with the property ROLE: `usual`, or a better one."""
+
+    def show(self, message: "Message") -> tuple[dict[str, Any], list[str]]:
+        """Return the keys and the lines that `mqlite show` adds for such a message."""
+
+    def admin_panel(
+        self, model_admin: "MessagePage", request: "HttpRequest", message: "Message"
+    ) -> dict[str, Any]:
+        """Return the context that the page of such a message adds; `panel` names a template."""
+
+    def admin_view(
+        self, model_admin: "MessagePage", request: "HttpRequest", id: int, name: str
+    ) -> "HttpResponse":
+        """Answer a request for `model_admin.url("extension", id, label, name)`."""
+
 
 extensions: dict[str, Extension] = {}
 """The extensions by label. An app adds its own in ready()."""
+
+
+def extensions_of(message: "Message") -> list[Extension]:
+    """Return the extensions if the message has the property ROLE, and otherwise none."""
+    has_role = isinstance(message.properties, dict) and ROLE in message.properties
+    return list(extensions.values()) if has_role else []

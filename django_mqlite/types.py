@@ -339,6 +339,7 @@ class BlockingHead:
     state: str
     visible_at_ms: int
     is_retry: bool
+    is_waiting_run: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

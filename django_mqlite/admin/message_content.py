@@ -69,6 +69,11 @@ class ContentView:
         result = plain_value(self._message.result)
         return self._shown(lambda: readable_json(self._masked(result)), "result")
 
+    def value(self, name: str, value: Any) -> str | None:
+        """Return the value of a workflow's step like a result; its name counts as a key."""
+        named = {name: plain_value(value)}
+        return self._shown(lambda: readable_json(self._masked(named)[name]), "result")
+
     def error(self, text: str) -> str | None:
         """Return the text or the traceback of an error, or the description of a dead letter."""
         return self._shown(lambda: self._masked(text), "error")

@@ -6,6 +6,7 @@ from django.core.exceptions import PermissionDenied
 from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.translation import gettext
 
+from ..extensions import extensions_of
 from ..models import Message
 from .actions import ACTIONS
 from .formatting import with_links
@@ -133,6 +134,8 @@ class MessagePage(MessageRows):
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
             context["edit_url"] = self.url("edit", message.pk)
+        for app in extensions_of(message):
+            context |= app.admin_panel(self, request, message)
         response: Any = super().render_change_form(request, context, *args, **options)
         response.context_data |= {"has_change_permission": False, "has_delete_permission": False}
         return response  # type: ignore[no-any-return]

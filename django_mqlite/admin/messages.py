@@ -10,7 +10,7 @@ from django.contrib import admin, messages
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
 from django.core.exceptions import BadRequest
 from django.db.models import Model, Q, QuerySet
-from django.http import HttpRequest, HttpResponse
+from django.http import Http404, HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.shortcuts import redirect
 from django.urls import URLPattern, path, register_converter
@@ -19,6 +19,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import QueueNotFound
+from ..extensions import extensions
 from ..message import TASK
 from ..models import Message
 from ..types import Page
@@ -99,6 +100,7 @@ class BaseMessageAdmin(MessageColumns):
         name = f"{self.opts.app_label}_{self.opts.model_name}"
         view = self.admin_site.admin_view
         act, body, edit = view(self.act), view(self.body), view(self.edit)
+        extend = view(self.extension_view)
         return [
             *(
                 path(f"<mqlite_id:id>/{action}/", act, {"name": action}, name=f"{name}_{action}")
@@ -106,6 +108,7 @@ class BaseMessageAdmin(MessageColumns):
             ),
             path("<mqlite_id:id>/body/", body, name=f"{name}_body"),
             path("<mqlite_id:id>/edit/", edit, name=f"{name}_edit"),
+            path("<mqlite_id:id>/apps/<label>/<name>/", extend, name=f"{name}_extension"),
             *super().get_urls(),
         ]
 
@@ -116,6 +119,12 @@ class BaseMessageAdmin(MessageColumns):
     def edit(self, request: HttpRequest, id: int) -> HttpResponse:
         """Redrive a dead letter with an edited body."""
         return redrive_edited(self, request, id)
+
+    def extension_view(self, request: HttpRequest, id: int, label: str, name: str) -> HttpResponse:
+        """Pass the request to the optional app that has added a button to the page."""
+        if label not in extensions:
+            raise Http404
+        return extensions[label].admin_view(self, request, id, name)
 
     def viewable(self, request: HttpRequest, messages: QuerySet[Message]) -> QuerySet[Message]:
         """Leave out the messages that the project's has_view_permission() hides."""

@@ -18,6 +18,7 @@ from ..exceptions import (
     PriorityRefused,
     QueueNotDeletable,
     QueueNotFound,
+    RedriveRefused,
     TopicNotFound,
 )
 from ..logs import escaped_traceback
@@ -47,6 +48,7 @@ STATUS_AND_CODE: Mapping[type[Exception], tuple[int, str]] = {
     PriorityRefused: (400, "invalid_argument"),
     QueueNotDeletable: (409, "failed_precondition"),
     MessageReferenced: (409, "failed_precondition"),
+    RedriveRefused: (409, "failed_precondition"),
 }
 
 

@@ -126,7 +126,8 @@ class MessageStatus(NamedTuple):
     """The columns of a message and of its queue that decide when the message runs.
 
     `max_delivery_count` is the message's own limit or the queue's. The error is that of the last
-    failed delivery; `has_failed` is also true for a redriven message.
+    failed delivery; `has_failed` is also true for a redriven message. `has_role` is true if the
+    properties mention ROLE.
     """
 
     id: int
@@ -153,6 +154,7 @@ class MessageStatus(NamedTuple):
     dead_letter_on_expire: int
     kept_until: int
     uncounted_retries: int
+    has_role: int
 
 
 class LastSettlement(NamedTuple):

@@ -11,7 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from .. import signals, timing
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
-from ..exceptions import GroupRequired, UniqueKeyTaken
+from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
 from ..extensions import extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
@@ -127,7 +127,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         `duplicates` lists it. With `into`, dead letters that a foreign key of the project refers to
         are kept as well, and the result's `referenced` lists them.
 
-        Raises QueueNotFound and GroupRequired for the queue `into`.
+        Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`.
         """
         redrive = self._redrive_action(into, rate, milliseconds(delay, "delay"))
         # Without repeated ids, which would be copied twice.
@@ -161,7 +161,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         `task` selects the messages of a Task, given as such, by its path or by its short name. A
         short name raises ValueError unless exactly one task has it, in the code or in messages.
 
-        Raises QueueNotFound, also for the queue `into`, and GroupRequired for that queue.
+        Raises QueueNotFound, and with `into` also GroupRequired and RedriveRefused.
         """
         selection = Selection(
             limit=limit,
@@ -187,8 +187,8 @@ class DeadLetterVerbs(Verbs[MessageT]):
         `data` is as in enqueue(). The content type is kept if it fits the data.
 
         Raises MessageTooLarge, a ValueError or TypeError for invalid data, UniqueKeyTaken if an
-        unfinished message of the queue has its `unique_key`, and MessageReferenced if a foreign key
-        of the project refers to the dead letter.
+        unfinished message of the queue has its `unique_key`, MessageReferenced if a foreign key of
+        the project refers to the dead letter, and RedriveRefused for a workflow's run.
         """
         number = sequence_number(self.connection, id, DEAD)
         settings, letters = get_settings(), self.using(self.database)
@@ -331,12 +331,17 @@ class DeadLetterVerbs(Verbs[MessageT]):
         if into is not None:
             require_queue(self.connection, into)
         interval_ms = 0.0 if rate is None else 1000 / _checked_rate(rate)
-        numbers = count()
+        numbers, done = count(), 0
 
         def redrive_batch(ids: Sequence[int]) -> BulkCount:
-            return self._redrive_batch(
-                [Redelivery(id, delay_ms + int(next(numbers) * interval_ms)) for id in ids], into
-            )
+            nonlocal done
+            batch = [Redelivery(id, delay_ms + int(next(numbers) * interval_ms)) for id in ids]
+            try:
+                redriven = self._redrive_batch(batch, into)
+            except RedriveRefused as error:
+                raise RedriveRefused(error.id, done) from None
+            done += redriven
+            return redriven
 
         return redrive_batch
 

@@ -11,6 +11,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from .. import timing
+from ..extensions import extensions
 from ..formatting import format_duration, format_in_flight, format_rate, format_time, short_error
 from ..handlers import get_handlers, kind_content_types, open_queues, queues_of_tasks
 from ..limits import UNLIMITED, QueueLimits
@@ -75,7 +76,11 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     if message is not None:
         if not quote_errors:
             message = _without_error_texts(message)
-        return explain_status(message, _read_context(connection, message, quote_errors))
+        context = _read_context(connection, message, quote_errors)
+        explanation = explain_status(message, context)
+        for app in extensions.values() if message.has_role else ():
+            explanation = app.explain(connection.alias, message, context, explanation)
+        return explanation
     before, after = store.explain.neighbours(stored_id)
     deleted = DeletedMessage(
         id=int(id),

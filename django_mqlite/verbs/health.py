@@ -131,8 +131,8 @@ def health(using: str, *, max_age_ms: int = MAX_DUE_AGE_MS) -> Health:
     for longer than `max_age_ms`, messages that have waited as long behind the head of their group
     while nothing works on the head, recurring schedules that nothing dispatches or whose message
     cannot be enqueued, a large write-ahead log, a disk that is nearly full, and on PostgreSQL a
-    transaction that has been open for more than 10 minutes. Paused queues and schedules are
-    ignored, because they are meant to wait.
+    transaction that has been open for more than 10 minutes. Paused queues and schedules, and the
+    messages behind a waiting workflow, are ignored, because they are meant to wait.
     """
     workers = registered_workers(using)
     live, _lost = split_by_life(workers)
@@ -234,7 +234,7 @@ def _due_problem(overview: QueueOverview, *, max_age_ms: int, now: int) -> tuple
 def _stuck_problem(overview: QueueOverview, *, max_age_ms: int, now: int) -> str:
     """Return a text if messages wait for a head that no worker can take, or ""."""
     head = overview.head
-    if head is None or now - head.blocked_since_ms <= max_age_ms:
+    if head is None or head.is_waiting_run or now - head.blocked_since_ms <= max_age_ms:
         return ""
     if head.state == State.DEFERRED:
         return f"has messages that wait for #{head.id}, which is deferred."

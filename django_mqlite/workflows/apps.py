@@ -10,8 +10,14 @@ from django.utils.translation import gettext_lazy as _
 from ..extensions import extensions
 
 if TYPE_CHECKING:
+    from django.http import HttpRequest, HttpResponse
+
+    from ..admin.message_page import MessagePage
     from ..handlers import Handler
     from ..models import Message
+    from ..store.rows import MessageStatus
+    from ..types import Explanation
+    from ..verbs.explain import ExplainContext
 
 
 class WorkflowsConfig(AppConfig):
@@ -42,3 +48,29 @@ class WorkflowsConfig(AppConfig):
         from .runs import check_new_ids
 
         check_new_ids(using, ids)
+
+    def explain(
+        self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"
+    ) -> "Explanation":
+        from .explain import explain
+
+        return explain(using, message, context, usual)
+
+    def show(self, message: "Message") -> tuple[dict[str, Any], list[str]]:
+        from .timeline_text import show
+
+        return show(message)
+
+    def admin_panel(
+        self, model_admin: "MessagePage", request: "HttpRequest", message: "Message"
+    ) -> dict[str, Any]:
+        from .admin_page import Panel
+
+        return Panel(model_admin, request, message).context()
+
+    def admin_view(
+        self, model_admin: "MessagePage", request: "HttpRequest", id: int, name: str
+    ) -> "HttpResponse":
+        from .admin_actions import act
+
+        return act(model_admin, request, id, name)

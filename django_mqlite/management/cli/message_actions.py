@@ -22,6 +22,8 @@ from .arguments import (
 )
 from .output import Output, plural, require_terminal
 
+WAITS_AGAIN = ", but this does not end the wait of its workflow"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Action:
@@ -43,6 +45,8 @@ class Action:
     add_options: Callable[[ArgumentParser], None] = lambda parser: None
     in_queue: "InQueue | None" = None
     """The form of an action for the messages of a queue."""
+    wakes: bool = False
+    """True if the verb wakes a waiting workflow run, which does not end its wait."""
 
     def subcommand(self) -> Subcommand:
         """Return the command that runs the verb."""
@@ -71,6 +75,7 @@ class Action:
         act = self.verb(messages, {**options, "ids": ids})
         if self.confirm:
             output.confirm(self.confirm.format(count=plural(len(ids), "message")), options)
+        waiting = {id for id in ids if self.wakes and "step" in messages.explain(id).facts}
         results = {id: act(id) for id in ids}
         refused = {id: messages.explain(id) for id, acted in results.items() if not acted}
         document = {
@@ -88,7 +93,7 @@ class Action:
         text = [
             f"#{id} not {self.done}: {_refusal(self, refused[id])}."
             if id in refused
-            else f"#{id} {self.done}."
+            else f"#{id} {self.done}{WAITS_AGAIN if id in waiting else ''}."
             for id in ids
         ]
         output.answer(document, "\n".join(text), failed=bool(refused))
@@ -161,6 +166,8 @@ def _refusal(action: Action, explanation: Explanation) -> str:
 
 
 def _state(explanation: Explanation) -> str:
+    if "step" in explanation.facts:
+        return f"it is a workflow run that {printable(explanation.text)}"
     retrying = explanation.facts["state"] == "scheduled" and explanation.facts["delivery_count"]
     return "it is retrying" if retrying else f"it is {state_label(explanation.facts['state'])}"
 
@@ -212,6 +219,7 @@ ACTIONS = (
         done="made due",
         refused=_state,
         key="due",
+        wakes=True,
     ),
     Action(
         name="discard",
@@ -235,6 +243,7 @@ ACTIONS = (
         example="mqlite activate 5 6",
         verb=lambda messages, options: messages.activate,
         done="activated",
+        wakes=True,
         refused=_state,
         in_queue=InQueue(
             verb=MessageManager.activate_queue,

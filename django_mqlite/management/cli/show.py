@@ -10,6 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
+from django_mqlite.extensions import extensions_of
 from django_mqlite.formatting import format_progress, printable, state_label
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
@@ -38,7 +39,12 @@ def _show(options: Options, output: Output) -> None:
         **{name: getattr(message, name) for name in shown_fields(View.SHOW_JSON)},
         "why": explanation_document(explanation),
     }
-    output.answer(full_document, "\n".join(_full_text(message, explanation)))
+    text = list(_full_text(message, explanation))
+    for app in extensions_of(message):
+        keys, more = app.show(message)
+        full_document |= keys
+        text += more
+    output.answer(full_document, "\n".join(text))
 
 
 def _add_why_arguments(parser: ArgumentParser) -> None:

@@ -173,7 +173,7 @@ def queue_stats_of_row(row: tuple[Any, ...], *, now: int) -> QueueStats:
 
 def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
     """Return a row of BLOCKING_HEADS as a value."""
-    blocked_id, blocked_since, id, state, visible_at, is_retry = row
+    blocked_id, blocked_since, id, state, visible_at, is_retry, is_waiting_run = row
     return BlockingHead(
         blocked_id=blocked_id,
         blocked_since_ms=blocked_since,
@@ -181,4 +181,5 @@ def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
         state=state,
         visible_at_ms=visible_at,
         is_retry=bool(is_retry),
+        is_waiting_run=bool(is_waiting_run),
     )

@@ -2,6 +2,7 @@
 
 import json
 
+from ...message.task_properties import ROLE
 from ..common import explain as common
 from ..rows import MessageStatus
 from ..statement import Statement
@@ -10,7 +11,7 @@ from .base import PostgreSQL
 
 class Explain(PostgreSQL, common.Explain):
     # The message of the error is selected as JSON, because PostgreSQL has no text for U+0000.
-    MESSAGE_STATUS = Statement("""
+    MESSAGE_STATUS = Statement(f"""
         SELECT m.id, m.queue, m.state, m.priority, m.line, m.blocked, m.group_id, m.visible_at,
                m.enqueued_at, m.expires_at, m.locked_until, m.locked_by, m.delivery_count,
                coalesce(nullif(m.max_delivery_count, 0), q.max_delivery_count),
@@ -18,7 +19,8 @@ class Explain(PostgreSQL, common.Explain):
                m.errors IS NOT NULL, m.error_class,
                (CASE jsonb_typeof(m.errors) WHEN 'array' THEN m.errors -> -1 ELSE m.errors END
                     -> 'message')::text,
-               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries
+               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
+               strpos(m.properties::text, '"{ROLE}"') > 0
           FROM mqlite_messages AS m
           JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s

@@ -1,5 +1,6 @@
 """Read the facts that explain why a message has not run: its status, its line, its neighbours."""
 
+from ...message.task_properties import ROLE
 from ..common import explain as common
 from ..statement import Statement
 from .base import ERRORS, SQLite
@@ -13,7 +14,8 @@ class Explain(SQLite, common.Explain):
                m.finished_at, m.dead_letter_reason, m.dead_letter_description,
                m.errors IS NOT NULL, m.error_class,
                CAST(json_extract({ERRORS}, '$[#-1].message') AS TEXT),
-               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries
+               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
+               instr(m.properties, '"{ROLE}"') > 0
           FROM mqlite_messages AS m
          CROSS JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s

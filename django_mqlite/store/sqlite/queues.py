@@ -1,5 +1,6 @@
 """Queue rows: declare, configure, pause and count."""
 
+from ...message.task_properties import ROLE
 from ..common import queues as common
 from ..common.limits import LIMIT_COLUMNS
 from ..common.queues import CONFIG_COLUMNS, CONFIG_VALUES, EXCLUDED_COLUMNS
@@ -70,7 +71,10 @@ class Queues(SQLite, common.Queues):
 
     # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
     BLOCKING_HEADS = Statement(f"""
-        SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0
+        SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
+               h.delivery_count + h.uncounted_retries = 0
+               AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
+               AND instr(h.properties, '"{ROLE}"') > 0
           FROM json_each(%(ids)s) AS chosen
          CROSS JOIN mqlite_messages AS b ON b.id = chosen.value
          CROSS JOIN mqlite_messages AS h ON h.queue = b.queue AND h.line = b.line

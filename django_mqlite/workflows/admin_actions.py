@@ -1,0 +1,127 @@
+"""The buttons on the page of a run: cancel it, resume it, and send it an event."""
+
+import json
+from dataclasses import replace
+
+from django import forms
+from django.contrib import messages
+from django.contrib.admin.models import CHANGE
+from django.core.exceptions import PermissionDenied
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ..admin.actions import ACTIVATE, DISCARD, REDRIVE, is_permitted
+from ..admin.formatting import ngettext_lazy
+from ..admin.message_forms import REFUSALS, StrictDecoder, may_enqueue
+from ..admin.message_page import MessagePage
+from ..admin.model_admin import log
+from ..admin.single_actions import act_on_message
+from ..models import Message
+from ..task_backend import ReturnValueRefused
+from ..task_backend.runner import encoded_value
+from ..transactions import write_transaction
+from ..types import BulkCount
+from .events import store_cancel, store_event
+from .runs import is_run
+from .validation import checked_name
+
+RESUME = replace(REDRIVE, label=_("Resume"))
+
+CANCEL_RUN = replace(
+    DISCARD,
+    name="cancel",
+    verb=lambda rows, _options: BulkCount(store_cancel(Message.objects.database, rows[0].pk)),
+    label=_("Cancel run"),
+    question=ngettext_lazy(
+        "Cancel %(count)d run? Its open calls are discarded, and its workflow can undo its steps.",
+        "Cancel %(count)d runs? Their open calls are discarded, and their workflows can undo their "
+        "steps.",
+    ),
+    confirm=_("Cancel run"),
+    done_single=_("%(message)s was asked to cancel."),
+    refused=_("Nothing was changed: the run has ended, or was already asked to cancel."),
+    log_text=lambda _options: "Asked the run to cancel.",
+)
+
+
+class JSONValueField(forms.CharField):
+    """A value that is typed as JSON. Django's JSONField would turn "", [] and {} into null."""
+
+    def clean(self, value: object) -> str:
+        try:
+            data = StrictDecoder().decode(super().clean(value) or "null")
+            json.dumps(data, allow_nan=False)
+            return encoded_value(data, typed=False)
+        except ReturnValueRefused as error:
+            raise forms.ValidationError(str(error.description)) from error
+        except ValueError as error:
+            text = gettext("This is not valid JSON: %(error)s") % {"error": error}
+            raise forms.ValidationError(text) from error
+
+
+class EventForm(forms.Form):
+    name = forms.CharField(label=_("Name"), strip=False)
+    value = JSONValueField(
+        label=_("Value"),
+        required=False,
+        help_text=_("JSON. Leave empty to send null."),
+        widget=forms.Textarea(attrs={"rows": 8, "class": "mqlite-body", "spellcheck": "false"}),
+    )
+
+
+def may_send(model_admin: MessagePage, request: HttpRequest, run: Message | None = None) -> bool:
+    """Return whether the user may send events, which wake a run and also put data into it."""
+    return is_permitted(model_admin, request, ACTIVATE, run) and may_enqueue(model_admin, request)
+
+
+def act(model_admin: MessagePage, request: HttpRequest, id: int, name: str) -> HttpResponse:
+    """Cancel the run, or send it an event."""
+    if not model_admin.has_view_permission(request):
+        raise PermissionDenied
+    run = model_admin.get_object(request, str(id))
+    if run is None:
+        return model_admin.render_gone(request, id)
+    if not is_run(run) or name not in ("cancel", "send"):
+        raise Http404
+    if name == "cancel":
+        return act_on_message(model_admin, request, id, CANCEL_RUN)
+    return _event_page(model_admin, request, run)
+
+
+def _event_page(model_admin: MessagePage, request: HttpRequest, run: Message) -> HttpResponse:
+    if not may_send(model_admin, request, run):
+        raise PermissionDenied
+    form = EventForm(request.POST or None, initial={"name": request.GET.get("name")})
+    if form.is_valid():
+        try:
+            _send(model_admin, request, run, **form.cleaned_data)
+        except REFUSALS as error:
+            form.add_error(None, str(error))
+        else:
+            return HttpResponseRedirect(model_admin.page_or_list_url(request, run.pk))
+    return model_admin.render(
+        request,
+        "form",
+        form=form,
+        title=gettext("Send an event to #%(id)d") % {"id": run.pk},
+        note=_("Only the first event of a name counts. It may arrive before the run waits for it."),
+        button=_("Send"),
+        back=model_admin.url("change", run.pk),
+    )
+
+
+def _send(
+    model_admin: MessagePage, request: HttpRequest, run: Message, *, name: str, value: str
+) -> None:
+    using = Message.objects.database
+    with write_transaction(using):
+        if is_sent := store_event(using, run.pk, checked_name(name), value):
+            log(request, [Message(pk=run.pk, queue=run.queue)], CHANGE, f"Sent the event {name!r}.")
+    text = (
+        gettext("The event “%(name)s” was sent.")
+        if is_sent
+        else gettext("The event “%(name)s” was not sent: the run or this wait has ended.")
+    )
+    level = messages.SUCCESS if is_sent else messages.ERROR
+    model_admin.message_user(request, text % {"name": name}, level)

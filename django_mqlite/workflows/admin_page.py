@@ -1,0 +1,168 @@
+"""The panel on the admin page of a run or a child: the timeline, its buttons, and the parent."""
+
+from collections.abc import Iterable
+from itertools import chain
+from typing import Any
+
+from django.core.paginator import Paginator
+from django.http import HttpRequest
+from django.utils.http import urlencode
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ..admin.actions import REDRIVE, is_permitted
+from ..admin.formatting import preformatted, printable, time_with_age
+from ..admin.message_content import ContentView, content_of, has_masks
+from ..admin.message_page import MessagePage
+from ..admin.single_actions import offered_actions
+from ..admin.task_runs import MAX_BODY_BYTES
+from ..formatting import format_precise_duration
+from ..message.task_properties import ROLE
+from ..models import Message
+from ..timing import epoch_ms
+from ..types import UNFINISHED, State
+from .admin_actions import CANCEL_RUN, RESUME, may_send
+from .apps import WorkflowsConfig
+from .models import Step
+from .runs import is_run
+from .store import BATCH, CANCEL
+from .timeline import Timeline, can_resume, outcome_of, parent_of, status_of
+
+PAGE = 50
+"""The number of steps on a page, or of the children of one step."""
+
+NAMES = {BATCH: _("Calls of the batch"), CANCEL: _("Cancellation")}
+KINDS = {"wait": _("event"), "sleep": _("sleep"), "version": _("version")}
+STATUSES = {
+    "done": _("done"),
+    "failed": _("error"),
+    "timed_out": _("timed out"),
+    "cancelled": _("cancelled"),
+    "open": _("pending"),
+    "waiting": _("waiting"),
+    "requested": _("requested"),
+    "stopped": _("not finished"),
+    "early": _("received, not read yet"),
+}
+
+
+class Panel:
+    """The last page of the timeline. `?page=` selects another, and `?step=` one step."""
+
+    def __init__(self, model_admin: MessagePage, request: HttpRequest, message: Message) -> None:
+        self._admin = model_admin.admin_of(Message) or model_admin
+        """The admin of other messages, which need not be dead letters."""
+        self._own_admin, self._request, self._message = model_admin, request, message
+
+    def context(self) -> dict[str, Any]:
+        """Return the additions to the context of the message's page."""
+        context: dict[str, Any] = {"panel": "admin/mqlite_workflows/timeline.html"}
+        if (parent := parent_of(self._message)) and self._visible([parent.run]):
+            url = self._admin.url("change", parent.run)
+            context["parent"] = {"id": parent.run, "url": url, "step": _label(parent)}
+        if not is_run(self._message):
+            return context
+        context |= self._timeline()
+        return context | self._buttons(context["steps"]) | {"edit_url": None}
+
+    def _buttons(self, steps: list[dict[str, Any]]) -> dict[str, Any]:
+        admin, request, run = self._own_admin, self._request, self._message
+        actions = offered_actions(admin, request, run)
+        if run.state == State.DEAD_LETTERED:
+            if not can_resume(run):
+                return {"cannot_resume": True}
+            return {"actions": [(RESUME if a is REDRIVE else a, url) for a, url in actions]}
+        links = []
+        if run.state in UNFINISHED and is_permitted(admin, request, CANCEL_RUN, run):
+            actions.append(
+                (CANCEL_RUN, admin.url("extension", run.pk, WorkflowsConfig.label, "cancel"))
+            )
+        if (
+            run.state in UNFINISHED
+            and run.properties[ROLE] == "run"
+            and may_send(admin, request, run)
+        ):
+            query = urlencode([("name", step["name"]) for step in steps if step["takes_event"]])
+            url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")
+            links.append((gettext("Send an event"), f"{url}?{query}" if query else url))
+        wakes = [action.label for action, _url in actions if action.name in ("run_now", "activate")]
+        is_waiting = any(step["status"] == "waiting" for step in steps)
+        return {"actions": actions, "links": links, "wakes": is_waiting and wakes}
+
+    def _timeline(self) -> dict[str, Any]:
+        timeline = Timeline(str(self._message._state.db), self._message.pk)
+        name, number = (self._request.GET.get(key, "") for key in ("step", "page"))
+        only = timeline.steps().filter(name=name).first() if name and "\0" not in name else None
+        if only:
+            page = Paginator(timeline.children(name), PAGE).get_page(number)
+            steps, children = [only], {name: list(page)}
+        else:
+            paginator = Paginator(timeline.steps(), PAGE, orphans=PAGE // 5)
+            page = paginator.get_page(number or paginator.num_pages)
+            steps, children = list(page), timeline.first_children(list(page))
+        counts = timeline.counts(steps)
+        messages = self._visible(child.child for child in chain(*children.values()))
+        rows = [
+            {
+                **self._row(step, content_of(self._message), in_full=bool(only)),
+                "counts": (count := counts.get(step.name)),
+                "total": sum(count or ()),
+                "children": self._children(children.get(step.name, []), messages),
+            }
+            for step in steps
+        ]
+        return {"steps": rows, "page": page, "only": only and urlencode({"step": name})}
+
+    def _visible(self, ids: Iterable[int | None]) -> dict[int, Message]:
+        """Return those of the messages that are stored and that the user may view."""
+        rows = self._admin.get_queryset(self._request).filter(pk__in=list(ids)).order_by()
+        rows = rows.defer("errors", "result", *(() if has_masks() else ("body",)))
+        return {row.pk: row for row in rows if self._admin.has_view_permission(self._request, row)}
+
+    def _children(self, children: list[Step], messages: dict[int, Message]) -> list[dict[str, Any]]:
+        """Mask each outcome as on the child's own page, which only the child's body allows."""
+        rows = []
+        sees_all = bool(children) and self._admin.may_view_every_row(self._request)
+        for child in children:
+            if message := messages.get(child.child or 0):
+                row = self._row(child, self._admin.content_view(self._request, message))
+                url = self._admin.url("change", message.pk)
+                rows.append(row | {"id": child.child, "url": url, "task": message.subject})
+            elif sees_all:
+                permitted = content_of(self._message).is_unmasked
+                row = self._row(child, ContentView(self._message, permitted=permitted))
+                rows.append(row | {"id": child.child, "url": None})
+        return rows
+
+    def _row(self, step: Step, content: ContentView, *, in_full: bool = False) -> dict[str, Any]:
+        status = status_of(step, self._message)
+        start, end = step.started_at, step.finished_at
+        row = {
+            "name": step.name,
+            "label": _label(step),
+            "kind": KINDS.get(step.kind),
+            "status": status,
+            "status_label": STATUSES[status],
+            "takes_event": step.kind == "wait" and status == "waiting",
+            "started": time_with_age(start),
+            "took": start and end and format_precise_duration(epoch_ms(end) - epoch_ms(start)),
+            "due": time_with_age(step.due) if status == "waiting" else "",
+            "url": "?" + urlencode({"step": step.name}),
+        }
+        if step.state == "done" and len(step.value or "") > MAX_BODY_BYTES and not in_full:
+            return row | {"is_long": True}  # masking takes time
+        value, error = outcome_of(step)
+        if error:
+            text, traceback = (
+                error[key] and content.error(error[key]) for key in ("message", "traceback")
+            )
+            row["error"] = printable(": ".join(filter(None, (error["class"], text))))
+            row["traceback"] = traceback and preformatted(traceback)
+        elif value is not None:
+            text = content.value(step.name, value)
+            row |= {"is_hidden": True} if text is None else {"value": preformatted(text)}
+        return row
+
+
+def _label(step: Step) -> str:
+    return str(NAMES.get(step.name, step.name))

@@ -1,0 +1,66 @@
+"""Explain what a run waits for. The fact `step` is the name of the step at which it waits."""
+
+from typing import Any
+
+from django.utils.translation import gettext as _
+
+from ..formatting import format_time
+from ..store.rows import MessageStatus
+from ..timing import epoch_ms, iso
+from ..types import UNFINISHED, Explanation, State
+from ..verbs.explain import ExplainContext, reaper_runs, reaper_text
+from .models import Step
+from .store import BATCH, CANCEL, Counts
+from .timeline import Timeline
+
+
+def explain(
+    using: str, message: MessageStatus, context: ExplainContext, usual: Explanation
+) -> Explanation:
+    """Return what the run waits for, or `usual` if it waits for nothing but the queue."""
+    if message.state not in UNFINISHED:
+        return usual
+    timeline = Timeline(using, message.id)
+    is_suspended = usual.code in ("deferred", "redrive_paced") and not message.delivery_count
+    reached = timeline.reached()  # after a deployment, the open step need not be the last
+    step = (reached.filter(state="open").first() or reached.first()) if is_suspended else None
+    due = epoch_ms(step.due) if step and step.due else 0
+    if message.state == State.SCHEDULED and message.visible_at != due:
+        step = None  # a redrive has set the time
+    is_cancelling = Step.objects.using(using).filter(pk=(message.id, CANCEL, 0), state="open")
+    facts: dict[str, Any] = {"step": step.name, "deadline": iso(due)} if step else {}
+    if is_cancelling.exists():
+        code = "cancelling"
+        if step:
+            text = _("has been asked to cancel, and waits for the reaper; %(reaper)s")
+        else:
+            text = _("has been asked to cancel, and stops at its next step; now: %(usual)s")
+    elif step is None:
+        return usual
+    else:
+        counts = timeline.counts([step]).get(step.name, Counts())
+        code, text = _waiting(step, counts)
+        if step.kind == "gather":
+            facts |= {"total": sum(counts), "pending": counts.open}
+            facts |= {"succeeded": counts.done, "failed": counts.failed}
+    facts = {**usual.facts, **facts, "reaper_runs": reaper_runs(context)}
+    words = {"usual": usual.text, "due": format_time(due, now=context.now), **reaper_text(context)}
+    return Explanation(code=code, text=text % (facts | words), facts=facts)
+
+
+def _waiting(step: Step, counts: Counts) -> tuple[str, str]:
+    if step.state != "open" or (step.kind == "gather" and not counts.open):
+        return "waking", _("can continue, and waits for the reaper; %(reaper)s")
+    if step.kind == "sleep":
+        return "sleeping", _("sleeps at step “%(step)s” until %(due)s")
+    if step.kind == "wait":
+        return "waiting_for_event", (
+            _("waits for the event “%(step)s” until %(due)s")
+            if step.due
+            else _("waits for the event “%(step)s”, without a deadline")
+        )
+    return "waiting_for_children", (
+        _("waits for %(pending)d of %(total)d calls of its batch (%(failed)d failed)")
+        if step.name == BATCH
+        else _("waits for %(pending)d of %(total)d calls of step “%(step)s” (%(failed)d failed)")
+    )

@@ -1,0 +1,106 @@
+"""Read the steps of a run for people: in order, and with only a few of their children."""
+
+from collections import defaultdict
+from typing import Any
+
+from django.db.models import Case, Count, F, Q, QuerySet, When, Window
+from django.db.models.functions import RowNumber
+
+from ..message import decode_own_json
+from ..models import Message
+from ..types import State
+from .models import Step
+from .store import Counts
+
+FIRST_CHILDREN = 5
+"""The number of children that are shown with their step."""
+
+CHILD_ORDER = (
+    Case(When(state="failed", then=0), When(state="open", then=1), default=2),
+    F("position"),
+)
+
+
+class Timeline:
+    """The steps of the run with this sequence number."""
+
+    def __init__(self, using: str, run: int) -> None:
+        self._rows = Step.objects.using(using).filter(run=run)
+
+    def steps(self) -> QuerySet[Step]:
+        """Return the versions, the steps in the order of the run, and then what it has yet to read.
+
+        A request to cancel is left out once a step has raised Cancelled.
+        """
+        part = Case(When(kind="version", then=0), When(ordinal=0, then=2), default=1)
+        steps = self._rows.filter(position=0).exclude(kind="cancel", state="done")
+        return steps.order_by(part, "ordinal", "started_at", "name")
+
+    def reached(self) -> QuerySet[Step]:
+        """Return the steps that the run has reached, the last one first, without their values."""
+        return self._rows.filter(position=0, ordinal__gt=0).defer("value").order_by("-ordinal")
+
+    def children(self, name: str) -> QuerySet[Step]:
+        """Return the children of a step: those that failed, those that are open, and the rest."""
+        return self._rows.filter(name=name, position__gt=0).order_by(*CHILD_ORDER)
+
+    def counts(self, steps: list[Step]) -> dict[str, Counts]:
+        """Count the children of each step that has some."""
+        counts = {state: Count("position", filter=Q(state=state)) for state in Counts._fields}
+        rows = self._children_of(steps).values("name").annotate(**counts)
+        return {row.pop("name"): Counts(**row) for row in rows}
+
+    def first_children(self, steps: list[Step]) -> dict[str, list[Step]]:
+        """Return the first children of each step. Their values are read after the sort."""
+        place = Window(RowNumber(), partition_by="name", order_by=CHILD_ORDER)
+        first = self._children_of(steps).annotate(place=place).filter(place__lte=FIRST_CHILDREN)
+        rows = Step.objects.using(self._rows.db).filter(
+            child__in=[*first.values_list("child", flat=True)]
+        )
+        children = defaultdict(list)
+        for child in rows.order_by(*CHILD_ORDER):
+            children[child.name].append(child)
+        return children
+
+    def _children_of(self, steps: list[Step]) -> QuerySet[Step]:
+        names = [step.name for step in steps if step.kind == "gather"]
+        return self._rows.filter(name__in=names, position__gt=0)
+
+
+def parent_of(message: Message) -> Step | None:
+    """Return the row that a child has in its run, or None."""
+    return Step.objects.using(message._state.db).filter(child=message.pk).defer("value").first()
+
+
+def status_of(step: Step, run: Message) -> str:
+    """Return the state of a step, or a word for what that state means in this run."""
+    if step.kind == "wait" and not step.ordinal:
+        return "early"
+    if step.state == "open" and step.kind != "child":
+        if run.state in (State.COMPLETED, State.DEAD_LETTERED):
+            return "stopped"
+        return "requested" if step.kind == "cancel" else "waiting"
+    return step.state
+
+
+def can_resume(run: Message) -> bool:
+    """Return False if a redrive would replay the recorded failure, timeout or cancellation."""
+    if run.dead_letter_reason == "StepFailed":
+        last = Timeline(str(run._state.db), run.pk).reached().first()
+        return last is None or last.state == "failed"
+    is_imported = "imported_from" in run.properties
+    return not is_imported and run.dead_letter_reason not in ("WaitTimeout", "Cancelled")
+
+
+def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
+    """Return the stored value, and the error's `class`, `message` and `traceback` or None."""
+    document = decode_own_json(step.value or "null")
+    if step.state != "failed" or step.kind == "gather":
+        return document, None
+    reason = document.get("reason")
+    is_general = reason in (None, "MaxDeliveryCountExceeded", "NotRetried")
+    kind = (is_general and document.get("class")) or reason
+    return None, {
+        "class": kind,
+        **{key: document.get(key) or "" for key in ("message", "traceback")},
+    }

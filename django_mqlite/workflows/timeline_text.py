@@ -1,0 +1,75 @@
+"""The timeline of a run in `mqlite show`, as JSON and as text."""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from django.core.paginator import Paginator
+
+from ..management.cli.output import cell, shortened
+from ..message.typed_json import plain_value
+from ..models import Message
+from ..types import State
+from ..utils.error_text import format_error
+from .models import Step
+from .runs import is_run
+from .timeline import Timeline, can_resume, outcome_of, parent_of, status_of
+
+PAGE = 1_000
+"""Maximum steps whose children one query reads."""
+
+
+def show(message: Message) -> tuple[dict[str, Any], list[str]]:
+    """Return the keys `parent` of a child, `steps` of a run and `can_resume`, and their text."""
+    keys: dict[str, Any] = {}
+    text = []
+    if parent := parent_of(message):
+        keys["parent"] = {"run": parent.run, "step": parent.name}
+        text.append(f"child of #{parent.run}, step {cell(parent.name)}")
+    if is_run(message):
+        keys["steps"] = steps = list(_steps(message))
+        text += [
+            "steps:" if steps else "no steps yet",
+            *(line for step in steps for line in _lines(step)),
+        ]
+        if message.state == State.DEAD_LETTERED:
+            keys["can_resume"] = can_resume(message)
+            if not keys["can_resume"]:
+                text.append("A redrive would end in the same way: enqueue a new run.")
+    return keys, text
+
+
+def _steps(run: Message) -> Iterator[dict[str, Any]]:
+    timeline = Timeline(str(run._state.db), run.pk)
+    for page in Paginator(timeline.steps(), PAGE):
+        counts, children = timeline.counts(list(page)), timeline.first_children(list(page))
+        for step in page:
+            document = {"name": step.name, "kind": step.kind, "deadline": step.due}
+            if count := counts.get(step.name):
+                document["counts"] = {"total": sum(count), "succeeded": count.done}
+                document["counts"] |= {"failed": count.failed, "pending": count.open}
+                document["children"] = [
+                    {"id": child.child, **_outcome(child, run)} for child in children[step.name]
+                ]
+            yield document | _outcome(step, run)
+
+
+def _outcome(step: Step, run: Message) -> dict[str, Any]:
+    value, error = outcome_of(step)
+    times = {"started_at": step.started_at, "finished_at": step.finished_at}
+    return {"status": status_of(step, run), **times, "value": plain_value(value), "error": error}
+
+
+def _lines(step: dict[str, Any]) -> Iterator[str]:
+    kind = step["kind"] + (f", deadline {cell(step['deadline'])}" if step["deadline"] else "")
+    yield f"  {cell(step['started_at'])}  {cell(step['name'])} ({kind}): {_text(step)}"
+    if counts := step.get("counts"):
+        yield "    " + ", ".join(f"{count:,} {name}" for name, count in counts.items())
+        yield from (f"    #{child['id']}: {_text(child)}" for child in step["children"])
+
+
+def _text(step: dict[str, Any]) -> str:
+    value = None if step["value"] is None else json.dumps(step["value"], ensure_ascii=False)
+    detail = shortened(format_error(step["error"]) if step["error"] else value, 200)
+    at = f" at {cell(step['finished_at'])}" if step["finished_at"] else ""
+    return f"{step['status'].replace('_', ' ')}{at}" + (f", {cell(detail)}" if detail else "")
