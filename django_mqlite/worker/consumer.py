@@ -7,6 +7,7 @@ from django.db import Error
 
 from ..doorbell.wakeup import Wakeup
 from ..exceptions import QueueNotFound
+from ..extensions import extensions
 from ..models import Message
 from ..utils.foreign_code import get_logger
 from ..verbs.claim import Shares, most_per_statement
@@ -19,7 +20,7 @@ from .pending_settles import PendingSettles
 from .pool import Pool
 from .queue_choice import QueueChoice
 from .queue_threads import free_threads
-from .reaper import MAX_POLL_INTERVAL, Reaper
+from .reaper import BATCH, MAX_POLL_INTERVAL, Reaper
 from .registry import WorkerEntry
 from .shutdown import Shutdown
 from .sweep_timer import SweepTimer
@@ -168,6 +169,8 @@ class Consumer:
                 queues = self._claim_chosen(claim=claim)
             if claim:
                 self._claim_suspect()
+            if claim and self._options.burst and not (queues or self._pool.is_busy):
+                self._sweep_extensions()
         except QueueNotFound as error:  # it was deleted after the last query
             self._queues.positions.declined.add(error.queue)
             return 0
@@ -178,6 +181,11 @@ class Consumer:
         has_work = queues or is_busy or self._sweeps.has_ticks_left
         self._idle = self._queues.is_exhausted and not has_work
         return self._seconds_to_wait(can_claim=claim and self._free > 0)
+
+    def _sweep_extensions(self) -> None:
+        """Wake the workflows whose last child has failed, before a burst ends without them."""
+        if any(app.sweep(self._options.using, limit=BATCH) for app in extensions.values()):
+            self._queues.may_have_work = True
 
     def _guess(self) -> list[str]:
         """Return the queues to claim from without a query, if an event makes a claim likely.
