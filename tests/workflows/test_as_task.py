@@ -103,7 +103,7 @@ def test_eager_batch_sends_the_signals_of_each_task_in_order(settings, sent, in_
     set_backend(settings, OPTIONS={"EAGER": True})
 
     with transaction.atomic(savepoint=in_transaction):
-        batch([Call(relay, 1)], then=Call(packing, 1))
+        batch([Call(relay, 1)], then=Call(packing.using(unique=False), 1))
 
     for name in ("relay", "echo", "packing"):
         own = [line.split()[0] for line in sent if name in line]

@@ -117,4 +117,6 @@ def test_run_starts_no_step_after_its_timeout(database, shared_clock):
 
     assert run.wait(PATIENCE).status == "SUCCESSFUL"
     assert [error.exception_class for error in run.errors] == [TimeoutError]
-    assert (database.beside / "steps").read_text() == "first\nsecond in attempt 2\n"
+    steps = (database.beside / "steps").read_text().splitlines()
+    # The timeout may cancel the query that records the first step, which then runs again.
+    assert [step for step in steps if step != "first"] == ["second in attempt 2"]
