@@ -1,6 +1,5 @@
 """The queue behaves like the reference model in random sequences of verbs."""
 
-import os
 from collections import Counter
 
 import pytest
@@ -12,23 +11,12 @@ from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 from django_mqlite.models import DeadLetter, Queue
 from tests.model.dead_letters import DeadLetters
 from tests.model.reference import MAX_UNCOUNTED
+from tests.model.sizes import sizes
 from tests.model.strategies import lengths, places, queues
 from tests.support.workers import IS_POSTGRESQL
 
 SHORT, LONG = (10, 30) if IS_POSTGRESQL else (60, 200)
 """Examples of 50 steps each: as many as fit into 15 seconds, and into a minute."""
-
-
-def runs() -> list:
-    """Return a short and a long run, or the one that the profile or the environment requests."""
-    if settings.get_current_profile_name() == "thorough":
-        return [pytest.param(settings().max_examples, id="thorough")]
-    if examples := os.environ.get("MQLITE_TEST_MODEL_EXAMPLES"):
-        return [int(examples)]
-    return [
-        pytest.param(SHORT, id="short"),
-        pytest.param(LONG, id="long", marks=pytest.mark.exhaustive),
-    ]
 
 
 class QueueMachine(DeadLetters):
@@ -71,7 +59,7 @@ class QueueMachine(DeadLetters):
 
 @pytest.mark.rule("6.4")
 @pytest.mark.django_db(transaction=True)
-@pytest.mark.parametrize("examples", runs())
+@pytest.mark.parametrize("examples", sizes(SHORT, LONG))
 def test_queue_behaves_like_the_model(clock, caplog, monkeypatch, examples):
     monkeypatch.setattr("django_mqlite.store.common.settle.MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every dead letter is logged

@@ -1,0 +1,1 @@
+"""The model test of workflows and batches."""
