@@ -124,6 +124,8 @@ def test_migrate_without_migrations_creates_same_schema(migrated_again, settings
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
     assert list(Queue.objects.values_list("name", flat=True)) == ["declared"]
     call_command("migrate", "mqlite_workflows", fake=True, verbosity=0)
+    pinned = golden(connection, workflows=True).read_text(encoding="utf-8")
+    assert schema_of(connection, workflows=True) == pinned
 
 
 def test_nomigrations_of_pytest_creates_same_schema(subprocesses):

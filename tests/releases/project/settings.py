@@ -27,3 +27,5 @@ if find_spec("django_mqlite.schedules"):  # not in format 1
     MQLITE["SCHEDULES"] = {"hourly": {"every": 3_600, "queue": "ticks"}}
 if "MQLITE_TEST_SCHEDULES" in os.environ:  # a later version of the project
     MQLITE["SCHEDULES"] = json.loads(os.environ["MQLITE_TEST_SCHEDULES"])
+if "MQLITE_TEST_WORKFLOWS" in os.environ:  # before the core, because the order must not matter
+    INSTALLED_APPS.insert(0, "django_mqlite.workflows")

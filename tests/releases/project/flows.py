@@ -1,0 +1,40 @@
+"""The workflows of a later version of the project. Each step prints its name."""
+
+import sys
+
+from django_mqlite.task_backend.compat import task
+from django_mqlite.workflows import Call, Cancelled, workflow
+from tests.releases.project.tasks import add
+
+
+def note(text):
+    sys.stdout.write(f"step {text}\n")
+    return text
+
+
+@workflow
+def order(flow, name, ending):
+    charged = flow.step("charge “é”", note, f"charge {name}")
+    try:
+        match ending:
+            case "sleep":
+                value = flow.sleep("pause", 3_600)
+            case "wait":
+                value = flow.wait("packed")
+            case "gather":
+                value = flow.gather("add", [Call(add, 1, 2), Call(order, f"{name} child", "wait")])
+    except Cancelled:
+        flow.step("refund", note, f"refund {name}")
+        raise
+    return [charged, value]
+
+
+@workflow
+def add_all(flow, count):
+    return [value["sum"] for value in flow.gather("add", [Call(add, n, 1) for n in range(count)])]
+
+
+@task(takes_context=True)
+def report(context):
+    note("report")
+    return [outcome.value for outcome in context.batch.outcomes()]

@@ -1,0 +1,72 @@
+"""A project adds the workflows app while workers without it are still running."""
+
+import pytest
+
+from django_mqlite.models import Message, Queue
+from django_mqlite.workflows import Call, batch
+from tests.releases.project.flows import add_all, report
+from tests.releases.project.tasks import add
+from tests.releases.releases import check_out, environment_for, manage, restored
+from tests.support.source import ROOT
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.usefixtures("subprocesses", "routed")
+
+RELEASE = "51480c5"
+
+
+def manage_with_app(database, *command):
+    return database.run(*command, **environment_for(), MQLITE_TEST_WORKFLOWS="1")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("is_released", [True, False], ids=[RELEASE, "without the app"])
+def test_worker_of_the_old_deployment_runs_no_part_of_a_run(is_released, tmp_path):
+    """The release fails these deliveries, and the current code postpones them."""
+    code = check_out(RELEASE, tmp_path) if is_released else ROOT
+    with restored(RELEASE, tmp_path) as database:
+        assert manage_with_app(database, "migrate").ended_well()
+        database.rows("DELETE FROM mqlite_messages")
+        Queue.objects.configure("default", max_delivery_count=1_000)
+        old = manage(database, "runworker", "--queues=default", code=code).wait_ready()
+
+        members = batch([Call(add, 1, 2), Call(add, 3, 4)], then=Call(report))
+        empty, run, plain = batch([], then=Call(add, 5, 6)), add_all.enqueue(30), add.enqueue(7, 8)
+        assert Message.objects.activate(members.id)  # too early
+        retries = "delivery_count" if is_released else "uncounted_retries"
+        refused = Message.objects.filter(state="scheduled", **{f"{retries}__gt": 0})
+        wait_until(lambda: refused.count() == 5, "the members, the callbacks and the run to wait")
+        assert plain.wait(60).return_value == {"sum": 15}
+        assert Message.objects.exclude(result=None).count() == 1
+
+        new = manage_with_app(database, "runworker", "--queues=default").wait_ready()
+        unfinished = Message.objects.exclude(state__in=["completed", "dead_lettered"])
+
+        def retry_at_once():
+            for pk in refused.values_list("pk", flat=True):
+                Message.objects.run_now(pk)
+            return not unfinished.exists()
+
+        wait_until(retry_at_once, "all runs to end")
+        new.stop()
+        old.terminate()
+        assert old.exit_code() == 0
+
+        for result in (members, empty, run):
+            result.refresh()
+        assert members.return_value == [{"sum": 3}, {"sum": 7}]
+        assert (empty.return_value, run.return_value) == ({"sum": 11}, list(range(1, 31)))
+        assert (old.output + new.output).count("step report") == 1
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("command", ["runworker", "runreaper"])
+def test_process_with_the_app_does_not_start_before_migrate(command, tmp_path):
+    with restored(RELEASE, tmp_path) as database:
+        assert manage(database, "migrate").ended_well()
+
+        process = manage_with_app(database, command)
+
+        assert process.exit_code() == 1
+    assert "do not include mqlite_steps yet. Run `manage.py migrate`." in process.output
+    assert "Traceback" not in process.output
