@@ -37,7 +37,7 @@ def test_worker_of_the_old_deployment_runs_no_part_of_a_run(is_released, tmp_pat
         refused = Message.objects.filter(state="scheduled", **{f"{retries}__gt": 0})
         wait_until(lambda: refused.count() == 5, "the members, the callbacks and the run to wait")
         assert plain.wait(60).return_value == {"sum": 15}
-        assert Message.objects.exclude(result=None).count() == 1
+        assert Message.objects.filter(state="completed").count() == 1
 
         new = manage_with_app(database, "runworker", "--queues=default").wait_ready()
         unfinished = Message.objects.exclude(state__in=["completed", "dead_lettered"])
@@ -70,3 +70,33 @@ def test_process_with_the_app_does_not_start_before_migrate(command, tmp_path):
         assert process.exit_code() == 1
     assert "do not include mqlite_steps yet. Run `manage.py migrate`." in process.output
     assert "Traceback" not in process.output
+
+
+WITHOUT_THE_APP = """
+import sys
+from django.core.management import call_command
+from django_mqlite.testing import drain
+from tests.releases.project.tasks import add
+
+call_command("migrate", verbosity=0)
+call_command("check", databases=["default"])
+result = add.enqueue(1, 2)
+drain("default")
+call_command("runworker", "--burst", "--queues=default")
+call_command("mqlite", "show", result.id)
+print("imported:", [name for name in sys.modules if "workflows" in name])
+
+from django_mqlite.workflows import Call, batch
+batch([Call(add, 1, 2)])
+"""
+
+
+@pytest.mark.sqlite_only("imports do not depend on the database")
+def test_project_without_the_app_imports_none_of_it_and_cannot_start_a_batch(tmp_path):
+    with restored(RELEASE, tmp_path) as database:
+        process = manage(database, "shell", "-c", WITHOUT_THE_APP)
+
+        assert process.exit_code() == 1
+    assert "imported: []" in process.output
+    assert "django_mqlite.workflows" in process.output.splitlines()[-1]
+    assert "INSTALLED_APPS" in process.output.splitlines()[-1]

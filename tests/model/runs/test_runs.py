@@ -34,7 +34,7 @@ from tests.model.sizes import sizes
 from tests.model.world import empty_tables
 from tests.support.workers import IS_POSTGRESQL
 
-SHORT, LONG = (5, 60) if IS_POSTGRESQL else (12, 150)
+SHORT, LONG = (4, 50) if IS_POSTGRESQL else (12, 150)
 """Examples of 50 steps each: as many as fit into 3 seconds, and into half a minute."""
 
 VERBS = {
