@@ -1,6 +1,7 @@
 """The buttons on the page of a run: cancel it, resume it, and send it an event."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import replace
 
 from django import forms
@@ -11,7 +12,7 @@ from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ..admin.actions import ACTIVATE, DISCARD, REDRIVE, is_permitted
+from ..admin.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
 from ..admin.formatting import ngettext_lazy
 from ..admin.message_forms import REFUSALS, StrictDecoder, may_enqueue
 from ..admin.message_page import MessagePage
@@ -19,6 +20,7 @@ from ..admin.model_admin import log
 from ..admin.single_actions import act_on_message
 from ..models import Message
 from ..task_backend import ReturnValueRefused
+from ..task_backend.eager import resume_when_committed
 from ..task_backend.runner import encoded_value
 from ..transactions import write_transaction
 from ..types import BulkCount
@@ -26,12 +28,20 @@ from .events import store_cancel, store_event
 from .runs import is_run
 from .validation import checked_name
 
+
+def _cancel(runs: Sequence[Message], options: Options) -> BulkCount:
+    (run,) = runs
+    if is_stored := store_cancel(Message.objects.database, run.pk):
+        resume_when_committed(run)
+    return BulkCount(is_stored)
+
+
 RESUME = replace(REDRIVE, label=_("Resume"))
 
 CANCEL_RUN = replace(
     DISCARD,
     name="cancel",
-    verb=lambda rows, _options: BulkCount(store_cancel(Message.objects.database, rows[0].pk)),
+    verb=_cancel,
     label=_("Cancel run"),
     question=ngettext_lazy(
         "Cancel %(count)d run? Its open calls are discarded, and its workflow can undo its steps.",
@@ -118,6 +128,7 @@ def _send(
     with write_transaction(using):
         if is_sent := store_event(using, run.pk, checked_name(name), value):
             log(request, [Message(pk=run.pk, queue=run.queue)], CHANGE, f"Sent the event {name!r}.")
+            resume_when_committed(run)
     text = (
         gettext("The event “%(name)s” was sent.")
         if is_sent

@@ -38,7 +38,7 @@ STATUSES = {
     "failed": _("error"),
     "timed_out": _("timed out"),
     "cancelled": _("cancelled"),
-    "open": _("pending"),
+    "pending": _("pending"),
     "waiting": _("waiting"),
     "requested": _("requested"),
     "stopped": _("not finished"),

@@ -8,7 +8,7 @@ from django.db.models.functions import RowNumber
 
 from ..message import decode_own_json
 from ..models import Message
-from ..types import State
+from ..types import UNFINISHED
 from .models import Step
 from .store import Counts
 
@@ -76,11 +76,11 @@ def status_of(step: Step, run: Message) -> str:
     """Return the state of a step, or a word for what that state means in this run."""
     if step.kind == "wait" and not step.ordinal:
         return "early"
-    if step.state == "open" and step.kind != "child":
-        if run.state in (State.COMPLETED, State.DEAD_LETTERED):
-            return "stopped"
-        return "requested" if step.kind == "cancel" else "waiting"
-    return step.state
+    if step.state != "open":
+        return step.state
+    if step.kind != "child" and run.state not in UNFINISHED:
+        return "stopped"
+    return {"child": "pending", "cancel": "requested"}.get(step.kind, "waiting")
 
 
 def can_resume(run: Message) -> bool:

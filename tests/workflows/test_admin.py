@@ -94,8 +94,8 @@ def test_children_have_counts_a_bar_and_links_in_both_directions(viewer):
     assert re.findall(r'<li class="is-(\w+)', html) == [
         "waiting",
         "failed",
-        "open",
-        "open",
+        "pending",
+        "pending",
         "done",
         "done",
     ]
