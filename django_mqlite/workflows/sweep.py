@@ -4,7 +4,8 @@ Triggers, send() and cancel() only mark rows as unseen. The sweep follows their 
 what concurrent transactions have written. Nothing is counted, so nothing can drift.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from django.db import connections
 
@@ -19,27 +20,41 @@ PROMPT_BATCH = 250
 
 
 @verb(retries=True)
-def sweep(using: str, *, limit: int, runs: Sequence[int] | None = None) -> int:
-    """Check at most `limit` unseen rows, of `runs` or of all; return the number of changes."""
+def sweep(using: str, *, limit: int) -> int:
+    """Check a batch of unseen rows; return the number of changes."""
     steps = steps_of(connections[using])
-    if runs is None and not steps.has_unseen():
+    if not steps.has_unseen():
         return 0
-    with write_transaction(using) as (connection, now):
-        if not (unseen := steps.lock_unseen(runs, limit=limit)):
-            return 0
-        if steps.wake(unseen, now=now):
-            ring_after_commit(connection)
-        stopping = steps.stopping(unseen)
-        # One row of each such run stays unseen until it has no open child.
-        kept = {run: row for row, run in unseen.items() if run in stopping}
-        count = steps.clear(unseen.keys() - kept.values())
-        if stopping:
-            children = steps.lock_open_children(stopping, limit=limit)
-            count += Message.objects.db_manager(using).discard_many(children)
+    count = after = 0
+    with write_transaction(using) as (_, now):
+        while unseen := steps.lock_unseen(after=after, limit=limit):
+            count += _check(using, unseen, limit=limit, now=now)
+            if count >= limit or len(unseen) < limit:
+                break
+            after = max(unseen.values())  # past stopped runs whose children are in use
     return count
 
 
+@verb(retries=True)
 def sweep_promptly(using: str, runs: Sequence[int]) -> None:
     """Sweep the rows of these runs, or wake the reapers if another transaction has them."""
-    if not sweep(using, limit=PROMPT_BATCH, runs=runs):
+    with write_transaction(using) as (connection, now):
+        if unseen := steps_of(connection).lock_unseen_of(runs, limit=PROMPT_BATCH):
+            _check(using, unseen, limit=PROMPT_BATCH, now=now)
+        else:
+            ring_after_commit(connection)
+
+
+def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> int:
+    """Act on locked rows, given with their runs; return the number of changes."""
+    steps = steps_of(connections[using])
+    if steps.wake(unseen, now=now):
         ring_after_commit(connections[using])
+    stopping = steps.stopping(unseen)
+    # One row of each such run stays unseen until it has no open child.
+    kept = {run: row for row, run in unseen.items() if run in stopping}
+    count = steps.clear(unseen.keys() - kept.values())
+    if stopping:
+        children = steps.lock_open_children(stopping, limit=limit)
+        count += Message.objects.db_manager(using).discard_many(children)
+    return count

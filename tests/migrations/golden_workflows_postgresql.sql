@@ -12,17 +12,16 @@ CREATE TABLE mqlite_steps (
     due bigint NOT NULL DEFAULT 0,
     finished_at bigint NOT NULL DEFAULT 0,
     value text COLLATE "C",
-    PRIMARY KEY (run, name, "position"),
-    FOREIGN KEY (run) REFERENCES mqlite_messages(id) ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED
+    PRIMARY KEY (run, name, "position")
 ) WITH (autovacuum_vacuum_threshold=1000, autovacuum_vacuum_scale_factor=0.01, autovacuum_analyze_threshold=1000, autovacuum_analyze_scale_factor=0.05);
 
 CREATE INDEX mqlite_steps_child ON public.mqlite_steps USING btree (child) WHERE (child IS NOT NULL);
 
-CREATE INDEX mqlite_steps_open ON public.mqlite_steps USING btree (run, name, "position") WHERE ((state = 'open'::text) AND (child IS NOT NULL));
+CREATE INDEX mqlite_steps_open ON public.mqlite_steps USING btree (((run + 0)), ((name || ''::text)), "position") WHERE ((state = 'open'::text) AND (kind = 'child'::text));
 
 CREATE UNIQUE INDEX mqlite_steps_pkey ON public.mqlite_steps USING btree (run, name, "position");
 
-CREATE INDEX mqlite_steps_unseen ON public.mqlite_steps USING btree (run) WHERE unseen;
+CREATE INDEX mqlite_steps_unseen ON public.mqlite_steps USING btree (((run + 0))) WHERE unseen;
 
 CREATE OR REPLACE FUNCTION public.mqlite_steps_follow()
  RETURNS trigger
@@ -39,7 +38,8 @@ DECLARE
 BEGIN
     IF TG_OP = 'DELETE' THEN
         UPDATE mqlite_steps SET state = 'failed', value = '{"reason": "Deleted"}', unseen = true
-         WHERE child = OLD.id AND state || '' = 'open';
+         WHERE child = OLD.id AND state = 'open';
+        DELETE FROM mqlite_steps WHERE run = OLD.id;
     ELSIF NEW.state IN ('completed', 'dead_lettered') THEN
         UPDATE mqlite_steps
            SET state = CASE NEW.state WHEN 'completed' THEN 'done' ELSE 'failed' END,
@@ -48,7 +48,7 @@ BEGIN
                                               'class', NEW.error_class,
                                               'message', NEW.dead_letter_description) END,
                finished_at = NEW.finished_at, unseen = true
-         WHERE child = NEW.id AND state || '' = 'open';
+         WHERE child = NEW.id AND state = 'open';
         IF NEW.dead_letter_reason = 'Discarded' THEN
             UPDATE mqlite_steps SET unseen = true
              WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state = 'open';
@@ -56,7 +56,8 @@ BEGIN
     ELSE
         SELECT * INTO own FROM mqlite_steps WHERE child = NEW.id;
         PERFORM FROM mqlite_steps
-          WHERE run = own.run AND name = own.name AND position = 0 AND state = 'open' FOR SHARE;
+          WHERE run = own.run AND name = own.name AND position = 0 AND state = 'open'
+            FOR KEY SHARE;
         IF FOUND THEN
             UPDATE mqlite_steps SET state = 'open', value = NULL, finished_at = 0
              WHERE child = NEW.id;
@@ -71,6 +72,6 @@ BEGIN
 END
 $function$;
 
-CREATE TRIGGER mqlite_steps_delete AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.reply_to ~~ 'workflow:%'::text) AND (old.finished_at = 0))) EXECUTE FUNCTION mqlite_steps_follow();
+CREATE TRIGGER mqlite_steps_delete AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.properties)::text ~~ '%"mqlite.workflow"%'::text)) EXECUTE FUNCTION mqlite_steps_follow();
 
 CREATE TRIGGER mqlite_steps_update AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN ((((new.state = 'dead_lettered'::text) <> (old.state = 'dead_lettered'::text)) OR ((new.state = 'completed'::text) AND (new.reply_to ~~ 'workflow:%'::text)))) EXECUTE FUNCTION mqlite_steps_follow();

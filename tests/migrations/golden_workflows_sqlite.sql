@@ -18,16 +18,16 @@ CREATE TABLE mqlite_steps (
 
 CREATE INDEX mqlite_steps_child ON mqlite_steps (child) WHERE child IS NOT NULL;
 
-CREATE INDEX mqlite_steps_open ON mqlite_steps (run, name, position)
-     WHERE state = 'open' AND child IS NOT NULL;
+CREATE INDEX mqlite_steps_open ON mqlite_steps ((run + 0), (name || ''), position)
+     WHERE state = 'open' AND kind = 'child';
 
-CREATE INDEX mqlite_steps_unseen ON mqlite_steps (run) WHERE unseen;
+CREATE INDEX mqlite_steps_unseen ON mqlite_steps ((run + 0)) WHERE unseen;
 
 CREATE TRIGGER mqlite_child_delete AFTER DELETE ON mqlite_messages
     WHEN OLD.reply_to LIKE 'workflow:%' AND OLD.state NOT IN ('completed', 'dead_lettered')
     BEGIN
         UPDATE mqlite_steps SET state = 'failed', value = '{"reason": "Deleted"}', unseen = 1
-         WHERE child = OLD.id AND +state = 'open';
+         WHERE child = OLD.id AND state = 'open';
     END;
 
 CREATE TRIGGER mqlite_child_end AFTER UPDATE OF state ON mqlite_messages
@@ -39,14 +39,14 @@ CREATE TRIGGER mqlite_child_end AFTER UPDATE OF state ON mqlite_messages
                        ELSE json_object('reason', NEW.dead_letter_reason, 'class', NEW.error_class,
                                         'message', NEW.dead_letter_description) END,
                finished_at = NEW.finished_at, unseen = 1
-         WHERE child = NEW.id AND +state = 'open';
+         WHERE child = NEW.id AND state = 'open';
     END;
 
 CREATE TRIGGER mqlite_run_discard AFTER UPDATE OF state ON mqlite_messages
     WHEN NEW.state = 'dead_lettered' AND NEW.dead_letter_reason = 'Discarded'
     BEGIN
         UPDATE mqlite_steps SET unseen = 1
-         WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state = 'open';
+         WHERE unlikely(run = NEW.id) AND +position = 0 AND kind = 'gather' AND state = 'open';
     END;
 
 CREATE TRIGGER mqlite_steps_redrive AFTER UPDATE OF state ON mqlite_messages
@@ -58,9 +58,10 @@ CREATE TRIGGER mqlite_steps_redrive AFTER UPDATE OF state ON mqlite_messages
                         WHERE step.run = mqlite_steps.run AND step.name = mqlite_steps.name
                           AND step.position = 0 AND step.state = 'open');
         UPDATE mqlite_steps SET state = 'open', redriven = 1, finished_at = 0
-         WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state IN ('open', 'failed')
-           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE run = NEW.id);
+         WHERE unlikely(run = NEW.id) AND +position = 0 AND kind = 'gather'
+           AND state IN ('open', 'failed')
+           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE unlikely(run = NEW.id));
         DELETE FROM mqlite_steps
-         WHERE run = NEW.id AND position = 0 AND kind = 'step' AND state = 'failed'
-           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE run = NEW.id);
+         WHERE unlikely(run = NEW.id) AND +position = 0 AND kind = 'step' AND state = 'failed'
+           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE unlikely(run = NEW.id));
     END;

@@ -22,11 +22,15 @@ def statements(package: ModuleType = sqlite) -> dict[str, Statement]:
     }
     subjects = vars(store_class(vendor)(None))
     return {
-        f"{owner_name}.{name}": value
+        f"{owner_name}.{name}": statement
         for owner_name, owner in [*modules.items(), *subjects.items()]
-        for name, value in inspect.getmembers(owner)
-        if isinstance(value, Statement)
+        for name, statement in statements_of(owner).items()
     }
+
+
+def statements_of(owner: object) -> dict[str, Statement]:
+    """Return the statements of a module, a class or an instance, by their names."""
+    return dict(inspect.getmembers(owner, lambda value: isinstance(value, Statement)))
 
 
 def parameters_of(statement: Statement) -> set[str]:

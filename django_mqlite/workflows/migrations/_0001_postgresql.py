@@ -3,10 +3,11 @@
 from ...migrations._0005_postgresql import PINNED
 from ._0001_sqlite import INDEXES
 
+# A trigger deletes the steps of a run. The plans of a foreign key cannot be pinned: a connection
+# that has cached them while the tables were small would scan a table for each row of a large batch.
 TABLE = """
 CREATE TABLE mqlite_steps (
-    run         BIGINT  NOT NULL REFERENCES mqlite_messages (id) ON DELETE CASCADE
-                        DEFERRABLE INITIALLY DEFERRED,
+    run         BIGINT  NOT NULL,
     name        TEXT    COLLATE "C" NOT NULL,
     position    BIGINT  NOT NULL DEFAULT 0,
     kind        TEXT    COLLATE "C" NOT NULL,
@@ -24,7 +25,8 @@ CREATE TABLE mqlite_steps (
         autovacuum_analyze_threshold = 1000, autovacuum_analyze_scale_factor = 0.05)
 """
 
-# FOR SHARE waits for a run that is ending the step, and makes a later one wait for this redrive.
+# FOR KEY SHARE waits for a run that is ending the step, and makes a later one wait for this
+# redrive. It does not delay a discard of the run, which the sweep may be doing.
 FUNCTION = f"""
 CREATE FUNCTION mqlite_steps_follow() RETURNS trigger LANGUAGE plpgsql
 {PINNED} AS $$
@@ -34,7 +36,8 @@ DECLARE
 BEGIN
     IF TG_OP = 'DELETE' THEN
         UPDATE mqlite_steps SET state = 'failed', value = '{{"reason": "Deleted"}}', unseen = true
-         WHERE child = OLD.id AND state || '' = 'open';
+         WHERE child = OLD.id AND state = 'open';
+        DELETE FROM mqlite_steps WHERE run = OLD.id;
     ELSIF NEW.state IN ('completed', 'dead_lettered') THEN
         UPDATE mqlite_steps
            SET state = CASE NEW.state WHEN 'completed' THEN 'done' ELSE 'failed' END,
@@ -43,7 +46,7 @@ BEGIN
                                               'class', NEW.error_class,
                                               'message', NEW.dead_letter_description) END,
                finished_at = NEW.finished_at, unseen = true
-         WHERE child = NEW.id AND state || '' = 'open';
+         WHERE child = NEW.id AND state = 'open';
         IF NEW.dead_letter_reason = 'Discarded' THEN
             UPDATE mqlite_steps SET unseen = true
              WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state = 'open';
@@ -51,7 +54,8 @@ BEGIN
     ELSE
         SELECT * INTO own FROM mqlite_steps WHERE child = NEW.id;
         PERFORM FROM mqlite_steps
-          WHERE run = own.run AND name = own.name AND position = 0 AND state = 'open' FOR SHARE;
+          WHERE run = own.run AND name = own.name AND position = 0 AND state = 'open'
+            FOR KEY SHARE;
         IF FOUND THEN
             UPDATE mqlite_steps SET state = 'open', value = NULL, finished_at = 0
              WHERE child = NEW.id;
@@ -76,7 +80,7 @@ TRIGGERS = [
     """,
     """
     CREATE TRIGGER mqlite_steps_delete AFTER DELETE ON mqlite_messages FOR EACH ROW
-      WHEN (OLD.reply_to LIKE 'workflow:%' AND OLD.finished_at = 0)
+      WHEN (OLD.properties::text LIKE '%"mqlite.workflow"%')
     EXECUTE FUNCTION mqlite_steps_follow()
     """,
 ]

@@ -2,6 +2,7 @@
 
 A child's `reply_to` begins with "workflow:", so ordinary messages pay only for that condition.
 No trigger writes the row of a run: it sets `unseen`, and the sweep does the rest.
+unlikely() and `+position` prevent a scan if the last ANALYZE saw only one large run.
 """
 
 TABLE = """
@@ -24,13 +25,14 @@ CREATE TABLE mqlite_steps (
 ) STRICT
 """
 
+# Only these indexes match `run + 0`, so no statistics make the planner prefer the primary key.
 INDEXES = [
     "CREATE INDEX mqlite_steps_child ON mqlite_steps (child) WHERE child IS NOT NULL",
     """
-    CREATE INDEX mqlite_steps_open ON mqlite_steps (run, name, position)
-     WHERE state = 'open' AND child IS NOT NULL
+    CREATE INDEX mqlite_steps_open ON mqlite_steps ((run + 0), (name || ''), position)
+     WHERE state = 'open' AND kind = 'child'
     """,
-    "CREATE INDEX mqlite_steps_unseen ON mqlite_steps (run) WHERE unseen",
+    "CREATE INDEX mqlite_steps_unseen ON mqlite_steps ((run + 0)) WHERE unseen",
 ]
 
 CHILD_END = """
@@ -43,7 +45,7 @@ CREATE TRIGGER mqlite_child_end AFTER UPDATE OF state ON mqlite_messages
                        ELSE json_object('reason', NEW.dead_letter_reason, 'class', NEW.error_class,
                                         'message', NEW.dead_letter_description) END,
                finished_at = NEW.finished_at, unseen = 1
-         WHERE child = NEW.id AND +state = 'open';
+         WHERE child = NEW.id AND state = 'open';
     END
 """
 
@@ -52,7 +54,7 @@ CREATE TRIGGER mqlite_child_delete AFTER DELETE ON mqlite_messages
     WHEN OLD.reply_to LIKE 'workflow:%' AND OLD.state NOT IN ('completed', 'dead_lettered')
     BEGIN
         UPDATE mqlite_steps SET state = 'failed', value = '{"reason": "Deleted"}', unseen = 1
-         WHERE child = OLD.id AND +state = 'open';
+         WHERE child = OLD.id AND state = 'open';
     END
 """
 
@@ -61,7 +63,7 @@ CREATE TRIGGER mqlite_run_discard AFTER UPDATE OF state ON mqlite_messages
     WHEN NEW.state = 'dead_lettered' AND NEW.dead_letter_reason = 'Discarded'
     BEGIN
         UPDATE mqlite_steps SET unseen = 1
-         WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state = 'open';
+         WHERE unlikely(run = NEW.id) AND +position = 0 AND kind = 'gather' AND state = 'open';
     END
 """
 
@@ -76,11 +78,12 @@ CREATE TRIGGER mqlite_steps_redrive AFTER UPDATE OF state ON mqlite_messages
                         WHERE step.run = mqlite_steps.run AND step.name = mqlite_steps.name
                           AND step.position = 0 AND step.state = 'open');
         UPDATE mqlite_steps SET state = 'open', redriven = 1, finished_at = 0
-         WHERE run = NEW.id AND position = 0 AND kind = 'gather' AND state IN ('open', 'failed')
-           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE run = NEW.id);
+         WHERE unlikely(run = NEW.id) AND +position = 0 AND kind = 'gather'
+           AND state IN ('open', 'failed')
+           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE unlikely(run = NEW.id));
         DELETE FROM mqlite_steps
-         WHERE run = NEW.id AND position = 0 AND kind = 'step' AND state = 'failed'
-           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE run = NEW.id);
+         WHERE unlikely(run = NEW.id) AND +position = 0 AND kind = 'step' AND state = 'failed'
+           AND ordinal = (SELECT max(ordinal) FROM mqlite_steps WHERE unlikely(run = NEW.id));
     END
 """
 

@@ -61,11 +61,13 @@ HELD = "id = %(id)s AND lock_token = %(lock_token)s AND locked_until > %(now)s"
 HOLD = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
 """The statement that locks a run, and makes this delivery the first attempt of the next step."""
 
-IS_OPEN_CHILD = "c.state = 'open' AND c.child IS NOT NULL"
+FROM_OPEN = "FROM mqlite_steps AS c WHERE c.state = 'open' AND c.kind = 'child'"
+"""The rows of the index mqlite_steps_open, whose keys are `run + 0` and `name || ''`. SQLite uses
+a key only if the other side of the comparison is not a plain column."""
 
 # Children end roughly in order, so reading backwards passes the fewest dead index entries.
-OPEN_CHILD = f"""(SELECT c.position FROM mqlite_steps AS c
-                  WHERE c.run = s.run AND c.name = s.name AND {IS_OPEN_CHILD}
+OPEN_CHILD = f"""(SELECT c.position {FROM_OPEN}
+                    AND c.run + 0 = s.run + 0 AND c.name || '' = s.name || ''
                   ORDER BY c.position DESC LIMIT 1)"""
 """An open child of the step to which the row `s` belongs, or NULL."""
 
@@ -82,9 +84,8 @@ CAN_GO_ON = f"""({IS_CANCELLED}
 
 IS_STOPPING = f"""({IS_CANCELLED}
             OR (SELECT dead_letter_reason FROM mqlite_messages WHERE id = s.run) = 'Discarded')
-           AND (SELECT c.position FROM mqlite_steps AS c
-                 WHERE c.run = s.run AND {IS_OPEN_CHILD}
-                 ORDER BY c.name DESC, c.position DESC LIMIT 1) IS NOT NULL"""
+           AND (SELECT c.position {FROM_OPEN} AND c.run + 0 = s.run + 0
+                 ORDER BY c.name || '' DESC, c.position DESC LIMIT 1) IS NOT NULL"""
 """The condition that the run of the row `s` has open children that must be discarded."""
 
 OF_UNFINISHED_RUN = """FROM mqlite_messages
@@ -172,7 +173,7 @@ class Steps(Protocol):
         return Counts(**dict(self.COUNTS.all(self.connection, run=run, name=name)))
 
     OPEN_CHILDREN: Statement = Statement(f"""
-        SELECT child FROM mqlite_steps AS c WHERE run = %(run)s AND {IS_OPEN_CHILD}
+        SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
     """)
 
     def open_children(self, run: int) -> list[int]:
@@ -293,17 +294,20 @@ class Steps(Protocol):
         return self._column(self.FINISHED_PARENTS, ids=self._array(children))
 
     ANY_UNSEEN: Statement = Statement(
-        "SELECT run FROM mqlite_steps WHERE unseen ORDER BY run DESC LIMIT 1"
+        "SELECT run FROM mqlite_steps WHERE unseen AND run + 0 > 0 ORDER BY run + 0 DESC LIMIT 1"
     )
 
     def has_unseen(self) -> bool:
         """Return whether the sweep has work."""
         return self.ANY_UNSEEN.one(self.connection) is not None
 
-    def lock_unseen(self, runs: Sequence[int] | None, *, limit: int) -> dict[Any, int]:
+    def lock_unseen(self, *, after: int, limit: int) -> dict[Any, int]:
         """Lock unseen rows and their runs, except those in use; return the run of each row id."""
-        statement = self.LOCK_UNSEEN if runs is None else self.LOCK_UNSEEN_OF
-        return dict(statement.all(self.connection, runs=self._array(runs or ()), limit=limit))
+        return dict(self.LOCK_UNSEEN.all(self.connection, after=after, limit=limit))
+
+    def lock_unseen_of(self, runs: Sequence[int], *, limit: int) -> dict[Any, int]:
+        """Do the same for these runs."""
+        return dict(self.LOCK_UNSEEN_OF.all(self.connection, runs=self._array(runs), limit=limit))
 
     def stopping(self, row_ids: Iterable[Any]) -> set[int]:
         """Return the runs of these rows that were discarded or cancelled and have open children."""

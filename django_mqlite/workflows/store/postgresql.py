@@ -8,15 +8,30 @@ from ...store.postgresql.locks import LINE_IS_FREE
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from . import common
-from .common import CAN_GO_ON, INSERT, IS_OPEN_CHILD, IS_STOPPING, OPEN_CHILD, STEP, VALUES, Row
+from .common import CAN_GO_ON, FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, STEP, VALUES, Row
 
 IDS, RUNS, ROWS = "ANY (%(ids)s::bigint[])", "ANY (%(runs)s::bigint[])", "ANY (%(rows)s::tid[])"
 
 LOCK_IF_FREE = f"SELECT true FROM mqlite_messages AS e WHERE {LINE_IS_FREE} AND e.id ="
 SKIP = "FOR NO KEY UPDATE SKIP LOCKED"
 
-UNSEEN = f"""SELECT ctid::text, run FROM mqlite_steps AS s
-         WHERE unseen AND ({LOCK_IF_FREE} s.run {SKIP})"""
+# A run in use costs one attempt, however many rows it has. Rows without a run remain if a
+# REPEATABLE READ transaction deletes it and does not see them. An unknown LIMIT prevents a sort.
+UNSEEN_OF_RUNS = f"""SELECT s.*
+          FROM (SELECT id FROM runs
+                 WHERE ({LOCK_IF_FREE} runs.id {SKIP})
+                    OR (SELECT id FROM mqlite_messages WHERE id = runs.id) IS NULL OFFSET 0) AS r,
+               LATERAL (SELECT ctid::text, run FROM mqlite_steps
+                         WHERE unseen AND run + 0 BETWEEN r.id AND r.id
+                         ORDER BY run + 0 LIMIT (SELECT %(limit)s) {SKIP}) AS s
+         LIMIT %(limit)s"""
+
+# Without OFFSET 0, the planner may walk the whole primary key for the order that DISTINCT needs.
+STEPS_WHERE = """(SELECT DISTINCT run, name
+                  FROM (SELECT run, name FROM mqlite_steps WHERE {} OFFSET 0) AS given
+                OFFSET 0) AS s"""
+STEPS_OF_CHILDREN = STEPS_WHERE.format(f"child = {IDS}")
+STEPS_OF_ROWS = STEPS_WHERE.format(f"ctid = {ROWS}")
 
 
 class PostgreSQLSteps(common.Steps):
@@ -35,15 +50,16 @@ class PostgreSQLSteps(common.Steps):
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
         return bool(self.RECORD.all(self.connection, now=now, **lease._asdict(), **step._asdict()))
 
-    LOCK_STEP = Statement(f"SELECT 1 FROM mqlite_steps WHERE {STEP} FOR NO KEY UPDATE")
+    LOCK_STEP = Statement(f"SELECT 1 FROM mqlite_steps WHERE {STEP} FOR UPDATE")
 
     def lock(self, run: int, name: str) -> None:
         self.LOCK_STEP.all(self.connection, run=run, name=name)
 
+    # The lock makes a deletion of the run wait for these rows. If it came first, the insert fails.
     ADD_CHILDREN = Statement("""
         INSERT INTO mqlite_steps (run, name, position, kind, state, child, started_at)
-        SELECT %(run)s, %(name)s, CASE WHEN %(new)s THEN place ELSE id END, 'child', 'open', id,
-               %(now)s
+        SELECT (SELECT id FROM mqlite_messages WHERE id = %(run)s FOR KEY SHARE), %(name)s,
+               CASE WHEN %(new)s THEN place ELSE id END, 'child', 'open', id, %(now)s
           FROM unnest(%(ids)s::bigint[]) WITH ORDINALITY AS given (id, place)
     """)
 
@@ -54,32 +70,32 @@ class PostgreSQLSteps(common.Steps):
 
     REQUEST_CANCEL = Statement(f"{common.REQUEST_CANCEL} FOR KEY SHARE ON CONFLICT DO NOTHING")
 
-    FINISHED_PARENTS = Statement(f"""
-        SELECT run
-          FROM (SELECT DISTINCT run, name FROM mqlite_steps WHERE child = {IDS} OFFSET 0) AS s
-         WHERE {OPEN_CHILD} IS NULL
+    FINISHED_PARENTS = Statement(f"SELECT run FROM {STEPS_OF_CHILDREN} WHERE {OPEN_CHILD} IS NULL")
+
+    NEXT_RUN = "SELECT run FROM mqlite_steps WHERE unseen AND run + 0 > {} ORDER BY run + 0 LIMIT 1"
+
+    LOCK_UNSEEN = Statement(f"""
+        WITH RECURSIVE runs (id) AS (
+            SELECT ({NEXT_RUN.format("%(after)s")})
+             UNION ALL
+            SELECT ({NEXT_RUN.format("runs.id")}) FROM runs WHERE id IS NOT NULL)
+        {UNSEEN_OF_RUNS}
     """)
 
-    LOCK_UNSEEN = Statement(f"{UNSEEN} ORDER BY run LIMIT %(limit)s {SKIP}")
-
-    LOCK_UNSEEN_OF = Statement(f"{UNSEEN} AND run = {RUNS} ORDER BY run LIMIT %(limit)s {SKIP}")
-
-    STOPPING = Statement(f"""
-        SELECT run FROM (SELECT DISTINCT run FROM mqlite_steps WHERE ctid = {ROWS} OFFSET 0) AS s
-         WHERE {IS_STOPPING}
+    LOCK_UNSEEN_OF = Statement(f"""
+        WITH runs (id) AS (SELECT unnest(%(runs)s::bigint[])) {UNSEEN_OF_RUNS}
     """)
+
+    STOPPING = Statement(f"SELECT run FROM {STEPS_OF_ROWS} WHERE {IS_STOPPING}")
 
     LOCK_OPEN_CHILDREN = Statement(f"""
-        SELECT child FROM mqlite_steps AS c
-         WHERE run = {RUNS} AND {IS_OPEN_CHILD} AND ({LOCK_IF_FREE} c.child {SKIP}) LIMIT %(limit)s
+        SELECT child {FROM_OPEN} AND run + 0 = {RUNS} AND ({LOCK_IF_FREE} c.child {SKIP})
+         ORDER BY run + 0, name || '', position LIMIT %(limit)s
     """)
 
     WAKE = Statement(f"""
         UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s
-         WHERE id = ANY (ARRAY(
-                   SELECT run FROM (SELECT DISTINCT run, name FROM mqlite_steps
-                                     WHERE ctid = {ROWS} OFFSET 0) AS s
-                    WHERE {CAN_GO_ON}))
+         WHERE id = ANY (ARRAY(SELECT run FROM {STEPS_OF_ROWS} WHERE {CAN_GO_ON}))
            AND state || '' IN ('deferred', 'scheduled')
     """)
 

@@ -3,14 +3,26 @@
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from . import common
-from .common import CAN_GO_ON, INSERT, IS_OPEN_CHILD, IS_STOPPING, OPEN_CHILD, VALUES, Row
+from .common import FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, VALUES, Row
 
 IDS, RUNS, ROWS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs", "rows"))
+
+RUNS_OF_ROWS = f"SELECT run FROM mqlite_steps AS s NOT INDEXED WHERE s.rowid IN {ROWS}"
+
+
+def _by_open_index(sql: str) -> Statement:
+    """Return the statement with the index of open children named, whatever the statistics."""
+    indexed = FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
+    return Statement(sql.replace(FROM_OPEN, indexed))
 
 
 class SQLiteSteps(common.Steps):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
+
+    OPEN_CHILDREN = _by_open_index(common.Steps.OPEN_CHILDREN.sql)
+
+    CAN_GO_ON = _by_open_index(common.Steps.CAN_GO_ON.sql)
 
     RECORD = Statement(f"{INSERT} VALUES (%(run)s, {VALUES})")
 
@@ -35,32 +47,30 @@ class SQLiteSteps(common.Steps):
 
     REQUEST_CANCEL = Statement(f"{common.REQUEST_CANCEL} ON CONFLICT DO NOTHING")
 
-    FINISHED_PARENTS = Statement(f"""
+    FINISHED_PARENTS = _by_open_index(f"""
         SELECT DISTINCT run FROM mqlite_steps AS s INDEXED BY mqlite_steps_child
          WHERE child IN {IDS} AND {OPEN_CHILD} IS NULL
     """)
 
     LOCK_UNSEEN = Statement("""
-        SELECT rowid, run FROM mqlite_steps WHERE unseen ORDER BY run LIMIT %(limit)s
+        SELECT rowid, run FROM mqlite_steps WHERE unseen AND run + 0 > %(after)s
+         ORDER BY run + 0 LIMIT %(limit)s
     """)
 
     LOCK_UNSEEN_OF = Statement(f"""
         SELECT rowid, run FROM mqlite_steps INDEXED BY mqlite_steps_unseen
-         WHERE unseen AND run IN {RUNS} LIMIT %(limit)s
+         WHERE unseen AND run + 0 IN {RUNS} LIMIT %(limit)s
     """)
 
-    STOPPING = Statement(
-        f"SELECT run FROM mqlite_steps AS s WHERE rowid IN {ROWS} AND {IS_STOPPING}"
+    STOPPING = _by_open_index(f"{RUNS_OF_ROWS} AND {IS_STOPPING}")
+
+    LOCK_OPEN_CHILDREN = _by_open_index(
+        f"SELECT child {FROM_OPEN} AND run + 0 IN {RUNS} LIMIT %(limit)s"
     )
 
-    LOCK_OPEN_CHILDREN = Statement(f"""
-        SELECT child FROM mqlite_steps AS c WHERE run IN {RUNS} AND {IS_OPEN_CHILD} LIMIT %(limit)s
-    """)
-
-    WAKE = Statement(f"""
+    WAKE = _by_open_index(f"""
         UPDATE mqlite_messages NOT INDEXED SET state = 'active', visible_at = %(now)s
-         WHERE id IN (SELECT run FROM mqlite_steps AS s WHERE s.rowid IN {ROWS} AND {CAN_GO_ON})
-           AND state IN ('deferred', 'scheduled')
+         WHERE id IN ({RUNS_OF_ROWS} AND {common.CAN_GO_ON}) AND state IN ('deferred', 'scheduled')
     """)
 
     CLEAR = Statement(f"UPDATE mqlite_steps SET unseen = false WHERE rowid IN {ROWS}")
