@@ -9,7 +9,7 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from ..exceptions import LockLost
-from ..handlers import Handler
+from ..handlers import Handler, get_handlers
 from ..message.task_properties import ROLE
 from ..models import Message
 from ..task_backend import Call
@@ -84,6 +84,10 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
 
 @retrying_database_errors()
 def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
+    from ..worker.timeouts import is_overdue, overdue_error, timeout_ms  # noqa: PLC0415 - only workers
+
+    if (limit_ms := timeout_ms(message, get_handlers())) and is_overdue(message, limit_ms):
+        raise overdue_error(limit_ms)  # the worker's own check would follow the completion
     using = str(message._state.db)
     try:
         with write_transaction(using) as (connection, now):
@@ -97,8 +101,7 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
             for children in siblings:
                 with as_misuse(name):
                     children.store(using, run, name, now=now, new=False)
-            messages = Message.objects.db_manager(using)
-            if message.lease_lost or not messages.settle(message, completion):
+            if not Message.objects.db_manager(using).settle(message, completion):
                 raise LockLost(message.queue, message.pk, "complete")
     except BaseException:
         message.state = State.LOCKED

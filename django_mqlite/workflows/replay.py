@@ -59,12 +59,9 @@ class Replay:
 
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
-        try:
-            value = self._call(function)
-            if self._error is not None:
-                raise self._error
-        finally:
-            self._error = None  # a cycle through its traceback would keep the locals alive
+        value = self._call(function)
+        if self._error is not None:
+            raise self._error
         if self._waits_at is not None:
             self.journal.suspend(self._waits_at)
         return value

@@ -32,14 +32,14 @@ def workflow(function: Callable[Concatenate[Flow, P], R], /) -> MqliteTask: ...
 @overload
 def workflow(**options: Any) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask]: ...
 def workflow(function: Any = None, /, **options: Any) -> Any:
-    """Make a Task of a function whose first parameter is a Flow. It takes the options of @task."""
+    """Make a Task of a function whose first parameter is a Flow. Use it in place of @task."""
     if function is None:
         return partial(workflow, **options)
     _check_function(function, options)
     require_app("@workflow")
 
     @wraps(function)
-    def run(context: Any, /, *args: Any, **kwargs: Any) -> object:
+    def run(context: Any = None, /, *args: Any, **kwargs: Any) -> object:
         if not isinstance(context, MqliteTaskContext):
             raise TypeError(
                 f"The workflow {function.__name__}() runs only with MqliteBackend: call its "

@@ -38,6 +38,7 @@ RULES_OF_SECTION = {
     23: 6,
     24: 9,
     25: 5,
+    26: 26,
 }
 RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]
 
