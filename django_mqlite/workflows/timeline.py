@@ -48,7 +48,7 @@ class Timeline:
         """Count the children of each step that has some."""
         counts = {state: Count("position", filter=Q(state=state)) for state in Counts._fields}
         rows = self._children_of(steps).values("name").annotate(**counts)
-        return {row.pop("name"): Counts(**row) for row in rows}
+        return {name: Counts(*numbers) for name, *numbers in rows.values_list("name", *counts)}
 
     def first_children(self, steps: list[Step]) -> dict[str, list[Step]]:
         """Return the first children of each step. Their values are read after the sort."""
