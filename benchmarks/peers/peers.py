@@ -158,7 +158,7 @@ def drain_peer(peer: Peer, level: str) -> Drained:
 
 
 def run_and_kill_children(
-    command: list[str | Path], environment: dict[str, str]
+    command: list[str | Path], environment: dict[str, str], *, timeout: float = TIMEOUT
 ) -> subprocess.CompletedProcess[str]:
     """Run a command and return its output; kill all processes that it has started."""
     with subprocess.Popen(
@@ -170,7 +170,7 @@ def run_and_kill_children(
         start_new_session=True,
     ) as script:
         try:
-            output, log = script.communicate(timeout=TIMEOUT)
+            output, log = script.communicate(timeout=timeout)
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(script.pid, signal.SIGKILL)

@@ -11,10 +11,11 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from benchmarks.peers.packages import SCRIPTS, Peer, prepare, versions
-from benchmarks.peers.peers import run_and_kill_children
+from benchmarks.peers.peers import TIMEOUT, run_and_kill_children
 from benchmarks.processes import ROOT, free_port, is_listening, wait_until
 from example_project.postgresql import Server, running_server
 
@@ -117,12 +118,17 @@ CONTENDERS = {
 
 def select(keys: Iterable[str]) -> dict[str, Contender]:
     """Return the contenders with these keys, or those of them that the environment selects."""
+    return {key: CONTENDERS[key] for key in selected_keys(keys)}
+
+
+def selected_keys(keys: Iterable[str]) -> list[str]:
+    """Return the keys, or those of them that the environment selects."""
     known = list(keys)
     selection = os.environ.get("MQLITE_BENCHMARK_CONTENDERS")
     selected = selection.split(",") if selection else known
     if unknown := [key for key in selected if key not in known]:
         raise SystemExit(f"{unknown[0]!r} is not a contender: use some of {','.join(known)}.")
-    return {key: CONTENDERS[key] for key in known if key in selected}
+    return [key for key in known if key in selected]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,24 +141,29 @@ class Servers:
 
     def measure(self, contender: Contender) -> dict[str, float]:
         """Measure the contender once, in a new process and on a new database."""
-        login = ("--host=127.0.0.1", f"--port={self.port}", "--username=mqlite")
-        self.postgresql.run("dropdb", *login, "--if-exists", "--force", "peer")
-        self.postgresql.run("createdb", *login, "peer")
         arguments = (
             contender.measurement,
             contender.class_name,
             contender.concurrency,
             contender.backlog,
         )
-        command = [ENVIRONMENT.python, "-m", "measure", *map(str, arguments)]
+        return self.run(contender.name, [ENVIRONMENT.python, "-m", "measure", *map(str, arguments)])
+
+    def run(
+        self, name: str, command: list[str | Path], *, timeout: float = TIMEOUT
+    ) -> dict[str, float]:
+        """Run a script on a new database, and return the figures that it prints."""
+        login = ("--host=127.0.0.1", f"--port={self.port}", "--username=mqlite")
+        self.postgresql.run("dropdb", *login, "--if-exists", "--force", "peer")
+        self.postgresql.run("createdb", *login, "peer")
         with TemporaryDirectory(prefix="mqlite-benchmark-peer-") as directory:
-            done = run_and_kill_children(command, self.environment(directory))
+            done = run_and_kill_children(command, self.environment(directory), timeout=timeout)
         if done.returncode:
-            raise SystemExit(f"{contender.name} failed:\n{done.stderr[-2000:]}")
+            raise SystemExit(f"{name} failed:\n{done.stderr[-2000:]}")
         return json.loads(done.stdout.splitlines()[-1])
 
     def environment(self, directory: str) -> dict[str, str]:
-        ignored = ("DJANGO_", "PG", "CELERY_")  # they could name another server
+        ignored = ("DJANGO_", "PG", "CELERY_", "DBOS")  # they could name another server
         return {
             **{name: value for name, value in os.environ.items() if not name.startswith(ignored)},
             "PYTHONPATH": os.pathsep.join([str(SCRIPTS / "postgresql"), str(ROOT)]),
@@ -166,9 +177,9 @@ class Servers:
 
 
 @contextmanager
-def running_servers(*, redis: bool) -> Iterator[Servers]:
+def running_servers(*, redis: bool, peers: Peer = ENVIRONMENT) -> Iterator[Servers]:
     """Install the peers, and run the servers on loopback TCP with their default settings."""
-    if reason := prepare(ENVIRONMENT):
+    if reason := prepare(peers):
         raise SystemExit(f"The environment of the peers {reason}.")
     with ExitStack() as stack:
         redis_port = stack.enter_context(running_redis()) if redis else 0

@@ -1,0 +1,1 @@
+"""The workflows of each contender, and their measurement."""
