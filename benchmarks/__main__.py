@@ -41,10 +41,10 @@ def scenarios() -> dict[str, Path]:
     return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
 
 
-BY_NAME_ONLY = {"peers", "revisions", "slow_disk"} | {
+BY_NAME_ONLY = {"instructions", "peers", "revisions", "slow_disk"} | {
     name for name in scenarios() if name.startswith("postgresql")
 }
-"""Scenarios that need the network, PostgreSQL or Git."""
+"""Scenarios that need the network, PostgreSQL, Git or Valgrind."""
 
 
 def question(path: Path) -> str:
@@ -111,11 +111,14 @@ def run(name: str) -> dict[str, object]:
         if name.startswith("postgresql"):
             server = stack.enter_context(running_server())
             os.environ["MQLITE_BENCHMARK_POSTGRESQL"] = str(server.directory)
+        folder = scenarios()[name].parent.name
+        if folder == "workflows":
+            os.environ["MQLITE_BENCHMARK_WORKFLOWS"] = "1"
         prepare(directory)
         from benchmarks.measure import environment
 
         facts = environment()
-        scenario = importlib.import_module(f"benchmarks.{scenarios()[name].parent.name}.{name}")
+        scenario = importlib.import_module(f"benchmarks.{folder}.{name}")
         return {"environment": facts, "rows": scenario.run()}
 
 
@@ -181,7 +184,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.command == "list":
         for name, path in scenarios().items():
-            print(f"{name:22} {question(path)}")
+            print(f"{name:25} {question(path)}")
     else:
         names = expand_names(arguments.names, compare=arguments.compare)
         if arguments.here and len(names) > 1:

@@ -20,10 +20,12 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 @contextmanager
-def running_worker(*arguments: str, quiet: bool = True) -> Iterator[Popen[str]]:
+def running_worker(
+    *arguments: str, quiet: bool = True, module: str = "django"
+) -> Iterator[Popen[str]]:
     """Run `manage.py runworker` with these arguments; terminate it after the block."""
     with Popen(
-        [sys.executable, "-m", "django", "runworker", "--skip-checks", *arguments],
+        [sys.executable, "-m", module, "runworker", "--skip-checks", *arguments],
         cwd=ROOT,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL if quiet else subprocess.PIPE,

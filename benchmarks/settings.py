@@ -40,6 +40,8 @@ INSTALLED_APPS = [
     "django.contrib.messages",
     "django.contrib.sessions",
 ]
+if os.environ.get("MQLITE_BENCHMARK_WORKFLOWS"):
+    INSTALLED_APPS.append("django_mqlite.workflows")
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.middleware.common.CommonMiddleware",

@@ -2,6 +2,8 @@
 
 Each revision has a process and a database of its own, and they take turns. Both run the benchmarks
 of the working tree, so `process.py` and its imports use only the public names of django_mqlite.
+
+MQLITE_BENCHMARK_WORKFLOWS=1 installs `django_mqlite.workflows` in the working tree's process only.
 """
 
 import os
@@ -66,6 +68,8 @@ def started(root: Path, database: str) -> Popen[str]:
     """Start one side; only PostgreSQL uses the name of the database."""
     command = [sys.executable, "-m", "benchmarks.revisions.process"]
     environment = {**os.environ, "MQLITE_BENCHMARK_DATABASE": database}
+    if root != ROOT:
+        environment.pop("MQLITE_BENCHMARK_WORKFLOWS", None)
     return Popen(command, cwd=root, env=environment, stdin=PIPE, stdout=PIPE, text=True)
 
 
