@@ -116,6 +116,8 @@ class Steps(Protocol):
 
     connection: Connection
 
+    OPEN_CHILDREN: Statement
+    CHECK_STEP: Statement
     ADD_CHILDREN: Statement
     ADOPT: Statement
     SEND: Statement
@@ -171,10 +173,6 @@ class Steps(Protocol):
     def counts(self, run: int, name: str) -> Counts:
         """Count the children of a step."""
         return Counts(**dict(self.COUNTS.all(self.connection, run=run, name=name)))
-
-    OPEN_CHILDREN: Statement = Statement(f"""
-        SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
-    """)
 
     def open_children(self, run: int) -> list[int]:
         """Return the ids of the run's children that have not ended."""
@@ -244,8 +242,6 @@ class Steps(Protocol):
         for_connection(self.connection).settle.lock_messages(ids)
         self.ADOPT.run(self.connection, ids=self._array(ids))
 
-    CAN_GO_ON: Statement = Statement(f"SELECT {CAN_GO_ON} FROM mqlite_steps AS s WHERE {STEP}")
-
     # `errors` is never NULL afterwards, because a message that was delivered cannot be cancelled.
     SUSPEND: Statement = Statement(f"""
         UPDATE mqlite_messages
@@ -261,7 +257,7 @@ class Steps(Protocol):
         """
         now = for_connection(self.connection).settle.lock_messages([lease.id], now=now)
         state = "scheduled" if step.due else "deferred"
-        if 0 < step.due <= now or self.CAN_GO_ON.value(
+        if 0 < step.due <= now or self.CHECK_STEP.value(
             self.connection, run=lease.id, name=step.name
         ):
             state = "active"

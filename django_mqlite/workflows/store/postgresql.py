@@ -38,6 +38,12 @@ class PostgreSQLSteps(common.Steps):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
 
+    OPEN_CHILDREN = Statement(f"""
+        SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
+    """)
+
+    CHECK_STEP = Statement(f"SELECT {CAN_GO_ON} FROM mqlite_steps AS s WHERE {STEP}")
+
     RECORD = Statement(f"""
         WITH held AS (
             {common.HOLD}
@@ -72,13 +78,14 @@ class PostgreSQLSteps(common.Steps):
 
     FINISHED_PARENTS = Statement(f"SELECT run FROM {STEPS_OF_CHILDREN} WHERE {OPEN_CHILD} IS NULL")
 
-    NEXT_RUN = "SELECT run FROM mqlite_steps WHERE unseen AND run + 0 > {} ORDER BY run + 0 LIMIT 1"
-
     LOCK_UNSEEN = Statement(f"""
         WITH RECURSIVE runs (id) AS (
-            SELECT ({NEXT_RUN.format("%(after)s")})
+            SELECT (SELECT run FROM mqlite_steps WHERE unseen AND run + 0 > %(after)s
+                     ORDER BY run + 0 LIMIT 1)
              UNION ALL
-            SELECT ({NEXT_RUN.format("runs.id")}) FROM runs WHERE id IS NOT NULL)
+            SELECT (SELECT run FROM mqlite_steps WHERE unseen AND run + 0 > runs.id
+                     ORDER BY run + 0 LIMIT 1)
+              FROM runs WHERE id IS NOT NULL)
         {UNSEEN_OF_RUNS}
     """)
 

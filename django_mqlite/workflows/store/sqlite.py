@@ -3,26 +3,27 @@
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from . import common
-from .common import FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, VALUES, Row
+from .common import INSERT, STEP, VALUES, Row
 
 IDS, RUNS, ROWS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs", "rows"))
 
 RUNS_OF_ROWS = f"SELECT run FROM mqlite_steps AS s NOT INDEXED WHERE s.rowid IN {ROWS}"
 
-
-def _by_open_index(sql: str) -> Statement:
-    """Return the statement with the index of open children named, whatever the statistics."""
-    indexed = FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
-    return Statement(sql.replace(FROM_OPEN, indexed))
+# The shared parts, with the index of open children named, so that no statistics displace it.
+FROM_OPEN = common.FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
+OPEN_CHILD, CAN_GO_ON, IS_STOPPING = (
+    sql.replace(common.FROM_OPEN, FROM_OPEN)
+    for sql in (common.OPEN_CHILD, common.CAN_GO_ON, common.IS_STOPPING)
+)
 
 
 class SQLiteSteps(common.Steps):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
 
-    OPEN_CHILDREN = _by_open_index(common.Steps.OPEN_CHILDREN.sql)
+    OPEN_CHILDREN = Statement(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
-    CAN_GO_ON = _by_open_index(common.Steps.CAN_GO_ON.sql)
+    CHECK_STEP = Statement(f"SELECT {CAN_GO_ON} FROM mqlite_steps AS s WHERE {STEP}")
 
     RECORD = Statement(f"{INSERT} VALUES (%(run)s, {VALUES})")
 
@@ -47,7 +48,7 @@ class SQLiteSteps(common.Steps):
 
     REQUEST_CANCEL = Statement(f"{common.REQUEST_CANCEL} ON CONFLICT DO NOTHING")
 
-    FINISHED_PARENTS = _by_open_index(f"""
+    FINISHED_PARENTS = Statement(f"""
         SELECT DISTINCT run FROM mqlite_steps AS s INDEXED BY mqlite_steps_child
          WHERE child IN {IDS} AND {OPEN_CHILD} IS NULL
     """)
@@ -62,15 +63,15 @@ class SQLiteSteps(common.Steps):
          WHERE unseen AND run + 0 IN {RUNS} LIMIT %(limit)s
     """)
 
-    STOPPING = _by_open_index(f"{RUNS_OF_ROWS} AND {IS_STOPPING}")
+    STOPPING = Statement(f"{RUNS_OF_ROWS} AND {IS_STOPPING}")
 
-    LOCK_OPEN_CHILDREN = _by_open_index(
+    LOCK_OPEN_CHILDREN = Statement(
         f"SELECT child {FROM_OPEN} AND run + 0 IN {RUNS} LIMIT %(limit)s"
     )
 
-    WAKE = _by_open_index(f"""
+    WAKE = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED SET state = 'active', visible_at = %(now)s
-         WHERE id IN ({RUNS_OF_ROWS} AND {common.CAN_GO_ON}) AND state IN ('deferred', 'scheduled')
+         WHERE id IN ({RUNS_OF_ROWS} AND {CAN_GO_ON}) AND state IN ('deferred', 'scheduled')
     """)
 
     CLEAR = Statement(f"UPDATE mqlite_steps SET unseen = false WHERE rowid IN {ROWS}")
