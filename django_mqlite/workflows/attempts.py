@@ -50,7 +50,7 @@ class Attempts:
                             "rollback: catch database errors outside an inner atomic()."
                         )
                     return self._journal.record_end(step, "done", value)
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             if committed:  # the error is that of an on_commit() callback
                 raise
             self._message.delivery_count = attempt  # a failed commit has not reset it
@@ -74,7 +74,7 @@ class Attempts:
             problem = f"a value that cannot be stored, so return another: {error.description}"
         raise self._replay.abort(WorkflowError(f"Step {step.name!r} returned {problem}"))
 
-    def _is_last(self, error: Exception) -> bool:
+    def _is_last(self, error: BaseException) -> bool:
         message, options = self._message, options_of(self._task)
         policy = retries.retry_policy(options.retry_on, options.give_up_on)
         outcome = retries.outcome_of(error, policy)
@@ -85,7 +85,7 @@ class Attempts:
         return outcome.counts and message.delivery_count >= limit
 
 
-def _as_json(error: Exception) -> str:
+def _as_json(error: BaseException) -> str:
     details = describe_error(error)
     name = details.kind.rpartition(".")[2]
     return json.dumps({"class": name, "message": details.message, "traceback": details.traceback})

@@ -43,10 +43,14 @@ class WaitTimeout(Reject):
 
 
 class Cancelled(Reject):
-    """The run was cancelled. Later steps still run, so the workflow can compensate."""
+    """The run was cancelled. Later steps still run, so the workflow can compensate.
 
-    def __init__(self, step: str) -> None:
+    At a gather that had started, `outcomes` has one per call, so it shows which have succeeded.
+    """
+
+    def __init__(self, step: str, outcomes: Sequence[StepOutcome] = ()) -> None:
         self.step = step
+        self.outcomes = list(outcomes)
         text = f"the run was cancelled at step {step!r}"
         super().__init__("Cancelled", "the batch was cancelled" if step == ":batch" else text)
 

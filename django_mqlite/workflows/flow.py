@@ -136,7 +136,7 @@ class Flow:
 def _outcomes(step: Row, rows: list[Row]) -> list[StepOutcome]:
     """Decode the rows that contain the outcomes of a step that has ended."""
     try:
-        return list(map(outcome_of, rows)) if step.state in ("done", "failed") else []
+        return [outcome_of(row) for row in rows if row.state in ("done", "failed")]
     except InstanceDoesNotExist as error:
         error.description = (
             f"Step {step.name!r} cannot be replayed: {error.description} Pass the key instead of "
@@ -150,7 +150,7 @@ def _values(step: Row, outcomes: list[StepOutcome]) -> list[Any]:
     if step.state == "failed":
         raise StepFailed(step.name, outcomes)
     if step.state == "cancelled":
-        raise Cancelled(step.name)
+        raise Cancelled(step.name, outcomes)
     if step.state == "timed_out":
         raise WaitTimeout(step.name)
     return [outcome.value for outcome in outcomes]

@@ -84,7 +84,7 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
 
 @retrying_database_errors()
 def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
-    from ..worker.timeouts import is_overdue, overdue_error, timeout_ms  # noqa: PLC0415 - only workers
+    from ..worker.timeouts import is_overdue, overdue_error, timeout_ms  # noqa: PLC0415
 
     if (limit_ms := timeout_ms(message, get_handlers())) and is_overdue(message, limit_ms):
         raise overdue_error(limit_ms)  # the worker's own check would follow the completion

@@ -30,6 +30,7 @@ from tests.support.runs import (
     note,
     noted,
     rare,
+    rare_test,
     redrive,
     start,
     steps_of,
@@ -222,7 +223,7 @@ def test_siblings_are_stored_with_the_members_completion(kind):
 
 @pytest.mark.rule("26.15")
 @pytest.mark.parametrize("atomic", [False, rare(True)])
-@pytest.mark.parametrize("trouble", ["error", "lost lease", "timeout", "bad value"])
+@pytest.mark.parametrize("trouble", ["error", "lost lease", rare("timeout"), rare("bad value")])
 def test_member_that_does_not_complete_adds_nothing(clock, atomic, trouble):
     then = {
         "error": fail,
@@ -282,7 +283,7 @@ def test_callback_runs_once_after_all_members(members, counts):
 
 @pytest.mark.rule("26.16")
 @pytest.mark.rule("26.23")
-@pytest.mark.parametrize("kind", ["plain", "atomic", "async", "workflow"])
+@pytest.mark.parametrize("kind", ["plain", rare("atomic"), rare("async"), rare("workflow")])
 def test_callback_that_is_woken_early_still_waits(clock, kind):
     def report(context):
         return note(context.batch.outcomes()[0].value)
@@ -309,6 +310,7 @@ def test_callback_that_is_woken_early_still_waits(clock, kind):
 
 
 @pytest.mark.rule("26.16")
+@rare_test
 def test_callback_is_retried_and_redriven_without_its_members():
     broken.add("x")
     result = batch([noted("a"), noted("x")], then=child(lambda context: fail()))
@@ -322,6 +324,7 @@ def test_callback_is_retried_and_redriven_without_its_members():
 
 
 @pytest.mark.rule("26.16")
+@rare_test
 def test_batch_without_a_callback_ends_in_a_queue_that_needs_groups(make_queue):
     make_queue("groups", ordering_mode="group_fifo")
     result = batch([noted(name, queue_name="groups", group_id="g") for name in "ab"])
@@ -373,6 +376,7 @@ def test_child_that_is_redriven_too_late_changes_nothing():
 
 
 @pytest.mark.rule("26.17")
+@rare_test
 def test_member_that_is_redriven_too_late_cannot_add():
     broken.add("split")
     result = batch([adding(noted("added"), then=partial(note, "split"))], then=counting())
@@ -400,8 +404,10 @@ def test_redrive_resumes_at_the_failed_step():
 
 
 @pytest.mark.rule("26.22")
-@pytest.mark.parametrize("order", ["run", "together", "run, child", "child, run", "child ends"])
-@pytest.mark.parametrize("depth", [rare(1), 2])
+@pytest.mark.parametrize(
+    "order", ["run", "together", rare("run, child"), rare("child, run"), "child ends"]
+)
+@pytest.mark.parametrize("depth", [1, rare(2)])
 def test_redrive_repeats_each_failed_child_once(order, depth):
     broken.add(2)
     second = noted(2) if depth == 1 else nested(lambda flow: flow.call("inner", noted(2)))
@@ -478,6 +484,7 @@ def test_redrive_reopens_a_gather_although_new_code_added_an_earlier_step():
 
 
 @pytest.mark.rule("26.22")
+@rare_test
 def test_redrive_keeps_the_failure_of_a_child_that_was_purged():
     broken.add(1)
     run = start(lambda flow: flow.call("a", noted(1)))
@@ -551,6 +558,7 @@ def test_sibling_in_the_group_of_the_batch_fails_its_member_at_once():
 
 
 @pytest.mark.rule("26.24")
+@rare_test
 def test_grandchild_in_the_group_of_the_run_is_refused():
     run = start(outcomes_of(nested(outcomes_of(noted(1, group_id="own")))), group_id="own")
 
@@ -560,6 +568,7 @@ def test_grandchild_in_the_group_of_the_run_is_refused():
 
 
 @pytest.mark.rule("26.24")
+@rare_test
 def test_run_in_a_strict_queue_needs_children_elsewhere(strict_queue):
     inside = start(outcomes_of(noted(1, queue_name="strict")), queue_name="strict")
     outside = start(outcomes_of(noted(2)), queue_name="strict")

@@ -31,6 +31,7 @@ from tests.support.runs import (
     note,
     noted,
     rare,
+    rare_test,
     start,
     steps_of,
     value_of,
@@ -201,7 +202,7 @@ def test_step_that_loses_its_lease_runs_again_with_the_same_key():
 
 
 @pytest.mark.rule("26.6")
-@pytest.mark.parametrize("trouble", ["error", "lost lease", "rollback", "swallowed error"])
+@pytest.mark.parametrize("trouble", ["error", "lost lease", rare("rollback"), "swallowed error"])
 def test_atomic_step_writes_exactly_once(clock, trouble):
     def write():
         name = create_group(f"attempt {len(done)}")
@@ -227,6 +228,7 @@ def test_atomic_step_writes_exactly_once(clock, trouble):
 
 
 @pytest.mark.rule("26.6")
+@rare_test
 def test_error_after_the_commit_does_not_fail_an_atomic_step():
     def write():
         transaction.on_commit(fail)
@@ -267,9 +269,10 @@ def compensating(step):
     ("error", "options", "attempts"),
     [
         (OSError(), {}, ATTEMPTS),
-        (OSError(), {"max_attempts": 1}, 1),
-        (OSError(), {"max_attempts": 4}, 4),
-        (Retry(delay=5), {}, ATTEMPTS),
+        rare(OSError(), {"max_attempts": 1}, 1),
+        rare(OSError(), {"max_attempts": 4}, 4),
+        rare(Retry(delay=5), {}, ATTEMPTS),
+        rare(SystemExit(1), {}, ATTEMPTS),
         (Reject("No"), {}, 1),
     ],
 )
@@ -295,6 +298,7 @@ def selective(flow, error):
 @pytest.mark.parametrize(
     ("error", "attempts"), [("OSError", ATTEMPTS), ("FileNotFoundError", 1), ("KeyError", 1)]
 )
+@rare_test
 def test_error_that_is_not_retried_is_recorded_at_once(error, attempts):
     run = selective.enqueue(error)
 
@@ -305,6 +309,7 @@ def test_error_that_is_not_retried_is_recorded_at_once(error, attempts):
 
 
 @pytest.mark.rule("26.7")
+@rare_test
 def test_uncounted_retry_is_never_the_last_attempt():
     def poll():
         return note("ready") if len(done) == 5 else fail(Retry(delay=1, counts=False))
@@ -317,6 +322,7 @@ def test_uncounted_retry_is_never_the_last_attempt():
 
 @pytest.mark.rule("26.7")
 @pytest.mark.parametrize("reaction", [lambda: "fine", partial(fail, Reject("Replaced"))])
+@rare_test
 def test_workflow_cannot_hide_the_error_of_a_step(reaction):
     def flow_of(flow):
         with suppress(BaseException):
@@ -350,6 +356,7 @@ def test_database_error_of_the_engine_is_retried_despite_retry_on(statement):
 
 
 @pytest.mark.rule("26.8")
+@rare_test
 def test_each_step_has_its_own_attempts_and_backoff():
     selective.enqueue("OSError")
     started = timing.now_ms()
@@ -360,6 +367,7 @@ def test_each_step_has_its_own_attempts_and_backoff():
 
 
 @pytest.mark.rule("26.8")
+@rare_test
 def test_compensation_has_its_own_attempts():
     def flow_of(flow):
         with suppress(StepFailed):
@@ -467,6 +475,7 @@ def test_version_is_1_only_for_runs_that_had_passed_it():
 
 
 @pytest.mark.rule("26.25")
+@rare_test
 def test_early_event_does_not_make_a_new_run_an_old_one():
     run = start(lambda flow: [flow.version("tax", 2), flow.wait("go")])
     send(run, "go", "early")
@@ -495,6 +504,7 @@ def test_limit_counts_steps_but_not_children_or_unused_events(monkeypatch):
 
 
 @pytest.mark.rule("26.26")
+@rare_test
 def test_limit_ends_a_run_whose_names_change_in_every_delivery(monkeypatch):
     monkeypatch.setattr(replay, "MAX_STEPS", 5)
     numbers = count()

@@ -28,6 +28,7 @@ from tests.support.runs import (
     note,
     noted,
     rare,
+    rare_test,
     redrive,
     start,
     steps_of,
@@ -76,6 +77,7 @@ def test_waiting_run_keeps_its_unique_key_and_its_place():
 
 @pytest.mark.rule("26.10")
 @WAITS
+@rare_test
 def test_suspension_passes_except_exception_and_runs_no_later_step(wait):
     def flow_of(flow):
         try:
@@ -123,6 +125,7 @@ def test_returning_after_catching_a_suspension_is_an_error():
 @pytest.mark.rule("26.10")
 @WAITS
 @pytest.mark.parametrize("place", ["step", rare("atomic_step"), "transaction"])
+@rare_test
 def test_wait_inside_a_step_or_a_transaction_is_an_error(wait, place):
     def swallowing(flow):
         with suppress(BaseException):
@@ -234,7 +237,7 @@ def test_timeout_is_recorded_and_no_event_follows(clock):
 @pytest.mark.rule("26.19")
 @pytest.mark.rule("26.23")
 @pytest.mark.parametrize(("method", "state"), [("wait", "timed_out"), ("sleep", "done")])
-@pytest.mark.parametrize("form", [rare("duration"), "datetime", "countdown"])
+@pytest.mark.parametrize("form", [rare("duration"), rare("datetime"), "countdown"])
 def test_deadline_is_fixed_when_first_reached(clock, method, state, form):
     def flow_of(flow):
         now = timing.moment(timing.now_ms())
@@ -258,6 +261,7 @@ def test_deadline_is_fixed_when_first_reached(clock, method, state, form):
 
 
 @pytest.mark.rule("26.19")
+@rare_test
 def test_sleep_until_the_past_ends_at_once():
     run = start(lambda flow: flow.sleep("a", datetime(1960, 1, 1)))  # noqa: DTZ001
 
@@ -314,11 +318,11 @@ def test_cancel_is_raised_once_at_the_current_wait(wait):
     "step",
     [
         lambda flow: flow.step("a", note, "a"),
-        lambda flow: flow.atomic_step("a", note, "a"),
+        rare(lambda flow: flow.atomic_step("a", note, "a")),
         lambda flow: flow.gather("a", [noted("a")]),
-        lambda flow: flow.gather("a", []),
+        rare(lambda flow: flow.gather("a", [])),
         lambda flow: flow.wait("a"),
-        lambda flow: flow.sleep("a", 0),
+        rare(lambda flow: flow.sleep("a", 0)),
     ],
     ids=["step", "atomic", "gather", "empty", "wait", "sleep"],
 )
@@ -361,6 +365,24 @@ def test_cancel_keeps_an_outcome_that_came_first(first):
 
 
 @pytest.mark.rule("26.20")
+@rare_test
+def test_cancelled_gather_shows_which_children_have_succeeded():
+    def flow_of(flow):
+        try:
+            flow.gather("book", [noted("flight"), noted("hotel", run_after=60)])
+        except Cancelled as error:
+            return [outcome.value for outcome in error.outcomes]
+
+    run = start(flow_of)
+    drain()
+
+    cancel(run)
+    drain()
+
+    assert value_of(run) == ["flight", None]
+
+
+@pytest.mark.rule("26.20")
 def test_event_after_a_cancel_is_refused():
     run = start(compensating(lambda flow: flow.wait("a")))
     drain()
@@ -369,6 +391,7 @@ def test_event_after_a_cancel_is_refused():
 
 
 @pytest.mark.rule("26.20")
+@rare_test
 def test_cancelled_run_without_another_step_succeeds():
     run = start(lambda flow: flow.step("last", cancel, flow.id))
 

@@ -6,6 +6,7 @@ from inspect import iscoroutinefunction
 from typing import Any
 
 import pytest
+from django.db import connection
 
 from django_mqlite import Reject
 from django_mqlite.handlers import get_handlers
@@ -19,8 +20,16 @@ from django_mqlite.workflows.models import Step
 
 ATTEMPTS = 3
 
-rare = partial(pytest.param, marks=pytest.mark.exhaustive)
-"""A case of a cross product that only the exhaustive tier runs."""
+_EXHAUSTIVE = [pytest.mark.exhaustive] if connection.vendor == "postgresql" else []
+
+rare = partial(pytest.param, marks=_EXHAUSTIVE)
+"""A case that adds no SQL to the others, so it is exhaustive on PostgreSQL, where it is slower."""
+
+
+def rare_test(test: Callable[..., None]) -> Callable[..., None]:
+    """Mark all cases of the test as rare."""
+    return _EXHAUSTIVE[0](test) if _EXHAUSTIVE else test
+
 
 _code: list[Callable[..., Any]] = []
 

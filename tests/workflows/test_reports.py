@@ -79,15 +79,14 @@ def test_members_that_deployments_kill_do_not_hang_the_batch():
 
 def test_members_that_end_together_make_the_callback_due_once():
     """bensheldon/good_job#832: each of them saw a finished batch and enqueued the callback."""
-    result = batch([noted("a")] * 5, then=counting())
+    batch([noted("a")] * 5, then=counting())
     members = [claim() for _ in range(5)]
     with transaction.atomic():
         for member in members:
             Message.objects.settle(member, Completion(result="null", retain_ms=1))
-    run = message_of(result).pk
 
     for _ in range(5):  # each member's worker sweeps, also after the callback has started
-        sweep("default", limit=1, runs=[run])
+        sweep("default", limit=1)
         for callback in Message.objects.claim("default"):
             note("claimed")
             running = callback
