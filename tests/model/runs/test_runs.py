@@ -35,7 +35,7 @@ from tests.model.world import empty_tables
 from tests.support.workers import IS_POSTGRESQL
 
 SHORT, LONG = (4, 50) if IS_POSTGRESQL else (12, 150)
-"""Examples of 50 steps each: as many as fit into 3 seconds, and into half a minute."""
+"""Examples of 50 steps each: about 3 seconds, and about half a minute."""
 
 VERBS = {
     "cancel": lambda row: cancel(row.message_id),
@@ -58,7 +58,16 @@ STATES = {
 }
 """The states in which a verb usually has an effect, if they are not UNFINISHED."""
 
-WEIGHTS = {"work": 12, "claim": 2, "deliver": 4, "sweep": 2, "advance": 2, "send": 3, "operate": 9}
+WEIGHTS = {
+    "work": 12,
+    "claim": 2,
+    "deliver": 4,
+    "sweep": 2,
+    "advance": 2,
+    "send": 3,
+    "operate": 9,
+    "overrun": 1,
+}
 OPERATIONS = [*VERBS, "cancel", "discard", "wake", *["redrive"] * 7]
 
 
@@ -173,8 +182,8 @@ class RunMachine(RuleBasedStateMachine):
 
     # Workers
 
-    def advance(self) -> None:
-        seconds = self.random.choice([9, 10, 10, 90, LEASE])
+    def advance(self, seconds: int = 0) -> None:
+        seconds = seconds or self.random.choice([9, 10, 10, 90])
         self.clock.advance(seconds)
         self.model.now += seconds
 
@@ -217,6 +226,12 @@ class RunMachine(RuleBasedStateMachine):
             self.model.deliver(node)
             assert real.trace == expected.trace
         self.compare()
+
+    def overrun(self) -> None:
+        """Deliver a message whose lease has expired, before a sweep releases it."""
+        self.claim(most=1)
+        self.advance(LEASE)
+        self.deliver(-1)
 
     def work(self) -> None:
         for _ in range(self.random.randint(1, 3)):
