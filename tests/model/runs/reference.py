@@ -326,7 +326,7 @@ class ModelFlow:
             else:
                 self.record(name, step, "failed" if has_failed and not is_batch else "done")
         if step.state == "cancelled":
-            raise Cancelled(name)
+            raise Cancelled(name, list(step.outcomes.values()))
         return step
 
     def redrive_children(self, step: Record) -> None:
