@@ -19,7 +19,9 @@ INSTRUCTIONS = """
   The shop   {url}
   The admin  {url}admin/   user: {user}   password: {password}
 
-  1. In the shop, order a teapot and reload the page: the worker has charged the card.
+  1. In the shop, order a teapot and reload the page: a workflow has charged the card.
+     Choose "Pack" to ship the order, or "Cancel" to refund it. Its run shows each step:
+     {url}admin/django_mqlite/message/
   2. Order a unicorn. It is sold out: neither the order nor its message is stored.
   3. Order a teapot with a declined card. After three deliveries its message is a dead letter:
      {url}admin/django_mqlite/deadletter/

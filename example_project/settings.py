@@ -3,11 +3,14 @@
 import os
 from pathlib import Path
 
+import django
+
 BASE_DIR = Path(__file__).resolve().parent
 
 INSTALLED_APPS = [
     "example_project.shop",
     "django_mqlite",
+    "django_mqlite.workflows",
     "django.contrib.admin",
     "django.contrib.auth",
     "django.contrib.contenttypes",
@@ -15,6 +18,8 @@ INSTALLED_APPS = [
     "django.contrib.sessions",
     "django.contrib.staticfiles",
 ]
+if django.VERSION < (6, 0):
+    INSTALLED_APPS += ["django_tasks"]
 
 DATABASES: dict[str, dict] = {
     "default": {
@@ -36,6 +41,10 @@ if "SHOP_POSTGRESQL" in os.environ:  # `make demo DATABASE=postgresql`; nothing 
         "CONN_HEALTH_CHECKS": True,
     }
 
+TASKS = {
+    "default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend", "QUEUES": ["fulfillment"]}
+}
+
 MQLITE = {
     "QUEUES": {
         "order-events": {
@@ -51,6 +60,7 @@ MQLITE = {
             # Completed messages stay in the admin for an hour; by default they are deleted.
             "retain_completed": 3600,
         },
+        "fulfillment": {"lock_duration": 5},
         "reports": {"retain_completed": 24 * 3600},
     }
 }

@@ -32,7 +32,7 @@ def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResul
     """Clean up the connections of this thread and return the result of the delivery."""
     clear_frame_locals(result.error)
     rolled_back = clean_up_connections()
-    if result.settled and (rolled_back or not handler.atomic):
+    if result.settled and (rolled_back or not (handler.atomic or result.message.is_suspended)):
         sync_state_from_database(result.message)
         close_old_connections()  # the query may have taken one from the pool
     if result.error is not None:

@@ -8,6 +8,7 @@ seem to belong to that order.
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from .customers import ACCEPTED, SOLD_OUT, Answer, Plan
 
@@ -19,6 +20,19 @@ class MessageFact:
     reference: str
     order: int
     state: str
+
+
+class Fulfillment(NamedTuple):
+    """The status of an order, the state of its run, and whether its payment was refunded."""
+
+    status: str
+    state: str | None
+    is_refunded: bool = False
+
+
+WAITING_FOR_PARCEL = Fulfillment("accepted", "scheduled")
+WAITING_FOR_REVIEW = Fulfillment("shipped", "scheduled")
+REFUNDED = Fulfillment("cancelled", "completed", is_refunded=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,12 +48,16 @@ class Evidence:
     payments: Sequence[str]
     messages: Sequence[MessageFact]
     handlings: Mapping[str, Sequence[str]]
+    fulfillments: Mapping[str, Fulfillment]
     taken_from_stock: int
     # From the run: the killed worker with its leases, and the dead letters with their errors.
     victim: str
     leased_by_victim: set[str]
     dead_letters: Mapping[str, Sequence[str]]
     redriven: int
+    # From the warehouse.
+    packed: set[str]
+    cancelled: set[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,6 +70,8 @@ class Account:
     handled_twice: int
     dead_lettered: int
     redriven: int
+    shipped: int
+    refunded: int
     lost: int
     messages_without_order: int
     faults: Sequence[str] = field(default_factory=tuple)
@@ -68,6 +88,8 @@ def audit(evidence: Evidence) -> Account:
         handled_twice=sum(len(workers) > 1 for workers in evidence.handlings.values()),
         dead_lettered=len(evidence.dead_letters),
         redriven=evidence.redriven,
+        shipped=sum(f.status == "shipped" for f in evidence.fulfillments.values()),
+        refunded=sum(f.is_refunded for f in evidence.fulfillments.values()),
         lost=len(_lost(evidence, accepted)),
         messages_without_order=len(_strays(evidence)),
         faults=[
@@ -76,6 +98,7 @@ def audit(evidence: Evidence) -> Account:
             *_faults_of_messages(evidence, accepted),
             *_faults_of_dead_letters(evidence),
             *_faults_of_recovery(evidence),
+            *_faults_of_runs(evidence, accepted),
         ],
     )
 
@@ -163,6 +186,14 @@ def _faults_of_recovery(evidence: Evidence) -> Iterator[str]:
     workers = {worker for workers in evidence.handlings.values() for worker in workers}
     if len(workers) < 2:
         yield "only one worker handled messages"
+
+
+def _faults_of_runs(evidence: Evidence, accepted: set[str]) -> Iterator[str]:
+    expected = dict.fromkeys(accepted, WAITING_FOR_PARCEL)
+    expected |= dict.fromkeys(evidence.packed, WAITING_FOR_REVIEW)
+    expected |= dict.fromkeys(evidence.cancelled, REFUNDED)
+    if wrong := {ref for ref in expected if evidence.fulfillments.get(ref) != expected[ref]}:
+        yield f"{len(wrong)} orders were not fulfilled correctly: {_examples(wrong)}"
 
 
 def _examples(references: set[str]) -> str:

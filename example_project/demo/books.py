@@ -5,15 +5,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from django.db import connection, transaction
-from django.db.models import Sum
+from django.db.models import QuerySet, Sum
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import State
 from example_project.shop.models import Article, Customer, Handling, Order, Payment
 
-from .accounts import MessageFact
+from .accounts import Fulfillment, MessageFact
 from .customers import Plan, Wish
 
+QUEUE, RUNS = "order-events", "fulfillment"
 UNFINISHED = [State.ACTIVE, State.LOCKED, State.SCHEDULED, State.DEFERRED]
 
 
@@ -24,6 +25,10 @@ class LeaseFact:
     reference: str
     worker: str
     is_handled: bool
+
+
+def _order_events() -> QuerySet[Message]:
+    return Message.objects.filter(queue=QUEUE)
 
 
 def wishes_for(plan: Plan) -> list[Wish]:
@@ -52,12 +57,12 @@ def dead() -> int:
 
 
 def is_drained() -> bool:
-    return not Message.objects.filter(state__in=UNFINISHED).exists()
+    return not _order_events().filter(state__in=UNFINISHED).exists()
 
 
 def at_work() -> int:
     """Return the number of messages that are locked or ready for a worker."""
-    return Message.objects.filter(state__in=[State.ACTIVE, State.LOCKED]).count()
+    return _order_events().filter(state__in=[State.ACTIVE, State.LOCKED]).count()
 
 
 def are_finished(references: Sequence[str]) -> bool:
@@ -68,7 +73,7 @@ def are_finished(references: Sequence[str]) -> bool:
 
 def leases_of(pid: int) -> list[LeaseFact]:
     """Return the leases of the worker with this process id; its name is host:pid:random."""
-    held = Message.objects.filter(state=State.LOCKED, locked_by__contains=f":{pid}:")
+    held = _order_events().filter(state=State.LOCKED, locked_by__contains=f":{pid}:")
     handled = Handling.objects.filter(order__reference__in=[m.message_id for m in held])
     references = {str(ref) for ref in handled.values_list("order__reference", flat=True)}
     return [
@@ -102,6 +107,28 @@ def payments() -> list[str]:
     return [str(ref) for ref in Payment.objects.values_list("order__reference", flat=True)]
 
 
+def are_runs_at_rest(*, ended: int = 0) -> bool:
+    """Return True if no run is due or running, and `ended` orders are shipped or cancelled."""
+    orders = Order.objects.filter(status__in=[Order.Status.SHIPPED, Order.Status.CANCELLED])
+    runs = Message.objects.filter(queue=RUNS, state__in=[State.ACTIVE, State.LOCKED])
+    return orders.count() >= ended and not runs.exists()
+
+
+def run_ids() -> dict[str, str]:
+    """Return the id of each order's run."""
+    orders = Order.objects.order_by("pk")
+    return {str(reference): run for reference, run in orders.values_list("reference", "run_id")}
+
+
+def fulfillments() -> dict[str, Fulfillment]:
+    states = dict(Message.objects.filter(queue=RUNS).values_list("message_id", "state"))
+    rows = Order.objects.values_list("reference", "status", "run_id", "payments__is_refunded")
+    return {
+        str(reference): Fulfillment(status, states.get(run_id), bool(is_refunded))
+        for reference, status, run_id, is_refunded in rows
+    }
+
+
 def correct_cards() -> int:
     """Replace each declined card by a valid one; return the number."""
     declined = Order.objects.filter(card=Order.Card.DECLINED)
@@ -111,7 +138,7 @@ def correct_cards() -> int:
 def messages() -> list[MessageFact]:
     return [
         MessageFact(reference=m.message_id or "?", order=m.data["order"], state=m.state)
-        for m in Message.objects.all()
+        for m in _order_events()
     ]
 
 

@@ -70,6 +70,8 @@ class Screen:
             ("handled twice", account.handled_twice),
             ("dead-lettered", account.dead_lettered),
             ("redriven", account.redriven),
+            ("shipped", account.shipped),
+            ("refunded", account.refunded),
             ("lost", account.lost),
             ("messages without an order", account.messages_without_order),
         ]:

@@ -1,4 +1,4 @@
-"""A day in the shop: orders, a killed worker, dead letters, until all orders are handled."""
+"""A day in the shop: orders, a killed worker, dead letters, parcels and refunds."""
 
 import os
 import re
@@ -9,17 +9,18 @@ from pathlib import Path
 from time import monotonic
 
 from django.core.management import call_command
-from django.db import connections
+from django.db import connections, transaction
 
 from django_mqlite.models import DeadLetter
+from django_mqlite.workflows import cancel, send
 from example_project.processes import Child, DemoError, Processes
 
 from . import books
 from .accounts import Account, Evidence, audit
+from .books import QUEUE, RUNS
 from .customers import ACCEPTED, Customers, Plan
 from .screen import Screen
 
-QUEUE = "order-events"
 MAX_ATTEMPTS = 20
 """Attempts to stop the worker between its work and the completion."""
 
@@ -52,6 +53,7 @@ class Day:
         letters = self._list_dead_letters()
         self._fix_the_cause()
         redriven = self._redrive()
+        packed, cancelled = self._pack_and_cancel()
         self._close(workers)
         return audit(
             Evidence(
@@ -62,11 +64,14 @@ class Day:
                 payments=books.payments(),
                 messages=books.messages(),
                 handlings=books.handlings(),
+                fulfillments=books.fulfillments(),
                 taken_from_stock=stock - books.stock(),
                 victim=leases[0].worker,
                 leased_by_victim={lease.reference for lease in leases},
                 dead_letters=books.errors_by_reference(letters),
                 redriven=redriven,
+                packed=packed,
+                cancelled=cancelled,
             )
         )
 
@@ -85,7 +90,7 @@ class Day:
         del self.wishes[:number]
 
     def _start_worker(self, number: int) -> Child:
-        command = ["example_project.manage", "runworker", "--queues", QUEUE]
+        command = ["example_project.manage", "runworker", "--queues", f"{QUEUE},{RUNS}"]
         worker = self.processes.start(f"worker {number}", *command)
         self.screen.say(f"Worker {number} starts.")
         return worker
@@ -152,6 +157,19 @@ class Day:
         self.screen.say(f"{redriven} dead letters are redriven.")
         self._wait(books.is_drained, "the redriven messages to be handled")
         return redriven
+
+    def _pack_and_cancel(self) -> tuple[set[str], set[str]]:
+        """Pack one order in 10 and cancel one in 50; return the references of both kinds."""
+        self._wait(books.are_runs_at_rest, "the workflows to charge the cards")
+        runs = books.run_ids()
+        self.screen.say(f"{len(runs)} workflows have charged a card, and wait without a thread.")
+        with transaction.atomic():
+            packed = {ref for ref in list(runs)[::10] if send(runs[ref], "packed")}
+            cancelled = {ref for ref in list(runs)[49::50] if cancel(runs[ref])}
+        self.screen.say(f"{len(packed)} orders are packed, and {len(cancelled)} are cancelled.")
+        ended = len(packed) + len(cancelled)
+        self._wait(lambda: books.are_runs_at_rest(ended=ended), "the workflows to ship and refund")
+        return packed, cancelled
 
     def _close(self, workers: list[Child]) -> None:
         for worker in workers:

@@ -20,7 +20,7 @@ class OrderAdmin(admin.ModelAdmin):
     list_filter = ["status", "card", "article"]
     list_select_related = ["customer", "article"]
     search_fields = ["=id", "=reference"]
-    readonly_fields = ["reference", "placed_at"]
+    readonly_fields = ["reference", "placed_at", "run_id"]
     inlines = [HandlingInline]
 
 

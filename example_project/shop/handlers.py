@@ -10,25 +10,28 @@ from django_mqlite.models import Message
 
 from . import payment
 from .models import Handling, Order
+from .tasks import fulfill
 
 logger = logging.getLogger(__name__)
 
 
 @handler("order-events")
-def charge(message: Message) -> None:
-    """Charge the customer's card for an order.
+def accept(message: Message) -> None:
+    """Authorize the customer's card, and start the workflow that fulfills the order.
 
     The payment provider is called outside any transaction: a request to another server must not
-    hold the database's write lock. Delivery is at least once, so the provider gets the message's
-    idempotency key and charges a card once even if this handler runs twice.
+    hold the database's write lock. Delivery is at least once, so the status changes in the
+    transaction that enqueues the run: an order gets one run even if this handler runs twice.
 
     `CardDeclined` is not caught, because a decline can be temporary. The message is retried and
     becomes a dead letter, which can be redriven after the card was corrected.
     """
     order = _get_order(message)
-    payment.charge(order, idempotency_key=message.idempotency_key)
+    payment.authorize(order)
     with transaction.atomic():
-        Order.objects.filter(pk=order.pk).update(status=Order.Status.PAID)
+        orders = Order.objects.filter(pk=order.pk)
+        if orders.filter(status=Order.Status.PLACED).update(status=Order.Status.ACCEPTED):
+            orders.update(run_id=fulfill.enqueue(order.pk).id)
         Handling.objects.create(
             order=order,
             worker=message.locked_by or "?",
@@ -52,5 +55,5 @@ def report(message: Message) -> None:
     """
     end = datetime.fromisoformat(message.properties["scheduled_for"])
     orders = Order.objects.filter(placed_at__range=(end - timedelta(days=1), end))
-    paid = orders.filter(status=Order.Status.PAID).count()
+    paid = orders.filter(payments__is_refunded=False).count()
     logger.info("%d of %d orders of the last day are paid", paid, orders.count())

@@ -34,7 +34,9 @@ class Article(models.Model):
 class Order(models.Model):
     class Status(models.TextChoices):
         PLACED = "placed"
-        PAID = "paid"
+        ACCEPTED = "accepted"
+        SHIPPED = "shipped"
+        CANCELLED = "cancelled"
 
     class Card(models.TextChoices):
         VALID = "valid"
@@ -47,6 +49,8 @@ class Order(models.Model):
     card = models.CharField(max_length=10, choices=Card.choices, default=Card.VALID)
     status = models.CharField(max_length=10, choices=Status.choices, default=Status.PLACED)
     placed_at = models.DateTimeField(auto_now_add=True)
+    # The run of the workflow that fulfills the order; empty until the card is authorized.
+    run_id = models.CharField(max_length=36, blank=True)
 
     def __str__(self) -> str:
         return f"order {self.pk}"
@@ -57,6 +61,7 @@ class Payment(models.Model):
 
     idempotency_key = models.CharField(max_length=100, unique=True)
     order = models.ForeignKey(Order, on_delete=models.CASCADE, related_name="payments")
+    is_refunded = models.BooleanField(default=False)
 
     def __str__(self) -> str:
         return f"payment for {self.order}"

@@ -7,15 +7,22 @@ class CardDeclined(Exception):
     """The bank declined the card."""
 
 
-def charge(order: Order, *, idempotency_key: str) -> Payment:
-    """Charge the order's card, or return the existing payment with this key.
+def authorize(order: Order) -> None:
+    """Raise CardDeclined unless the order's card can be charged."""
+    if order.card == Order.Card.DECLINED:
+        raise CardDeclined(f"The card for order {order.pk} was declined.")
+
+
+def charge(order_id: int, *, idempotency_key: str) -> None:
+    """Charge the order's card, unless there is a payment with this key.
 
     The table stands for the provider's own records: like a real provider, it charges a card only
     once for one idempotency key.
     """
-    if order.card == Order.Card.DECLINED:
-        raise CardDeclined(f"The card for order {order.pk} was declined.")
-    payment, _ = Payment.objects.get_or_create(
-        idempotency_key=idempotency_key, defaults={"order": order}
-    )
-    return payment
+    payment = Payment(order_id=order_id, idempotency_key=idempotency_key)
+    Payment.objects.bulk_create([payment], ignore_conflicts=True)
+
+
+def refund(order_id: int) -> None:
+    """Refund the order's payment, if it has one."""
+    Payment.objects.filter(order=order_id).update(is_refunded=True)

@@ -5,10 +5,11 @@ import uuid
 from django.contrib import messages
 from django.db import IntegrityError, transaction
 from django.http import HttpRequest, HttpResponse, JsonResponse
-from django.shortcuts import redirect, render
+from django.shortcuts import get_object_or_404, redirect, render
 from django.views.decorators.http import require_POST, require_safe
 
 from django_mqlite import enqueue
+from django_mqlite.workflows import cancel, send
 
 from .forms import OrderForm
 from .models import Article, Customer, Order, SoldOut
@@ -38,6 +39,22 @@ def place_order(request: HttpRequest) -> HttpResponse:
     except IntegrityError:
         return _answer(request, 409, "This order was placed before.")
     return _answer(request, 201, "Thank you.", **written)
+
+
+@require_POST
+def pack_order(request: HttpRequest, pk: int) -> HttpResponse:
+    """Send the event that the order's run waits for."""
+    if send(get_object_or_404(Order, pk=pk, status=Order.Status.ACCEPTED).run_id, "packed"):
+        return _answer(request, 200, "The parcel is packed.")
+    return _answer(request, 409, "This order is already packed or cancelled.")
+
+
+@require_POST
+def cancel_order(request: HttpRequest, pk: int) -> HttpResponse:
+    """Cancel the order's run, which then refunds the payment."""
+    if cancel(get_object_or_404(Order, pk=pk, status=Order.Status.ACCEPTED).run_id):
+        return _answer(request, 200, "The order will be cancelled unless it has been shipped.")
+    return _answer(request, 409, "This order is already cancelled.")
 
 
 @require_safe

@@ -1,5 +1,6 @@
 """The demo accounts for every order and reports each one that is missing."""
 
+import os
 import re
 import signal
 import subprocess
@@ -8,9 +9,11 @@ from dataclasses import replace
 
 import pytest
 
-from example_project.demo.accounts import Evidence, MessageFact, audit
+from example_project.demo.accounts import Evidence, Fulfillment, MessageFact, audit
 from example_project.demo.customers import Answer, Plan, Wish
+from tests.support.shop import MANAGE
 from tests.support.source import ROOT
+from tests.support.waiting import PATIENCE
 
 TEAPOT, UNICORN = 1, 3
 PLAN = Plan(orders=3, poisonous=1, sold_out=1)
@@ -59,6 +62,8 @@ def test_demo_accounts_for_every_order(subprocesses, kind):
         "handled": 120,
         "dead-lettered": 2,
         "redriven": 2,
+        "shipped": 12,
+        "refunded": 2,
         "lost": 0,
         "messages without an order": 0,
     }
@@ -69,6 +74,20 @@ def test_demo_with_too_few_orders_is_refused(subprocesses):
 
     assert code == 2
     assert "--orders" in output
+
+
+@pytest.mark.exhaustive
+def test_own_tests_of_the_shop_pass(subprocesses, tmp_path):
+    environment = {**os.environ, "SHOP_DATABASE": str(tmp_path / "shop.sqlite3")}
+    del environment["DJANGO_SETTINGS_MODULE"]
+    command = [sys.executable, *MANAGE, "test", "example_project"]
+
+    process = subprocess.run(
+        command, cwd=ROOT, env=environment, capture_output=True, timeout=PATIENCE, check=False
+    )
+
+    assert process.returncode == 0, process.stderr
+    assert b"Ran 4 tests" in process.stderr
 
 
 def answer(reference: str, *, order: int, card: str = "valid", status: int = 201) -> Answer:
@@ -97,11 +116,18 @@ def evidence() -> Evidence:
             MessageFact(reference="poison", order=3, state="completed"),
         ],
         handlings={"a": ["one", "two"], "b": ["two"], "poison": ["two"]},
+        fulfillments={
+            "a": Fulfillment("shipped", "scheduled"),
+            "b": Fulfillment("cancelled", "completed", is_refunded=True),
+            "poison": Fulfillment("accepted", "scheduled"),
+        },
         taken_from_stock=3,
         victim="one",
         leased_by_victim={"a"},
         dead_letters={"poison": ["example_project.shop.payment.CardDeclined"]},
         redriven=1,
+        packed={"a"},
+        cancelled={"b"},
     )
 
 
@@ -153,6 +179,12 @@ FALSIFIED = {
     "a dead letter was not redriven": lambda e: {"redriven": 0},
     "the killed worker held nothing": lambda e: {"leased_by_victim": set()},
     "no worker took over": lambda e: {"handlings": {**e.handlings, "a": ["one"]}},
+    "an order has no run": lambda e: {"fulfillments": without(e.fulfillments, "poison")},
+    "a packed order was not shipped": lambda e: {"packed": {"a", "poison"}},
+    "an order was shipped without a parcel": lambda e: {"packed": set()},
+    "a cancelled order was not refunded": lambda e: {
+        "fulfillments": {**e.fulfillments, "b": Fulfillment("cancelled", "completed")}
+    },
     "only one worker": lambda e: {
         "handlings": {reference: ["two"] for reference in e.handlings},
     },

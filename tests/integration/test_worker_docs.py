@@ -134,17 +134,17 @@ def test_order_accepted_by_a_server_is_handled_by_its_worker(procfile, shop, tmp
 
     def states() -> list[tuple[str]]:
         with closing(sqlite3.connect(shop["SHOP_DATABASE"])) as database:
-            return database.execute("SELECT state FROM mqlite_messages").fetchall()
+            return database.execute("SELECT state FROM mqlite_messages ORDER BY id").fetchall()
 
     with running(honcho, shop, tmp_path, until=lambda _: answers(port)) as (process, log):
         with closing(Visit(port)) as visit:
             answer = visit.place(Wish(reference=str(uuid.uuid4()), customer=1, article=1))
 
         assert answer.status == ACCEPTED
-        wait_until(lambda: states() == [("completed",)], "the worker to handle the order")
+        wait_until(lambda: states() == [("completed",), ("scheduled",)], "the order to be paid")
         process.send_signal(signal.SIGTERM)
         process.wait(PATIENCE)
-    assert "stopped after 1 messages" in log.read_text()
+    assert "stopped after 2 messages" in log.read_text()
 
 
 def test_unit_leaves_the_worker_its_shutdown_time():

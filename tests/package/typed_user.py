@@ -8,7 +8,10 @@ from django.db import transaction
 from django_mqlite import Draft, DuplicateConflict, Reject, enqueue, enqueue_many, handler, publish
 from django_mqlite.conf import sqlite_options
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
+from django_mqlite.task_backend import MqliteTask, task_options
 from django_mqlite.types import BulkCount, Lease, QueueStats
+from django_mqlite.workflows import Call, Flow, StepFailed, batch, cancel, workflow
+from django_mqlite.workflows import send as send_event
 
 OPTIONS: dict[str, Any] = sqlite_options(synchronous="NORMAL")
 
@@ -24,6 +27,39 @@ def send(message: Message) -> None:
 @handler("reports")
 async def report(message: Message) -> str:
     return str(message.data)
+
+
+def charge(order: int, *, key: str) -> float:
+    return order / len(key)
+
+
+@workflow
+def ship(flow: Flow, order: int) -> None:
+    flow.sleep("pause", timedelta(days=order))
+
+
+@workflow(priority=5)
+@task_options(max_attempts=3)
+def fulfill(flow: Flow, order: int) -> str | None:
+    assert_type(flow.step("charge", charge, order, key=flow.idempotency_key("charge")), float)
+    flow.atomic_step("wrong", charge, "17", key="")  # type: ignore[arg-type]
+    try:
+        assert_type(flow.gather("ship", (Call(ship, n) for n in range(order))), list[Any])
+    except StepFailed as error:
+        return error.outcomes[0].error
+    return str(flow.wait("packed", timeout=60))
+
+
+@workflow  # type: ignore[arg-type]
+def without_flow(order: int) -> None: ...
+
+
+def use_workflows() -> None:
+    assert_type(fulfill, MqliteTask)
+    run = fulfill.using(priority=1).enqueue(17)
+    assert_type(send_event(run, "packed", {"parcel": 1}), bool)
+    assert_type(cancel(run.id), bool)
+    batch([Call(ship, 1)], then=Call(fulfill, order=2)).wait(60)
 
 
 def use() -> None:

@@ -1,0 +1,51 @@
+"""Tests that need no worker: `python -m example_project.manage test example_project`."""
+
+from datetime import timedelta
+
+from django.test import TestCase
+
+from django_mqlite import enqueue
+from django_mqlite.testing import FakeClock, drain
+
+from .models import Order
+
+
+class FulfillmentTests(TestCase):
+    def setUp(self):
+        self.clock = self.enterContext(FakeClock())
+        self.order = Order.objects.create(customer_id=1, article_id=1)
+        self.accept()
+
+    def accept(self):
+        enqueue("order-events", {"order": self.order.pk}, group_id="customer-1")
+        drain(raise_errors=True)
+
+    def assert_order(self, status, *, is_refunded):
+        drain(raise_errors=True)
+        self.order.refresh_from_db()
+        assert (self.order.status, self.order.payments.get().is_refunded) == (status, is_refunded)
+
+    def test_packed_order_is_shipped_and_reviewed_a_week_later(self):
+        self.client.post(f"/orders/{self.order.pk}/pack/")
+        with self.assertNoLogs("example_project.shop.tasks"):
+            self.assert_order("shipped", is_refunded=False)
+
+        self.clock.advance(timedelta(days=7))
+
+        with self.assertLogs("example_project.shop.tasks"):
+            drain(raise_errors=True)
+
+    def test_order_that_is_not_packed_in_two_days_is_refunded(self):
+        self.clock.advance(timedelta(days=2))
+
+        self.assert_order("cancelled", is_refunded=True)
+
+    def test_cancelled_order_is_refunded(self):
+        self.client.post(f"/orders/{self.order.pk}/cancel/")
+
+        self.assert_order("cancelled", is_refunded=True)
+
+    def test_order_that_is_handled_twice_is_charged_once(self):
+        self.accept()
+
+        self.assert_order("accepted", is_refunded=False)
