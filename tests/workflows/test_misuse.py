@@ -123,6 +123,14 @@ def test_step_with_the_name_of_an_event_says_so():
     assert "Step 'paid' is a step, but the run has an event of that name" in failure_of(run)
 
 
+def test_atomic_step_whose_transaction_is_broken_is_named():
+    run = start(lambda flow: flow.atomic_step("a", transaction.set_rollback, True), max_attempts=1)
+
+    drain()
+
+    assert "Step 'a' returned, but its transaction is marked for rollback" in failure_of(run)
+
+
 def test_run_goes_on_after_its_code_is_fixed():
     run = start(lambda flow: [flow.step("a", note, 1), flow.step("a", note, 2)])
     drain()
