@@ -329,6 +329,15 @@ def test_resume_is_offered_only_if_it_helps(boss, start, fails, helps):
     assert (run.explain().code != "dead_lettered") is helps
 
 
+def test_overview_has_no_alarm_for_a_message_behind_a_waiting_run(viewer, clock):
+    grouped = order.using(group_id="customer")
+    started(grouped.enqueue(timeout=None))
+    grouped.enqueue()
+    clock.advance(3_600)
+
+    assert "Nothing is wrong" in text_after(viewer)
+
+
 def test_refused_redrive_is_a_message(boss):
     run = started(timed_out())
 

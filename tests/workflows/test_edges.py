@@ -7,10 +7,15 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_mqlite.http.errors import refusal_of
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.http.metrics import render
+from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.task_facts import task_facts
 from django_mqlite.timing import iso, moment
 from django_mqlite.verbs.health import STUCK, health
 from django_mqlite.verbs.support import batches
+from django_mqlite.verbs.task_stats import task_stats
+from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.registry import WorkerEntry
 from django_mqlite.workflows import Call, batch, cancel, send, workflow
 from django_mqlite.workflows.sweep import sweep
 from tests.support.verbs import dead_letter
@@ -105,11 +110,12 @@ def test_why_does_not_mistake_a_paced_redrive_for_a_wait():
     assert run.explain().code == "redrive_paced"
 
 
-waits = []
+waits, delivered = [], []
 
 
 @workflow
 def changing(flow):
+    delivered[:] = [flow.context.message]
     for name in waits:
         flow.wait(name)
 
@@ -137,6 +143,21 @@ def test_waiting_run_raises_no_alarm_and_is_no_retry(clock, make_queue, settings
     assert behind.explain().facts["head_code"] == "waiting_for_event"
     assert Message.objects.find(state="retrying").ids == ()
     assert f"blocked by #{run.pk}" in mqlite("stats")
+    assert b'django_mqlite_queue_retrying{queue="default"} 0.0' in render("default")
+
+
+def test_suspension_is_not_a_failure_in_the_figures_or_in_the_result():
+    waits[:] = ["packed"]
+    run = started(changing.enqueue())
+    entry = WorkerEntry(WorkerOptions(using="default", queues=("default",)))
+
+    entry.count(delivered[-1])
+    entry.refresh(in_flight=0)
+
+    (overview,) = (row for row in Queue.objects.overview() if row.stats.queue == "default")
+    assert sum(period.failed for period in overview.half_hours) == 0
+    assert [task.name for task in task_stats("default") if task.counts.last_runs] == []
+    assert (task_facts(run).status, task_facts(run).errors) == ("READY", [])
 
 
 def test_run_that_is_only_delayed_still_blocks_like_any_message(clock):
