@@ -69,7 +69,7 @@ def show(name: str, rows: list[dict[str, object]]) -> None:
         table.add_column(heading, justify="left" if heading == "name" else "right")
     for row in rows:
         table.add_row(*map(str, row.values()))
-    Console(width=None if sys.stdout.isatty() else 120).print(table)
+    Console(width=None if sys.stdout.isatty() else 160).print(table)
 
 
 def markdown(rows: list[dict[str, object]]) -> str:

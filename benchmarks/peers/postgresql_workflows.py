@@ -1,8 +1,12 @@
 """How do workflows compare with DBOS and with Celery's chains and chords, on both databases?
 
 Each contender has one worker with a concurrency of 8. It runs 500 steps in one run, 10 steps in
-each of 100 runs, and fan-outs of 1,000 and 10,000 children. Every result is checked. A cell has the
-median and the spread of the rounds. `scripts/postgresql/flows/` has the workflows and the timing.
+each of 100 runs, 50 children one after another ("calls"), and fan-outs of 1,000 and 10,000
+children. Every result is checked. A cell has the median and the spread of the rounds.
+`scripts/postgresql/flows/` has the workflows and the timing.
+
+A step of django-mqlite or DBOS runs in the thread of its run. A step of Celery is a task, so it
+does the work of a call.
 
 django-mqlite and DBOS sync each step and each child's result to the disk. Redis, with its default
 settings, syncs none of them, so a crash of Redis can lose Celery's tasks and results.
@@ -58,6 +62,7 @@ CONTENDERS = {
 DECIMALS = {
     "1 run, steps/s": 0,
     "100 runs, steps/s": 0,
+    "1 run, calls/s": 0,
     "1,000 children, s": 2,
     "10,000 children, s": 1,
     "1,000 children, MB": 0,

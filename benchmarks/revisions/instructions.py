@@ -1,8 +1,8 @@
 """How many instructions does a message take at MQLITE_BENCHMARK_BEFORE, now, and with workflows?
 
-Valgrind counts the processor's instructions, those of SQLite included. The counts hardly depend on
-the machine's load, so they show differences that are too small for `revisions`. They leave out the
-kernel, the disk and the reaper. The last column is for a project with `django_mqlite.workflows`.
+Valgrind counts the processor's instructions, those of SQLite included, which shows differences that
+are too small for `revisions`. A worker's counts vary by about 1%, and the others by less. They
+leave out the kernel and the reaper. The last column is the cost of `django_mqlite.workflows`.
 """
 
 import os

@@ -5,6 +5,7 @@ the larger fan-out may be expected to take. The module has a class `Client` with
 
 - `worker`: the module and the arguments of its worker;
 - `steps(count)`, which starts a run whose steps each add 1 to the value of the previous step;
+- `calls(count)`, which does the same, but sends each step through a queue;
 - `fan_out(count)`, which starts a run whose children each add 1 to their position;
 - `result(handle)`: the stored result of such a run, which is its last value or all values.
 
@@ -52,7 +53,7 @@ def seconds(client, kind, *, size, runs=1, timeout=TIMEOUT):
             raise SystemExit(f"{kind}({size}) has timed out")
         time.sleep(0.05)
     spent = read_starts().last - called
-    expected = size if kind == "steps" else list(range(1, size + 1))
+    expected = list(range(1, size + 1)) if kind == "fan_out" else size
     if any(client.result(handle) != expected for handle in handles):
         raise SystemExit(f"{kind}({size}) has a wrong result")
     if read_starts().count != ended:
@@ -73,6 +74,7 @@ def measure(client, worker, budget):
         seconds(client, kind, size=4, runs=8)
     yield "1 run, steps/s", 500 / seconds(client, "steps", size=500)
     yield "100 runs, steps/s", 1_000 / seconds(client, "steps", size=10, runs=100)
+    yield "1 run, calls/s", 50 / seconds(client, "calls", size=50)
     for size in (1_000, 10_000):
         spent = seconds(client, "fan_out", size=size, timeout=TIMEOUT + budget)
         yield f"{size:,} children, s", spent

@@ -26,6 +26,15 @@ def steps(flow, count):
 
 
 @workflow
+def calls(flow, count):
+    value = 0
+    for number in range(count):
+        value = flow.call(f"call-{number}", Call(add_one, value))
+    record_start()
+    return value
+
+
+@workflow
 def fan_out(flow, count):
     values = flow.gather("children", [Call(add_one, number) for number in range(count)])
     record_start()

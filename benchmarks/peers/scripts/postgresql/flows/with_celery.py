@@ -34,6 +34,8 @@ class Client:
     def steps(self, count):
         return chain(*(add_one.s() for _ in range(count - 1)), last_step.s()).delay(0)
 
+    calls = steps
+
     def fan_out(self, count):
         return chord([add_one.s(number) for number in range(count)])(callback.s())
 

@@ -39,6 +39,16 @@ def steps(count):
     return value
 
 
+@DBOS.workflow(name="calls")
+def calls(count):
+    value = 0
+    for _ in range(count):
+        handle = DBOS.enqueue_workflow("children", child, value)
+        value = handle.get_result(polling_interval_sec=POLL_SECONDS)
+    record_start()
+    return value
+
+
 @DBOS.workflow(name="fan_out")
 def fan_out(count):
     handles = [DBOS.enqueue_workflow("children", child, number) for number in range(count)]
@@ -58,6 +68,9 @@ class Client:
 
     def steps(self, count):
         return self.client.enqueue({"workflow_name": "steps", "queue_name": "runs"}, count)
+
+    def calls(self, count):
+        return self.client.enqueue({"workflow_name": "calls", "queue_name": "runs"}, count)
 
     def fan_out(self, count):
         return self.client.enqueue({"workflow_name": "fan_out", "queue_name": "runs"}, count)

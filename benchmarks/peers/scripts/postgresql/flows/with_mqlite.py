@@ -14,7 +14,9 @@ class Client:
         django.setup()
         call_command("migrate", verbosity=0)
         tasks = import_module("flows.tasks")
-        self.steps, self.fan_out = tasks.steps.enqueue, tasks.fan_out.enqueue
+        self.steps = tasks.steps.enqueue
+        self.calls = tasks.calls.enqueue
+        self.fan_out = tasks.fan_out.enqueue
 
     def result(self, handle):
         return handle.wait(timeout=10).return_value
