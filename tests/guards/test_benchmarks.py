@@ -25,6 +25,7 @@ from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
 from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
 from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
 from benchmarks.peers.postgresql_peers import RATIOS, ratio_rows
+from benchmarks.peers.postgresql_workflows import DECIMALS
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
@@ -360,3 +361,29 @@ def test_revisions_compare_worker_enqueue_and_loop(subprocesses, name):
     )
 
     assert all(row in table for row in ("a worker", "enqueue a message", "claim and complete"))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("name", ["sleeping_runs", "postgresql_sleeping_runs"])
+def test_copies_of_sleeping_runs_wait_and_resume(subprocesses, name):
+    smallest = {"MQLITE_BENCHMARK_BACKLOG": "10", "MQLITE_BENCHMARK_SECONDS": "0.1"}
+
+    table = subprocess.check_output(
+        [sys.executable, "-m", "benchmarks", "run", name],
+        cwd=ROOT,
+        env={**os.environ, **smallest},
+        text=True,
+    )
+
+    assert "10 sleeping runs" in table
+
+
+@pytest.mark.exhaustive
+def test_measured_workflows_return_the_expected_values(subprocesses, monkeypatch):
+    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    command = [sys.executable, "-m", "flows", "with_mqlite", "postgresql", "8", "0"]
+
+    with running_servers(redis=False) as servers:
+        figures = servers.run("workflows", command)
+
+    assert set(DECIMALS) - set(figures) == {"10,000 children, s", "10,000 children, MB"}
