@@ -138,6 +138,7 @@ class Journal:
     def _redrive_children(self, name: str) -> None:
         def redrive(ids: list[int]) -> int:
             with write_transaction(self.using) as (_, now):
+                self.steps.lock_messages([self.run, *ids])
                 DeadLetter.objects.db_manager(self.using).redrive(ids)
                 self.steps.adopt(ids)
                 self._hold(now)

@@ -417,6 +417,20 @@ def test_redriven_run_adopts_a_child_that_is_being_redriven():
     assert ending(run) == "repaired"
 
 
+def test_discard_of_a_queue_does_not_deadlock_with_a_run_that_adopts():
+    run, child = with_failed_child()
+    deliver_next()
+    redrive(child)
+    redrive(run.id)
+    worker = Paused(delivery(), after=SQL.ADOPT)
+
+    operator = waiting(partial(Message.objects.discard_queue, "default"))
+    worker.finish()
+
+    assert operator.end() == 2
+    assert (ending(run), child_states(run)) == ("Discarded", ["failed"])
+
+
 def test_sweep_does_not_wait_for_the_redrive_of_a_grandchild():
     run, grandchild = with_failed_child(nested, deliveries=2)
     operator = left_open(partial(redrive, grandchild))

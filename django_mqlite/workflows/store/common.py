@@ -237,9 +237,12 @@ class Steps(Protocol):
             self.connection, run=run, name=name, ids=self._array(ids), now=now, new=new
         )
 
-    def adopt(self, ids: Sequence[int]) -> None:
-        """Update the rows of failed children that were redriven after their step had ended."""
+    def lock_messages(self, ids: Sequence[int]) -> None:
+        """Lock a run and its children in the order in which a discard of all of them does."""
         for_connection(self.connection).settle.lock_messages(ids)
+
+    def adopt(self, ids: Sequence[int]) -> None:
+        """Update the rows of locked children that were redriven after their step had failed."""
         self.ADOPT.run(self.connection, ids=self._array(ids))
 
     # `errors` is never NULL afterwards, because a message that was delivered cannot be cancelled.
