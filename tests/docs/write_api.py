@@ -56,7 +56,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel Call"),
         "Flow": "step atomic_step call gather wait sleep version idempotency_key",
-        "Batch": "total succeeded failed pending outcomes add",
+        "Batch": "outcomes add",
         "StepOutcome": "succeeded",
         **without_members("StepFailed WaitTimeout Cancelled WorkflowError"),
     },
