@@ -52,25 +52,25 @@ class WorkflowsConfig(AppConfig):
     def explain(
         self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"
     ) -> "Explanation":
-        from .explain import explain
+        from .display.explain import explain
 
         return explain(using, message, context, usual)
 
     def show(self, message: "Message") -> tuple[dict[str, Any], list[str]]:
-        from .timeline_text import show
+        from .display.timeline_text import show
 
         return show(message)
 
     def admin_panel(
         self, model_admin: "MessagePage", request: "HttpRequest", message: "Message"
     ) -> dict[str, Any]:
-        from .admin_page import Panel
+        from .display.admin_page import Panel
 
         return Panel(model_admin, request, message).context()
 
     def admin_view(
         self, model_admin: "MessagePage", request: "HttpRequest", id: int, name: str
     ) -> "HttpResponse":
-        from .admin_actions import act
+        from .display.admin_actions import act
 
         return act(model_admin, request, id, name)

@@ -38,7 +38,7 @@ def drafts_of(calls: Sequence[Call], role: str, caller: str) -> list[NewMessage]
 
 
 def _marked(draft: NewMessage, role: str) -> NewMessage:
-    """Set the role. Workers of earlier releases postpone a call in the form for typed values."""
+    """Set the role. Workers of earlier releases never run a call in the form for typed values."""
     properties = json.loads(draft.properties or "{}")
     if role == "batch" or ROLE not in properties:
         properties[ROLE] = role

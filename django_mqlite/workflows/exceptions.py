@@ -29,9 +29,12 @@ class StepFailed(Reject):
     def __init__(self, step: str, outcomes: Sequence[StepOutcome]) -> None:
         self.step = step
         self.outcomes = list(outcomes)
-        errors = [outcome.error for outcome in outcomes if not outcome.succeeded]
-        share = f" in {len(errors)} of {len(outcomes)} calls" if len(outcomes) > 1 else ""
-        super().__init__("StepFailed", f"step {step!r} failed{share}: {errors[0]}")
+        failures = [outcome for outcome in outcomes if not outcome.succeeded]
+        share = f" in {len(failures)} of {len(outcomes)} calls" if len(outcomes) > 1 else ""
+        first, error = failures[0].id, str(failures[0].error)
+        if first is not None:  # only the child's own page can mask the text of its error
+            error = f"{error.partition(': ')[0]} in #{first}"
+        super().__init__("StepFailed", f"step {step!r} failed{share}: {error}")
 
 
 class WaitTimeout(Reject):

@@ -1,6 +1,7 @@
 """The first argument of a workflow: its methods are the steps."""
 # ruff: noqa: PLW2901 - `step` is always the newest state of the step
 
+import sys
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from functools import partial
@@ -98,7 +99,8 @@ class Flow:
                         f"Step {name!r} needs a function, not {safe_repr(function)}. To run a "
                         "task, use flow.call()."
                     )
-                step = self._journal.record_cancel(step) or self._attempts.make(
+                cancelled = self._journal.record_cancel(step, spared=_is_compensating())
+                step = cancelled or self._attempts.make(
                     step, partial(function, *args, **kwargs), atomic=atomic
                 )
             outcomes = _outcomes(step, [step])
@@ -131,6 +133,17 @@ class Flow:
             self._replay.suspend_if_open(step)
             outcomes = _outcomes(step, [step])
         return _values(step, outcomes)[0]
+
+
+def _is_compensating() -> bool:
+    """Return whether the workflow is handling a failure or a timeout, in `except` or `finally`."""
+    error, seen = sys.exception(), set()
+    while error is not None and id(error) not in seen:
+        if isinstance(error, StepFailed | WaitTimeout):
+            return True
+        seen.add(id(error))
+        error = error.__context__
+    return False
 
 
 def _outcomes(step: Row, rows: list[Row]) -> list[StepOutcome]:

@@ -86,9 +86,12 @@ class Journal:
         return self.record(step._replace(state=state, value=value, finished_at=timing.now_ms()))
 
     @retrying_database_errors()
-    def record_cancel(self, step: Row) -> Row | None:
-        """If Cancelled is due, store and return the new step at which the run raises it."""
-        if not self.is_cancelled():
+    def record_cancel(self, step: Row, *, spared: bool = False) -> Row | None:
+        """If Cancelled is due, store and return the new step at which the run raises it.
+
+        A step that is `spared` leaves it to a later one.
+        """
+        if not self.is_cancelled() or spared:
             return None
         with write_transaction(self.using) as (_, now):
             self.steps.end(self.run, CANCEL, "done", now=now)

@@ -168,7 +168,7 @@ def test_gather_fails_with_every_outcome_after_its_last_child(clock):
         (first, None, "OSError: down", "OSError"),
         (second, 2, None, None),
     ]
-    assert failure_of(run) == "StepFailed: step 'all' failed in 1 of 2 calls: OSError: down"
+    assert failure_of(run) == f"StepFailed: step 'all' failed in 1 of 2 calls: OSError in #{first}"
 
 
 @pytest.mark.rule("26.14")
@@ -494,7 +494,7 @@ def test_redrive_keeps_the_failure_of_a_child_that_was_purged():
     redrive(run)
     drain()
 
-    assert failure_of(run) == "StepFailed: step 'a' failed: Broken: 1"
+    assert failure_of(run) == f"StepFailed: step 'a' failed: Broken in #{children_of(run)[0]}"
 
 
 @pytest.mark.rule("26.22")

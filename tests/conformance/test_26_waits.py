@@ -11,7 +11,16 @@ from django.db import transaction
 from django_mqlite import Reject, timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Cancelled, WaitTimeout, acancel, asend, batch, cancel, send
+from django_mqlite.workflows import (
+    Cancelled,
+    StepFailed,
+    WaitTimeout,
+    acancel,
+    asend,
+    batch,
+    cancel,
+    send,
+)
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.sweep import sweep
 from tests.support.runs import (
@@ -333,6 +342,26 @@ def test_cancel_during_a_step_is_raised_at_the_next_one(step):
 
     assert (value_of(run), done) == ("cancelled", ["undo a", "sorry"])
     assert steps_of(run)["running"] == "done"
+
+
+@pytest.mark.rule("26.20")
+@pytest.mark.parametrize("error", [StepFailed, WaitTimeout])
+def test_cancel_spares_the_steps_that_handle_a_failure(error):
+    def steps(flow):
+        try:
+            flow.wait("a", 0) if error is WaitTimeout else flow.step("a", fail, Reject("No"))
+        except error:
+            flow.step("first", cancel, flow.id)
+            try:
+                raise KeyError
+            except KeyError:
+                flow.atomic_step("refund", note, "refund")
+        flow.step("b", note, "b")
+
+    run = start(compensating(steps))
+    drain()
+
+    assert (value_of(run), done[-3:]) == ("cancelled", ["refund", "undo b", "sorry"])
 
 
 @pytest.mark.rule("26.20")

@@ -14,7 +14,8 @@ from django_mqlite import admin
 from django_mqlite.admin.messages import MessageAdmin
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Call, admin_page, batch, cancel, send
+from django_mqlite.workflows import Call, batch, cancel, send
+from django_mqlite.workflows.display import admin_page
 from django_mqlite.workflows.models import Step
 from tests.integration.admin.conftest import VIEW, make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import (

@@ -172,7 +172,7 @@ def test_failure_in_a_nested_chain_ends_the_outer_chord():
     drain()
 
     assert done == ["other", "a"]
-    assert failure_of(run).endswith("in 1 of 2 calls: StepFailed: step 'b' failed: Broken: b")
+    assert "in 1 of 2 calls: StepFailed in #" in failure_of(run)
 
 
 def test_pruned_dependency_still_counts(clock):

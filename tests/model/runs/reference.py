@@ -4,6 +4,7 @@ The engine wakes runs and discards children in a sweep, which may follow any ope
 says which of these changes are allowed now, and which are due by the end of a sweep.
 """
 
+import sys
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any
@@ -68,6 +69,12 @@ class Node:
     def is_stopping(self) -> bool:
         is_discarded = (self.state, self.result) == ("dead_lettered", "Discarded")
         return self.state != "gone" and (is_discarded or self.cancel == "requested")
+
+
+def handles_failure(error: BaseException | None) -> bool:
+    return error is not None and (
+        isinstance(error, StepFailed | WaitTimeout) or handles_failure(error.__context__)
+    )
 
 
 class Interruption(BaseException):
@@ -271,7 +278,7 @@ class ModelFlow:
     def step(self, name: str, function: Any, *args: Any, **kwargs: Any) -> object:
         if (step := self.node.steps.get(name)) is None:
             step = Record("step")
-            if self.notices_cancel():
+            if self.notices_cancel() and not handles_failure(sys.exception()):
                 state = "cancelled"
             else:
                 state = self.attempt(step, lambda: function(*args, **kwargs))

@@ -4,13 +4,13 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ..formatting import format_time
-from ..store.rows import MessageStatus
-from ..timing import epoch_ms, iso
-from ..types import UNFINISHED, Explanation, State
-from ..verbs.explain import ExplainContext, reaper_runs, reaper_text
-from .models import Step
-from .store import BATCH, CANCEL, Counts
+from ...formatting import format_time
+from ...store.rows import MessageStatus
+from ...timing import epoch_ms, iso
+from ...types import UNFINISHED, Explanation, State
+from ...verbs.explain import ExplainContext, reaper_runs, reaper_text
+from ..models import Step
+from ..store import BATCH, CANCEL, Counts
 from .timeline import Timeline
 
 

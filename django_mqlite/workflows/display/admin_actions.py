@@ -12,21 +12,21 @@ from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ..admin.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
-from ..admin.formatting import ngettext_lazy
-from ..admin.message_forms import REFUSALS, StrictDecoder, may_enqueue
-from ..admin.message_page import MessagePage
-from ..admin.model_admin import log
-from ..admin.single_actions import act_on_message
-from ..models import Message
-from ..task_backend import ReturnValueRefused
-from ..task_backend.eager import resume_when_committed
-from ..task_backend.runner import encoded_value
-from ..transactions import write_transaction
-from ..types import BulkCount
-from .events import store_cancel, store_event
-from .runs import is_run
-from .validation import checked_name
+from ...admin.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
+from ...admin.formatting import ngettext_lazy
+from ...admin.message_forms import REFUSALS, StrictDecoder, may_enqueue
+from ...admin.message_page import MessagePage
+from ...admin.model_admin import log
+from ...admin.single_actions import act_on_message
+from ...models import Message
+from ...task_backend import ReturnValueRefused
+from ...task_backend.eager import resume_when_committed
+from ...task_backend.runner import encoded_value
+from ...transactions import write_transaction
+from ...types import BulkCount
+from ..events import store_cancel, store_event
+from ..runs import is_run
+from ..validation import checked_name
 
 
 def _cancel(runs: Sequence[Message], options: Options) -> BulkCount:

@@ -6,11 +6,11 @@ from typing import Any
 from django.db.models import Case, Count, F, Q, QuerySet, When, Window
 from django.db.models.functions import RowNumber
 
-from ..message import decode_own_json
-from ..models import Message
-from ..types import UNFINISHED
-from .models import Step
-from .store import Counts
+from ...message import decode_own_json
+from ...models import Message
+from ...types import UNFINISHED
+from ..models import Step
+from ..store import Counts
 
 FIRST_CHILDREN = 5
 """The number of children that are shown with their step."""

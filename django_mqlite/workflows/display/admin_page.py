@@ -10,22 +10,22 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ..admin.actions import REDRIVE, is_permitted
-from ..admin.formatting import preformatted, printable, time_with_age
-from ..admin.message_content import ContentView, content_of, has_masks
-from ..admin.message_page import MessagePage
-from ..admin.single_actions import offered_actions
-from ..admin.task_runs import MAX_BODY_BYTES
-from ..formatting import format_precise_duration
-from ..message.task_properties import ROLE
-from ..models import Message
-from ..timing import epoch_ms
-from ..types import UNFINISHED, State
+from ...admin.actions import REDRIVE, is_permitted
+from ...admin.formatting import preformatted, printable, time_with_age
+from ...admin.message_content import ContentView, content_of, has_masks
+from ...admin.message_page import MessagePage
+from ...admin.single_actions import offered_actions
+from ...admin.task_runs import MAX_BODY_BYTES
+from ...formatting import format_precise_duration
+from ...message.task_properties import ROLE
+from ...models import Message
+from ...timing import epoch_ms
+from ...types import UNFINISHED, State
+from ..apps import WorkflowsConfig
+from ..models import Step
+from ..runs import is_run
+from ..store import BATCH, CANCEL
 from .admin_actions import CANCEL_RUN, RESUME, may_send
-from .apps import WorkflowsConfig
-from .models import Step
-from .runs import is_run
-from .store import BATCH, CANCEL
 from .timeline import Timeline, can_resume, outcome_of, parent_of, status_of
 
 PAGE = 50

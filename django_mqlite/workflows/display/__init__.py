@@ -1,0 +1,1 @@
+"""Show a run to people: in the admin, in `mqlite show` and in `mqlite why`."""
