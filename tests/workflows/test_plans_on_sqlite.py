@@ -24,7 +24,7 @@ POPULATIONS = {
     "one long run": "1, 'step ' || n, 0, 'step', 'done', NULL, 0",
     "many waiting runs": "n, 'event', 0, 'wait', 'open', NULL, 0",
     "many small batches": "1 + n / 4, ':batch', n % 4, 'child', 'open', n, n % 2",
-    "one step": "1, 'step', 0, 'step', 'done', NULL, 0",
+    "ten steps": "1 + n % 10, 'step', 0, 'step', 'done', NULL, 0",
 }
 FILL = """
     DELETE FROM mqlite_steps;

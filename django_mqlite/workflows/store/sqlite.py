@@ -5,9 +5,10 @@ from ...types import Lease
 from . import common
 from .common import INSERT, STEP, VALUES, Row
 
-IDS, RUNS, ROWS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs", "rows"))
+IDS, RUNS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs"))
 
-RUNS_OF_ROWS = f"SELECT run FROM mqlite_steps AS s NOT INDEXED WHERE s.rowid IN {ROWS}"
+GIVEN_ROWS = """FROM json_each(%(rows)s) AS given
+         CROSS JOIN mqlite_steps AS s NOT INDEXED WHERE s.rowid = given.value"""
 
 # The shared parts, with the index of open children named, so that no statistics displace it.
 FROM_OPEN = common.FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
@@ -15,6 +16,7 @@ OPEN_CHILD, CAN_GO_ON, IS_STOPPING = (
     sql.replace(common.FROM_OPEN, FROM_OPEN)
     for sql in (common.OPEN_CHILD, common.CAN_GO_ON, common.IS_STOPPING)
 )
+ADOPT = common.ADOPT.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
 
 
 class SQLiteSteps(common.Steps):
@@ -42,7 +44,7 @@ class SQLiteSteps(common.Steps):
           FROM json_each(%(ids)s)
     """)
 
-    ADOPT = Statement(f"{common.ADOPT} AND s.child IN {IDS}")
+    ADOPT = Statement(f"{ADOPT} AND s.child IN {IDS}")
 
     SEND = Statement(f"{common.SEND} {common.UNLESS_SENT}")
 
@@ -63,7 +65,7 @@ class SQLiteSteps(common.Steps):
          WHERE unseen AND run + 0 IN {RUNS} LIMIT %(limit)s
     """)
 
-    STOPPING = Statement(f"{RUNS_OF_ROWS} AND {IS_STOPPING}")
+    STOPPING = Statement(f"SELECT run {GIVEN_ROWS} AND {IS_STOPPING}")
 
     LOCK_OPEN_CHILDREN = Statement(
         f"SELECT child {FROM_OPEN} AND run + 0 IN {RUNS} LIMIT %(limit)s"
@@ -71,7 +73,13 @@ class SQLiteSteps(common.Steps):
 
     WAKE = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED SET state = 'active', visible_at = %(now)s
-         WHERE id IN ({RUNS_OF_ROWS} AND {CAN_GO_ON}) AND state IN ('deferred', 'scheduled')
+         WHERE id IN (SELECT run {GIVEN_ROWS} AND {CAN_GO_ON})
+           AND state IN ('deferred', 'scheduled')
     """)
 
-    CLEAR = Statement(f"UPDATE mqlite_steps SET unseen = false WHERE rowid IN {ROWS}")
+    # Every row conflicts. An UPDATE would scan the table if it was small during the last ANALYZE.
+    CLEAR = Statement(f"""
+        INSERT INTO mqlite_steps (run, name, position, kind, state, started_at)
+        SELECT run, name, position, kind, state, started_at {GIVEN_ROWS}
+        ON CONFLICT (run, name, position) DO UPDATE SET unseen = false
+    """)
