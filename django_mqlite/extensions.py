@@ -37,6 +37,9 @@ class Extension(Protocol):
     def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
         """Raise RedriveRefused if one of these dead letters must keep its id."""
 
+    def before_purge(self, using: str, ids: Sequence[int]) -> None:
+        """Finish the work that the sweep could not do without these dead letters."""
+
     def explain(
         self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"
     ) -> "Explanation":

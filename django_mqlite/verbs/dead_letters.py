@@ -380,6 +380,8 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     @verb(retries=True)
     def _purge_batch(self, ids: Sequence[int]) -> BulkCount:
+        for app in extensions.values():
+            app.before_purge(self.database, ids)
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
             purged = for_connection(connection).dead_letters.purge(

@@ -49,6 +49,11 @@ class WorkflowsConfig(AppConfig):
 
         check_new_ids(using, ids)
 
+    def before_purge(self, using: str, ids: Sequence[int]) -> None:
+        from .runs import discard_open_children
+
+        discard_open_children(using, ids)
+
     def explain(
         self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"
     ) -> "Explanation":

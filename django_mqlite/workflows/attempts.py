@@ -8,7 +8,8 @@ from django.db import transaction
 
 from ..exceptions import NothingHasRun
 from ..handlers import check_has_run, retries
-from ..models import Queue
+from ..models import Message, Queue
+from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend import ReturnValueRefused
 from ..task_backend.options import options_of
 from ..task_backend.results import MqliteTaskContext, shared_backend
@@ -82,7 +83,12 @@ class Attempts:
             return True
         queues = Queue.objects.using(self._journal.using)
         limit = message.max_delivery_count or queues.get(pk=message.queue).max_delivery_count
-        return outcome.counts and message.delivery_count >= limit
+        return message.delivery_count >= limit and (outcome.counts or self._counts_anyway())
+
+    def _counts_anyway(self) -> bool:
+        """Return whether the run has used up its uncounted retries."""
+        run = Message.objects.using(self._journal.using).filter(pk=self._journal.run)
+        return run.filter(expires_at=None, uncounted_retries__gte=MAX_UNCOUNTED_RETRIES).exists()
 
 
 def _as_json(error: BaseException) -> str:

@@ -5,7 +5,6 @@ from typing import Any
 from uuid import UUID
 
 from asgiref.sync import sync_to_async
-from django.db import connections
 
 from ..models import Message
 from ..task_backend import ReturnValueRefused
@@ -94,14 +93,9 @@ def _run_of(run: Any) -> Message | None:
         raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")
     queue = getattr(getattr(run, "task", None), "queue_name", None)
     message = Message.objects.of_task(str(run_id), queue)
-    if message is not None and not is_run(message) and not _has_steps(message):
+    if message is not None and not is_run(message):
         raise ValueError(
             f"{run_id} is a call of {message.subject}, which is neither a @workflow nor a batch. "
             "To stop an ordinary task, use result.discard()."
         )
     return message
-
-
-def _has_steps(message: Message) -> bool:
-    """Return whether the message has steps: its task may have become a workflow since."""
-    return bool(steps_of(connections[str(message._state.db)]).load(message.pk))

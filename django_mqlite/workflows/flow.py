@@ -14,7 +14,6 @@ from .. import timing
 from ..task_backend import Call
 from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import InstanceDoesNotExist
-from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer
 from .attempts import Attempts
 from .children import Children, listed, outcome_of
@@ -96,8 +95,9 @@ class Flow:
             if step.state == "open":
                 if not callable(function):
                     raise WorkflowError(
-                        f"Step {name!r} needs a function, not {safe_repr(function)}. To run a "
-                        "task, use flow.call()."
+                        f"Step {name!r} needs a function, not a value of type "
+                        f"{type(function).__name__}: pass the function and then its arguments. "
+                        "To run a task, use flow.call()."
                     )
                 cancelled = self._journal.record_cancel(step, spared=_is_compensating())
                 step = cancelled or self._attempts.make(

@@ -1,13 +1,15 @@
 """The writes of a run's delivery. Each is fenced by the lease, and raises LockLost without it."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from django.db import Error, connections
+from django.db.models import QuerySet
 
 from .. import timing
 from ..doorbell import ring_after_commit
 from ..exceptions import LockLost, MqliteError
+from ..message.task_properties import ROLE
 from ..models import DeadLetter, Message
 from ..transactions import write_lock, write_transaction
 from ..types import Lease, State
@@ -51,6 +53,14 @@ class Journal:
         if not self.steps.hold(self._lease, now=now):
             raise self._lost()
         self._message.delivery_count = 1
+
+    @retrying_database_errors()
+    def mark_as_run(self) -> None:
+        """Give the role to a call that was enqueued before its task became a workflow."""
+        properties = {**(self._message.properties or {}), ROLE: "run"}
+        properties.pop("imported_from", None)  # it had no steps to lose
+        with write_transaction(self.using):
+            QuerySet(Message, using=self.using).filter(pk=self.run).update(properties=properties)
 
     @retrying_database_errors()
     def load(self) -> list[Row]:
@@ -139,7 +149,7 @@ class Journal:
         return step._replace(state=state)
 
     def _redrive_children(self, name: str) -> None:
-        def redrive(ids: list[int]) -> int:
+        def redrive(ids: Sequence[int]) -> int:
             with write_transaction(self.using) as (_, now):
                 self.steps.lock_messages([self.run, *ids])
                 DeadLetter.objects.db_manager(self.using).redrive(ids)
@@ -149,7 +159,7 @@ class Journal:
 
         children = self.steps.children(self.run, name)
         failed = [row.child or 0 for row in children if row.state == "failed"]
-        change_ids(self.using, failed, lambda ids: redrive(list(ids)))
+        change_ids(self.using, failed, redrive)
         with write_transaction(self.using) as (_, now):
             self._hold(now)
             self.steps.end(self.run, name, "open", now=0)

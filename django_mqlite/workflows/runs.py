@@ -6,6 +6,8 @@ from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
+from django.db import connections
+
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
 from ..message.task_properties import REPLY_TO, ROLE
@@ -21,6 +23,7 @@ from .flow import Flow
 from .journal import Journal
 from .members import as_member
 from .replay import Replay
+from .store import steps_of
 from .validation import require_app
 
 P = ParamSpec("P")
@@ -45,7 +48,10 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
                 f"The workflow {function.__name__}() runs only with MqliteBackend: call its "
                 "enqueue(), and in tests then drain()."
             )
-        replay = Replay(Journal(context.message))
+        journal = Journal(context.message)
+        if not is_run(context.message):
+            journal.mark_as_run()
+        replay = Replay(journal)
         return replay.run(partial(function, Flow(context, replay), *args, **kwargs))
 
     # The framework requires the name "context", and calls are checked against this signature.
@@ -101,8 +107,20 @@ def _refuse_imported(message: Message) -> None:
 
 def check_new_ids(using: str, ids: Sequence[int]) -> None:
     """Raise RedriveRefused if one of these dead letters is a run."""
-    for letter in (
-        DeadLetter.objects.using(using).filter(pk__in=ids).only("content_type", "properties")
-    ):
-        if is_run(letter):
-            raise RedriveRefused(letter.pk)
+    if runs := _dead_runs(using, pk__in=ids):
+        raise RedriveRefused(runs[0])
+
+
+def discard_open_children(using: str, ids: Sequence[int]) -> None:
+    """Discard the open children of the discarded runs among these dead letters."""
+    steps = steps_of(connections[using])
+    while True:  # a discarded child may be one of these runs too
+        runs = _dead_runs(using, pk__in=ids, dead_letter_reason="Discarded")
+        children = [child for run in runs for child in steps.open_children(run)]
+        if not Message.objects.db_manager(using).discard_many(children):
+            return
+
+
+def _dead_runs(using: str, **conditions: object) -> list[int]:
+    letters = DeadLetter.objects.using(using).filter(**conditions)
+    return [letter.pk for letter in letters.only("content_type", "properties") if is_run(letter)]

@@ -9,8 +9,9 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, OperationalError, connection, transaction
 
-from django_mqlite import LockLost, Reject, Retry, timing
-from django_mqlite.models import Message
+from django_mqlite import LockLost, RedriveRefused, Reject, Retry, timing
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.store.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.task_backend import task_options
 from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, batch, cancel, replay, send, workflow
@@ -36,6 +37,7 @@ from tests.support.runs import (
     steps_of,
     value_of,
 )
+from tests.support.verbs import overwrite
 
 
 def rolled_back(function):
@@ -321,6 +323,27 @@ def test_uncounted_retry_is_never_the_last_attempt():
 
 
 @pytest.mark.rule("26.7")
+@pytest.mark.parametrize(
+    ("ttl", "expected"), [(None, ["failure", "undo"]), rare(3600, ["failure", "failure", "ready"])]
+)
+def test_step_fails_once_its_uncounted_retries_begin_to_count(ttl, expected):
+    def poll():
+        return note("ready") if len(done) == 2 else fail(Retry(delay=1, counts=False))
+
+    def flow_of(flow):
+        try:
+            flow.step("poll", poll)
+        except StepFailed:
+            flow.step("undo", note, "undo")
+
+    start(flow_of, max_attempts=1, ttl=ttl)
+    overwrite(Message.objects.all(), uncounted_retries=MAX_UNCOUNTED_RETRIES)
+    drain()
+
+    assert done == expected
+
+
+@pytest.mark.rule("26.7")
 @pytest.mark.parametrize("reaction", [lambda: "fine", partial(fail, Reject("Replaced"))])
 @rare_test
 def test_workflow_cannot_hide_the_error_of_a_step(reaction):
@@ -513,3 +536,22 @@ def test_limit_ends_a_run_whose_names_change_in_every_delivery(monkeypatch):
     drain(limit=10)
 
     assert "Step 'step 5' exceeds the limit" in failure_of(run)
+
+
+@pytest.mark.rule("26.25")
+@pytest.mark.parametrize(
+    "earlier", [{}, rare({"mqlite.workflow": "child"}), rare({"imported_from": "another"})]
+)
+def test_call_of_a_task_that_became_a_workflow_is_a_run(make_queue, earlier):
+    make_queue("other")
+    run = start(lambda flow: flow.step("a", note, flow.wait("go")))
+    overwrite(Message.objects.all(), properties={"backend": "default", **earlier})
+    broken.add("event")
+    drain()
+    assert send(run, "go", "event")
+    drain()
+
+    assert failure_of(run).startswith("StepFailed")
+    with pytest.raises(RedriveRefused):
+        DeadLetter.objects.redrive([run.id], into="other")
+    assert (DeadLetter.objects.purge([run.id]), Step.objects.count()) == (1, 0)

@@ -463,6 +463,20 @@ def test_discard_stops_open_descendants_in_batches_without_compensation(clock):
     assert set(DeadLetter.objects.values_list("dead_letter_reason", flat=True)) == {"Discarded"}
 
 
+@pytest.mark.rule("26.21")
+@pytest.mark.parametrize("with_children", [False, rare(True)])
+def test_purge_before_the_sweep_stops_the_descendants_too(clock, with_children):
+    run = start(tree)
+    drain()
+    ids = [message_of(run).pk, *(children_of(run) if with_children else ())]
+
+    run.discard()
+    assert DeadLetter.objects.purge(ids) == 1 + with_children
+    clock.advance(60)
+
+    assert (drain(), done) == ([], ["quick"])
+
+
 @pytest.mark.rule("26.22")
 def test_redrive_after_a_discard_resumes_the_descendants(clock):
     run = start(tree)

@@ -74,6 +74,7 @@ MISUSES = [
     (lambda flow: flow.wait("a\0"), "must not contain NUL"),
     (lambda flow: flow.wait(":cancel"), "must not start with ':'"),
     (lambda flow: flow.step("a", any_task), "Step 'a' needs a function, not "),
+    (lambda flow: flow.step("a", "secret"), "Step 'a' needs a function, not a value of type str: "),
     (lambda flow: flow.step("a", object), "Step 'a' returned a value that cannot be stored, so"),
     (lambda flow: flow.step("a", lambda: "x" * 2**20), "Store it elsewhere and return a reference"),
     (lambda flow: flow.step("a", generator), "Step 'a' returned a coroutine or a generator: use"),

@@ -147,6 +147,9 @@ class Reference:
         return True
 
     def purge(self, node: Node) -> bool:
+        if (node.state, node.result) == ("dead_lettered", "Discarded"):
+            for child in node.open_children:
+                self.discard(child)
         return self.delete(node, ("dead_lettered",))
 
     def prune(self, node: Node) -> bool:
