@@ -324,7 +324,8 @@ class Message(GuardedModel):
         Repeating the call within 30 minutes succeeds and changes nothing. Raises LockLost if the
         lease has ended or was settled in another way.
         """
-        self._settle("complete", Completion())
+        is_child = self.batch is not None and self.reply_to  # a deleted child counts as failed
+        self._settle("complete", Completion(retain_ms=1 if is_child else None))
 
     acomplete = async_twin(complete)
 

@@ -27,7 +27,8 @@ from .validation import require_app
 class Batch:
     """The members of a batch: their `total`, and how many `succeeded`, `failed` or are `pending`.
 
-    It is `result.batch` of a batch, and `context.batch` of its callback and its members.
+    It is `result.batch` of a batch, and `context.batch` of its callback and its members. A member
+    queries the counts when it first reads them, so an async member needs sync_to_async().
     """
 
     def __init__(self, message: Message) -> None:

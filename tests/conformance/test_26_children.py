@@ -585,3 +585,11 @@ def test_unique_callback_is_refused():
         batch([noted(1)], then=counting(unique=True))
 
     assert not Message.objects.exists()
+
+
+@pytest.mark.rule("26.12")
+def test_member_that_completes_its_own_message_has_succeeded():
+    batch([child(lambda context: context.message.complete())], then=counting())
+    drain(raise_errors=True)
+
+    assert done == [(1, 0)]
