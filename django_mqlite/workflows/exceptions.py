@@ -59,7 +59,7 @@ class Cancelled(Reject):
 
 
 class WorkflowError(Reject):
-    """The workflow's code breaks a rule, and cannot catch this. Fix it, then redrive the run."""
+    """The workflow broke a rule, and cannot catch this error. Fix it, then redrive the run."""
 
     def __init__(self, description: str) -> None:
         super().__init__("WorkflowError", description)
