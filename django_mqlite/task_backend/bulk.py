@@ -18,6 +18,7 @@ from .backend import (
     message_manager,
     without_conflicts,
 )
+from .compat import Task
 from .eager import run_when_committed
 from .options import Call
 
@@ -100,6 +101,11 @@ def checked_calls(calls: object, caller: str) -> list[Call]:
         raise TypeError(f"{caller} takes a list of Call objects, not {safe_repr(calls)}")
     checked = list(calls)
     for call in checked:
+        if isinstance(call, Task):
+            raise TypeError(
+                f"{caller} takes objects of django_mqlite.task_backend.Call, not a task: write "
+                f"Call({call.name}, …)."
+            )
         if not isinstance(call, Call):
             raise TypeError(
                 f"{caller} takes objects of django_mqlite.task_backend.Call, not {safe_repr(call)}"

@@ -285,8 +285,7 @@ def _completed_with_none(retain_ms: int) -> HandlerResult:
     return HandlerResult(outcome=Completion(result="null", retain_ms=retain_ms))
 
 
-def _result_as_json(value: object, *, typed: bool) -> str:
-    name = "the return value"
+def _result_as_json(value: object, name: str, *, typed: bool) -> str:
     if value is None:
         return "null"
     if not typed:
@@ -295,13 +294,13 @@ def _result_as_json(value: object, *, typed: bool) -> str:
     return encode_json(Encoder(Conversion(typed=typed), name).document(value), name)
 
 
-def encoded_value(value: object, *, typed: bool) -> str:
+def encoded_value(value: object, *, typed: bool, name: str = "the return value") -> str:
     """Return the task's return value as JSON, converted like an argument, but never strictly.
 
     Raise ReturnValueRefused if it cannot be converted or exceeds the size limit.
     """
     try:
-        encoded = _result_as_json(value, typed=typed)
+        encoded = _result_as_json(value, name, typed=typed)
     except Exception as error:  # methods of the value can raise anything
         raise ReturnValueRefused(f"{type(error).__name__}: {error}") from error
     limit = get_settings().max_body_bytes

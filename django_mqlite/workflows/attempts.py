@@ -72,7 +72,7 @@ class Attempts:
         except NothingHasRun:
             problem = "a coroutine or a generator: use async_to_sync(), or return a list."
         except ReturnValueRefused as error:
-            problem = f"a value that cannot be stored, so return another: {error.description}"
+            problem = f"a value that cannot be stored: return JSON instead ({error.description})"
         raise self._replay.abort(WorkflowError(f"Step {step.name!r} returned {problem}"))
 
     def _is_last(self, error: BaseException) -> bool:

@@ -31,7 +31,7 @@ def send(run: Any, name: str, value: Any = None) -> bool:
         return False
     typed = shared_backend(message.properties.get("backend", "default")).conversion.typed
     try:
-        encoded = encoded_value(value, typed=typed)
+        encoded = encoded_value(value, typed=typed, name="the value")
     except ReturnValueRefused as error:
         raise TypeError(f"The event {name!r} cannot be stored: {error.description}") from error
     if is_stored := store_event(str(message._state.db), message.pk, name, encoded):

@@ -23,7 +23,12 @@ class StepOutcome(NamedTuple):
         return self.error is None
 
 
-class StepFailed(Reject):
+class _RunError(Reject):
+    def __str__(self) -> str:
+        return self.description  # the reason would repeat the name of the class
+
+
+class StepFailed(_RunError):
     """The step has used up its attempts, or a child has failed. `outcomes` has one per call."""
 
     def __init__(self, step: str, outcomes: Sequence[StepOutcome]) -> None:
@@ -37,7 +42,7 @@ class StepFailed(Reject):
         super().__init__("StepFailed", f"step {step!r} failed{share}: {error}")
 
 
-class WaitTimeout(Reject):
+class WaitTimeout(_RunError):
     """The event did not arrive before the deadline."""
 
     def __init__(self, step: str) -> None:
@@ -45,7 +50,7 @@ class WaitTimeout(Reject):
         super().__init__("WaitTimeout", f"the event {step!r} did not arrive in time")
 
 
-class Cancelled(Reject):
+class Cancelled(_RunError):
     """The run was cancelled. Later steps still run, so the workflow can compensate.
 
     At a gather that had started, `outcomes` has one per call, so it shows which have succeeded.
@@ -58,7 +63,7 @@ class Cancelled(Reject):
         super().__init__("Cancelled", "the batch was cancelled" if step == ":batch" else text)
 
 
-class WorkflowError(Reject):
+class WorkflowError(_RunError):
     """The workflow broke a rule, and cannot catch this error. Fix it, then redrive the run."""
 
     def __init__(self, description: str) -> None:

@@ -195,6 +195,7 @@ def test_cancel_command_keeps_a_waiting_run_and_names_its_wait():
         call_command("mqlite", "cancel", str(run.pk), "--yes", stdout=output)
 
     assert "not cancelled: it is a workflow run that waits for the event" in output.getvalue()
+    assert "django_mqlite.workflows.cancel()" in output.getvalue()
 
 
 def test_show_prints_steps_children_and_the_parent():

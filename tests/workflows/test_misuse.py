@@ -75,7 +75,8 @@ MISUSES = [
     (lambda flow: flow.wait(":cancel"), "must not start with ':'"),
     (lambda flow: flow.step("a", any_task), "Step 'a' needs a function, not "),
     (lambda flow: flow.step("a", "secret"), "Step 'a' needs a function, not a value of type str: "),
-    (lambda flow: flow.step("a", object), "Step 'a' returned a value that cannot be stored, so"),
+    (lambda flow: flow.step("a", object), "Step 'a' returned a value that cannot be stored: "),
+    (lambda flow: flow.step("a", lambda: {1}), "TYPED_ARGUMENTS"),
     (lambda flow: flow.step("a", lambda: "x" * 2**20), "Store it elsewhere and return a reference"),
     (lambda flow: flow.step("a", generator), "Step 'a' returned a coroutine or a generator: use"),
     (lambda flow: flow.step("a", Awaitable), "Step 'a' returned a coroutine or a generator: use"),
@@ -255,7 +256,7 @@ def atomic(flow):
         (partial(any_workflow.call, number=1), TypeError, "call its enqueue"),
         (partial(batch, None), TypeError, r"batch\(\) takes a list of Call objects"),
         (partial(batch, [any_task]), TypeError, r"batch\(\) takes objects of"),
-        (partial(batch, [], then=any_task), TypeError, r"batch\(then=…\) takes objects of"),
+        (partial(batch, [], then=any_task), TypeError, r"then=….* write Call\(any_task, …"),
         (lambda: batch([], then=noted(1, run_after=5)), ValueError, "use a workflow with flow.sl"),
         (partial(send, 17, "a"), TypeError, "run must be a TaskResult or its id, not 17"),
         (partial(cancel, None), TypeError, "run must be a TaskResult or its id, not None"),
@@ -280,7 +281,7 @@ def test_bad_event_is_refused_and_leaves_the_transaction_usable():
     drain()
 
     with transaction.atomic():
-        with pytest.raises(TypeError, match="The event 'go' cannot be stored"):
+        with pytest.raises(TypeError, match=r"The event 'go' cannot be stored: (?!.*return value)"):
             send(run, "go", object())
         with pytest.raises(ValueError, match=r"Step 'a' is a step, .*: send to a flow.wait\(\)"):
             send(run, "a")

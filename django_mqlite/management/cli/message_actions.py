@@ -172,6 +172,11 @@ def _state(explanation: Explanation) -> str:
     return "it is retrying" if retrying else f"it is {state_label(explanation.facts['state'])}"
 
 
+def _not_cancelled(explanation: Explanation) -> str:
+    cure = "; cancel it in the admin or with django_mqlite.workflows.cancel()"
+    return _state(explanation) + (cure if "step" in explanation.facts else "")
+
+
 def _add_release_options(parser: ArgumentParser) -> None:
     text = "recorded in the errors of the message"
     parser.add_argument("--reason", default="released manually", metavar="TEXT", help=text)
@@ -197,7 +202,7 @@ ACTIONS = (
         example="mqlite cancel 5 6",
         verb=lambda messages, options: messages.cancel,
         done="cancelled",
-        refused=_state,
+        refused=_not_cancelled,
         confirm="Delete {count}? This is permanent.",
     ),
     Action(
