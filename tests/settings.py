@@ -57,8 +57,9 @@ INSTALLED_APPS = [
     "django.contrib.messages",
     "django.contrib.sessions",
     "django_mqlite",
-    "django_mqlite.workflows",
 ]
+if "MQLITE_TEST_CORE_ONLY" not in os.environ:
+    INSTALLED_APPS += ["django_mqlite.workflows"]
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
 MIDDLEWARE = [

@@ -13,6 +13,7 @@ import pytest
 from django.core.management import call_command
 from django.core.management.base import CommandError
 
+from django_mqlite.extensions import extensions
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.keys import Keyring
@@ -120,6 +121,7 @@ def test_every_message_that_was_acknowledged_before_a_stop_is_stored(start, data
 @pytest.fixture
 def never_listens(monkeypatch):
     """Fail the test if runbroker gets as far as opening its port."""
+    monkeypatch.delitem(extensions, "mqlite_workflows")  # the workers' project lacks the app
     monkeypatch.setattr(HttpServer, "run_until_shutdown", lambda server: pytest.fail("it started"))
 
 

@@ -62,6 +62,7 @@ def running(
         cwd=ROOT,
         env=os.environ
         | {"MQLITE_TEST_DATABASE": str(database), "DJANGO_SETTINGS_MODULE": "tests.settings"}
+        | {"MQLITE_TEST_CORE_ONLY": "1"}  # the database has only the core's tables
         | variables,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
