@@ -15,7 +15,7 @@ from ..doorbell import database_path
 from ..handlers import kind_content_types
 from ..models import Message
 from ..timing import epoch_ms
-from ..types import Tallies, WorkerRecord
+from ..types import State, Tallies, WorkerRecord
 from ..verbs.delivery_stats import Tally
 from ..verbs.support.batches import BATCH
 from ..verbs.sweeps import release_worker
@@ -142,7 +142,11 @@ def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda work
                 continue
             kill(marked_by(record.worker))
             released_count += release_all(using, record.worker, "its worker process is dead")
-            unregister(using, record.worker, died=True)
+            leases = Message.objects.using(using).filter(
+                state=State.LOCKED, locked_by=record.worker
+            )
+            if not leases.exists():  # the release skips rows in use, so the next check tries again
+                unregister(using, record.worker, died=True)
         elif not (identity.is_here or is_live(record, now=now)):
             unregister(using, record.worker, died=True)
     return released_count

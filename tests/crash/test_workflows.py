@@ -3,6 +3,7 @@
 import random
 import time
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 from django.core.management import call_command
@@ -89,7 +90,10 @@ def test_killed_workers_leave_no_run_stuck_and_repeat_no_effect(shop, count):
         victim.kill()
         hits.append(has_held_a_lease(shop, victim))
         alive.append(start_worker(shop))
-    shop.wait_empty()
+    with suppress(AssertionError):  # the next assertion shows what is left
+        shop.wait_empty()
+    left = Message.objects.exclude(state="completed")
+    assert list(left.values_list("pk", "subject", "state", "locked_by")) == []
     wait_until(lambda: not Step.objects.filter(unseen=True).exists(), "the last sweep")
     for worker in alive:
         worker.wait_ready().stop()
@@ -109,18 +113,3 @@ def test_killed_workers_leave_no_run_stuck_and_repeat_no_effect(shop, count):
     assert errors == {"django_mqlite.exceptions.WorkerDied"}
     assert deadlocks(shop) == 0
     assert shop.is_sound()
-    print(
-        "COUNTS",
-        len(runs),
-        len(messages),
-        len(hits),
-        sum(hits),
-        sum(len(m.errors or ()) for m in messages),
-        Counter(
-            e.get("class") or e.get("exception_class_path")
-            for m in messages
-            for e in m.errors or ()
-        ),
-        len(expected),
-        Step.objects.count(),
-    )

@@ -2,13 +2,14 @@
 
 import pytest
 
-from django_mqlite.models import MetaEntry
+from django_mqlite.models import Message, MetaEntry
 from django_mqlite.verbs import workers
 from django_mqlite.verbs.health import health
 from django_mqlite.verbs.workers import register, registered_workers, unregister
 from django_mqlite.worker.registry import release_dead_workers
 from tests.integration.test_registry import ELSEWHERE, NO_PID, record
-from tests.support.verbs import overwrite
+from tests.support.sessions import Caller
+from tests.support.verbs import overwrite, state_of
 
 pytestmark = pytest.mark.usefixtures("db", "clock")
 
@@ -30,6 +31,24 @@ def test_dead_worker_is_reported_for_an_hour(clock):
     assert (lost(), health("default").live_workers) == (("w1",), 0)
     clock.advance(1)
     assert lost() == ()
+
+
+@pytest.mark.postgresql_only("a transaction locks a single row")
+@pytest.mark.django_db(transaction=True)
+def test_lease_in_use_is_released_by_the_next_check(queue):
+    message = Message.objects.enqueue(queue.name, {})
+    Message.objects.claim(queue.name, worker="w1")
+    other = Caller()
+    other.inside(lambda: Message.objects.select_for_update().get())
+    try:
+        die("w1")
+    finally:
+        other.commit()
+    assert state_of(message) == "locked"
+
+    release_dead_workers("default")
+
+    assert (state_of(message), registered_workers("default"), lost()) == ("active", [], ("w1",))
 
 
 def test_silent_worker_elsewhere_is_reported_until_it_is_back(clock):
