@@ -245,7 +245,25 @@ def _imported(path: object, where: str) -> Any:
 
 def queue_config(options: Mapping[str, Any], where: str, *, kind: str = "queue") -> QueueConfig:
     """Return the configuration of a queue; numbers in `options` may be text."""
-    return QueueConfig(kind=kind, **queue_columns(options, where))
+    config = QueueConfig(kind=kind, **queue_columns(options, where))
+    check_consistent(config, where)
+    return config
+
+
+def check_consistent(config: QueueConfig, where: str) -> None:
+    """Raise ImproperlyConfigured if the options of a queue contradict each other."""
+    mode = config.ordering_mode
+    if (config.max_in_flight_per_key or config.key_rate_count) and mode != OrderingMode.STANDARD:
+        option = "max_in_flight_per_key" if config.max_in_flight_per_key else "rate_per_key"
+        raise ImproperlyConfigured(
+            f"{where}: {option} cannot be combined with the ordering_mode {mode}, because each "
+            "message is in a group and so cannot have a limit_key."
+        )
+    if config.fair and mode == OrderingMode.STRICT_FIFO:
+        raise ImproperlyConfigured(
+            f"{where}: fair cannot be combined with the ordering_mode {mode}, which delivers all "
+            "messages in one order."
+        )
 
 
 def queue_columns(options: Mapping[str, Any], where: str) -> dict[str, Any]:
@@ -321,12 +339,12 @@ def _ordering_mode(value: object, where: str) -> str:
         return checked_choice(value, where, [mode.value for mode in OrderingMode])
 
 
-def _rate(value: Any, where: str) -> dict[str, int]:
+def _rate(prefix: str, value: Any, where: str) -> dict[str, int]:
     if value is None:
-        return {"rate_count": 0, "rate_period_ms": 0}
+        return {f"{prefix}_count": 0, f"{prefix}_period_ms": 0}
     with _improperly_configured():
         rate = read_rate(value, where)
-    return {"rate_count": rate.count, "rate_period_ms": rate.period_ms}
+    return {f"{prefix}_count": rate.count, f"{prefix}_period_ms": rate.period_ms}
 
 
 def _max_in_flight(value: object, where: str) -> int:
@@ -357,7 +375,10 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "dlq_max_count": _column("dlq_max_count", _bound(_count)),
     "dlq_max_bytes": _column("dlq_max_bytes", _bound(_count)),
     "max_in_flight": _column("max_in_flight", _max_in_flight),
-    "rate": _rate,
+    "rate": partial(_rate, "rate"),
+    "max_in_flight_per_key": _column("max_in_flight_per_key", _max_in_flight),
+    "rate_per_key": partial(_rate, "key_rate"),
+    "fair": _column("fair", read_flag),
 }
 """The readers of the options; each returns the columns that its option sets."""
 

@@ -86,6 +86,17 @@ class PriorityRefused(MqliteError):
         )
 
 
+class LimitKeyRefused(MqliteError):
+    """The message has a `limit_key`, but its queue has no option that uses the key."""
+
+    def __init__(self, queue: str) -> None:
+        self.queue = queue
+        super().__init__(
+            f"Queue {queue!r} does not accept a limit_key: set its option max_in_flight_per_key, "
+            "rate_per_key or fair, and run `manage.py migrate`."
+        )
+
+
 class DuplicateConflict(MqliteError):
     """The key was already used for different data within the queue's deduplication window.
 

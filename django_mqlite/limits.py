@@ -142,12 +142,22 @@ NO_LIMIT: Final = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KeyLimits:
+    """The limits for each limit key of a queue; `max_in_flight` 0 and `rate` None mean no limit."""
+
+    max_in_flight: int = 0
+    rate: Rate | None = None
+    fair: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class QueueLimits:
     """The limits of a queue and their use at the time `at`. Times are in epoch milliseconds.
 
     `max_in_flight` 0 and `bucket` None mean no limit. `in_flight` is the number of live leases, and
     `first_expiry` the time at which the first of them ends unless it is settled or renewed; without
-    `max_in_flight` they are not counted.
+    `max_in_flight` they are not counted. `keys` is None unless the queue is fair or has a limit
+    per key.
     """
 
     at: int = 0
@@ -155,11 +165,12 @@ class QueueLimits:
     in_flight: int = 0
     first_expiry: int | None = None
     bucket: Bucket | None = None
+    keys: KeyLimits | None = None
 
     @property
     def is_set(self) -> bool:
-        """True if the queue has a limit."""
-        return self.max_in_flight > 0 or self.bucket is not None
+        """True if the queue has a limit or is fair."""
+        return self.max_in_flight > 0 or self.bucket is not None or self.keys is not None
 
     @property
     def free_leases(self) -> int:

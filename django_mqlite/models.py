@@ -116,6 +116,16 @@ class Queue(GuardedModel):
     paused = models.BooleanField(_("paused"), default=False)
     created_at = EpochMillisecondsField(_("created at"))
     updated_at = EpochMillisecondsField(_("updated at"))
+    max_in_flight_per_key = models.BigIntegerField(
+        _("maximum in flight per key"),
+        default=0,
+        validators=[MinValueValidator(0)],
+        help_text=_("0 means unlimited."),
+    )
+    key_rate_count = models.BigIntegerField(_("rate per key: deliveries"), default=0)
+    key_rate_period_ms = MillisecondsField(_("rate per key: period"), default=0)
+    fair = models.BooleanField(_("fair"), default=False)
+    last_turn = models.BigIntegerField(_("last turn"), default=1)
 
     objects: ClassVar[QueueManager["Queue"]] = QueueManager()  # type: ignore[assignment]
 
@@ -139,6 +149,13 @@ class Queue(GuardedModel):
         if not self.rate_count:
             return None
         return Rate(count=self.rate_count, period_ms=self.rate_period_ms)
+
+    @property
+    def rate_per_key(self) -> Rate | None:
+        """The maximum delivery rate of each limit key; None for no limit."""
+        if not self.key_rate_count:
+            return None
+        return Rate(count=self.key_rate_count, period_ms=self.key_rate_period_ms)
 
     @verb
     def pause(self) -> bool:
@@ -202,6 +219,9 @@ class Message(GuardedModel):
     progress = DocumentField(_("progress"), null=True)
     kept_until = EpochMillisecondsField(_("kept until"))
     error_class = ComputedTextField(_("error class"), null=True)
+    limit_key = models.TextField(_("limit key"), null=True)
+    turn = models.BigIntegerField(_("turn"), null=True)
+    debounce_until = EpochMillisecondsField(_("debounced until"))
 
     objects: ClassVar[MessageManager["Message"]] = MessageManager()  # type: ignore[assignment]
 
@@ -242,7 +262,7 @@ class Message(GuardedModel):
     """Set by the worker's lease renewer; read it as `message.lease.lost`."""
 
     in_flight_limited = False
-    """True if the message counts towards its queue's `max_in_flight`: a settle wakes workers."""
+    """True if the message counts towards a limit on leases, so that a settle wakes workers."""
 
     read_error: BaseException | None = None
     """The error that the project's `from_db()` or a receiver raised when a worker read the row."""

@@ -33,35 +33,37 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
         return
     store = for_connection(connection)
     if connection.alias in migrating:
-        _create_functions_early(connection)
+        _upgrade_early(connection)
     check_migrated(connection)
     file_schema = store.schema.schema_token()
     if file_schema is not None and int(file_schema) > int(SCHEMA):
         raise SchemaVersionMismatch(file_schema, SCHEMA)
-    _known.add(file)
+    if connection.alias not in migrating:  # the tables may not exist yet
+        _known.add(file)
 
 
-def _create_functions_early(connection: BaseDatabaseWrapper) -> None:
+def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
     """Let a project's migration use the queue even if it runs before the queue's migrations."""
-    if connection.vendor == "postgresql" and needs_migration(connection):
-        from .migrations import _0003_postgresql, _0005_postgresql  # noqa: PLC0415
+    from .migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite  # noqa: PLC0415
+    from .migrations._0002_format_1 import is_format_1  # noqa: PLC0415
+    from .migrations._vendor_sql import without_added_columns  # noqa: PLC0415
 
-        with connection.cursor() as cursor:
-            for function in (*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS):
-                cursor.execute(function)
+    if is_format_1(connection) or not needs_migration(connection):
+        return
+    statements = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]
+    if connection.vendor == "postgresql":
+        statements = [*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS]
+        statements += [*_0007_postgresql.QUEUES, *_0007_postgresql.MESSAGES]
+    with connection.cursor() as cursor:
+        for statement in without_added_columns(connection, statements):
+            cursor.execute(statement)
 
 
 def needs_migration(connection: BaseDatabaseWrapper) -> bool:
     """Return whether this code can use the tables only after `migrate` has upgraded them."""
-    from .migrations._0002_format_1 import is_format_1  # noqa: PLC0415
-
-    if connection.vendor != "postgresql":
-        return is_format_1(connection)
-    from .store.postgresql.schema import lacks_functions  # noqa: PLC0415
-
     connection.ensure_connection()
     with connection.wrap_database_errors:
-        return lacks_functions(connection)
+        return for_connection(connection).schema.is_outdated()
 
 
 def check_migrated(connection: BaseDatabaseWrapper) -> None:

@@ -64,7 +64,15 @@ class LostLease(Lease):
     __slots__ = ()
 
 
-TEXT_OPTIONS = ("message_id", "unique_key", "correlation_id", "reply_to", "group_id", "subject")
+TEXT_OPTIONS = (
+    "message_id",
+    "unique_key",
+    "correlation_id",
+    "reply_to",
+    "group_id",
+    "subject",
+    "limit_key",
+)
 """The options that are stored as given, each in the text column of its name.
 
 The statements that store, copy and import messages take these columns from this list.
@@ -74,7 +82,8 @@ The statements that store, copy and import messages take these columns from this
 class NewMessage(NamedTuple):
     """A validated message that is not stored yet. Times and durations are in milliseconds.
 
-    If `ttl_ms` or `max_delivery_count` is 0, only the queue's limit applies.
+    If `ttl_ms` or `max_delivery_count` is 0, only the queue's limit applies. If `debounce_max_ms`
+    is not 0, the message is debounced by `delay_ms`.
     """
 
     queue: str
@@ -92,6 +101,8 @@ class NewMessage(NamedTuple):
     subject: str | None = None
     properties: str | None = None
     unique_key: str | None = None
+    limit_key: str | None = None
+    debounce_max_ms: int = 0
 
     def visible_from(self, now: int) -> int:
         """Return the delivery time of a message that is enqueued at `now`."""
@@ -163,6 +174,10 @@ class QueueConfig:
     max_in_flight: int = 0
     rate_count: int = 0
     rate_period_ms: int = 0
+    max_in_flight_per_key: int = 0
+    key_rate_count: int = 0
+    key_rate_period_ms: int = 0
+    fair: bool = False
 
     @property
     def rate(self) -> Rate | None:
@@ -170,6 +185,13 @@ class QueueConfig:
         if not self.rate_count:
             return None
         return Rate(count=self.rate_count, period_ms=self.rate_period_ms)
+
+    @property
+    def rate_per_key(self) -> Rate | None:
+        """The maximum delivery rate of each limit key; None for no limit."""
+        if not self.key_rate_count:
+            return None
+        return Rate(count=self.key_rate_count, period_ms=self.key_rate_period_ms)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

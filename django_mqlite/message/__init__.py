@@ -60,6 +60,12 @@ class MessageOptions(TypedDict, total=False):
     """Your own id for the message, which is also the deduplication key."""
     unique_key: str | None
     """Only one unfinished message of the queue can have this key; others are not stored."""
+    debounce: Duration | None
+    """Deliver the message after this delay; a repeat with its `unique_key` replaces it."""
+    debounce_max: Duration | None
+    """The longest total delay that repeats can cause; unlimited by default."""
+    limit_key: str | None
+    """The key for the queue's `max_in_flight_per_key`, `rate_per_key` and `fair`."""
     correlation_id: str | None
     """Not used by the queue."""
     reply_to: str | None
@@ -104,12 +110,35 @@ def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
         raise ValueError("Pass either delay or visible_at, not both.")
     if options.get("group_id") is not None and options.get("priority", 0) != 0:
         raise PriorityRefused(queue)
+    if options.get("group_id") is not None and options.get("limit_key") is not None:
+        raise ValueError(
+            "Pass either group_id or limit_key, not both: a group already runs one message at a "
+            "time."
+        )
     fields = {}
     for name, value in options.items():
         if value is not None or name == "priority":
             field, check = _CHECKS.get(name) or (name, checked_text)
             fields[field] = check(value, name)
+    if options.get("debounce") is not None or "debounce_max_ms" in fields:
+        check_debounce(options)
+        fields.setdefault("debounce_max_ms", LAST_VISIBLE_AT)
     return fields
+
+
+def check_debounce(options: Mapping[str, Any]) -> None:
+    """Raise ValueError if `debounce` or `debounce_max` contradicts the other options."""
+    debounce, maximum = options.get("debounce"), options.get("debounce_max")
+    if debounce is None:
+        raise ValueError("debounce_max needs debounce, the delay after each enqueue.")
+    if options.get("unique_key") is None:
+        raise ValueError("debounce needs a unique_key, which identifies the message to replace.")
+    if options.get("delay") is not None or options.get("visible_at") is not None:
+        raise ValueError("debounce sets the delivery time: do not pass delay or visible_at too.")
+    if maximum is not None and milliseconds(maximum, "debounce_max") < milliseconds(
+        debounce, "debounce"
+    ):
+        raise ValueError("debounce_max must be at least as long as debounce.")
 
 
 def _visible_at(value: datetime, name: str) -> int:
@@ -137,6 +166,8 @@ def _properties(value: Mapping[str, str], name: str) -> str:
 _CHECKS: Mapping[str, tuple[str, Callable[[Any, str], Any]]] = {
     "delay": ("delay_ms", milliseconds),
     "visible_at": ("visible_at", _visible_at),
+    "debounce": ("delay_ms", partial(milliseconds, minimum=1)),
+    "debounce_max": ("debounce_max_ms", partial(milliseconds, minimum=1)),
     "ttl": ("ttl_ms", partial(milliseconds, minimum=1)),
     "priority": ("priority", partial(checked_integer, minimum=-MAX_INTEGER)),
     "max_delivery_count": ("max_delivery_count", checked_integer),

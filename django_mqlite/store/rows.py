@@ -40,6 +40,7 @@ class MessageRow(NamedTuple):
     finished_at: int = 0
     dead_letter_reason: str | None = None
     dead_letter_description: str | None = None
+    limit_key: str | None = None
 
 
 _as_message_row: Any = partial(tuple.__new__, MessageRow)  # _make() without a call in Python
@@ -61,6 +62,22 @@ class Stored(NamedTuple):
     expires_at: int
     is_awaited: bool = True
     """False if no process is waiting for the doorbell."""
+
+
+class SenderRules(NamedTuple):
+    """The options of a queue that decide how its messages are stored."""
+
+    has_window: bool
+    takes_turns: bool
+
+
+class Candidate(NamedTuple):
+    """A message that a claim may take; `in_flight` is the number of leases of its limit key."""
+
+    id: int
+    priority: int
+    limit_key: str | None
+    in_flight: int
 
 
 class Route(NamedTuple):

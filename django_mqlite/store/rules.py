@@ -8,6 +8,18 @@ SCHEMA = "1"
 UNFINISHED = "state IN ('active', 'locked', 'deferred', 'scheduled')"
 """The condition of the partial indexes on unfinished messages, which a statement must repeat."""
 
+TAKES_TURNS = "(fair OR max_in_flight_per_key > 0 OR key_rate_count > 0)"
+"""The condition that a queue's messages take turns: see common/turns.py."""
+
+NEW_TURN = f"CASE WHEN {TAKES_TURNS} THEN 0 END"
+"""The turn of a new message, given the row of its queue."""
+
+IS_LIMITED = f"(max_in_flight > 0 OR rate_count > 0 OR {TAKES_TURNS})"
+"""The condition that a claim has to read the limits of a queue first."""
+
+FREE_DEBOUNCED_KEY = "unique_key = CASE WHEN debounce_until = 0 THEN unique_key END"
+"""The assignment for a message that becomes due: the next debounced enqueue stores a new one."""
+
 TEXTS = ", ".join(TEXT_OPTIONS)
 M_TEXTS = ", ".join(f"m.{name}" for name in TEXT_OPTIONS)
 TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)

@@ -4,7 +4,7 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -27,6 +27,7 @@ from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpon
 from .support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
 from .support.decorator import async_twin, verb
 from .support.message_ids import sequence_numbers
+from .turns import TakeChosen, TurnTaker
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -59,47 +60,68 @@ Take = Callable[..., list[MessageRow]]
 """A function that claims at most `limit` messages in one statement."""
 
 
-class Claimed(NamedTuple):
-    """Claimed rows. `in_flight_limited`: they count towards their queue's max_in_flight.
+class Taking(NamedTuple):
+    """The statements of one kind of claim: for a queue's next messages, and for chosen ones.
 
-    `room` is the number of messages that the limits of the queue leave after them.
+    `deferred` has the ids of claim_deferred().
+    """
+
+    next: Take
+    chosen: TakeChosen
+    deferred: Sequence[int] | None = None
+
+
+class Claimed(NamedTuple):
+    """Claimed rows. `in_flight_limited`: they count towards a limit on leases.
+
+    `room` is the number of messages that the limits of the queue leave after them. `is_cut_short`:
+    the transaction has done enough work, but another one may claim more.
     """
 
     rows: list[MessageRow]
     in_flight_limited: bool = False
     room: int = NO_LIMIT
+    is_cut_short: bool = False
 
 
 def claim_within_limits(
     connection: BaseDatabaseWrapper,
     queue: str,
-    claim: Take,
+    taking: Taking,
     *,
     limit: int,
     now: int,
     wait: bool = True,
 ) -> Claimed:
-    """Call `claim` for at most `limit` messages, or fewer if the limits of the queue leave less.
+    """Claim at most `limit` messages, or fewer if the limits of the queue leave less.
 
-    Each message takes a token of the queue's rate. `claim` is one of the store's claims, which
-    return nothing from a queue with limits on their own. Raises QueueNotFound.
+    Each message takes a token of the queue's rate. On their own, the store's claims return nothing
+    from a queue with limits. Raises QueueNotFound.
     """
-    rows = claim(limit=limit, within_limits=False)
+    rows = taking.next(limit=limit, within_limits=False)
     if rows:
         return Claimed(rows=rows)
     store = for_connection(connection)
     limits = store.limits.limits_for_claim(queue, now=now, wait=wait)
     if limits is None:
         raise QueueNotFound(queue, store.queues.queue_names())
-    if limits.room > 0 and limits.is_set:
-        rows = claim(limit=min(limit, limits.room), within_limits=True, now=limits.at)
+    limit, keys, is_cut_short = min(limit, limits.room), limits.keys, False
+    if limit > 0 and keys is not None:
+        turns = TurnTaker(connection, queue, keys, now=limits.at)
+        if taking.deferred is None:
+            rows, is_cut_short = turns.take_next(taking.chosen, limit), turns.is_cut_short
+        else:
+            rows = turns.take_deferred(taking.chosen, taking.deferred, limit)
+    elif limit > 0 and limits.is_set:
+        rows = taking.next(limit=limit, within_limits=True, now=limits.at)
     bucket = limits.bucket
     if bucket is not None and (rows or bucket.is_restarted):
         store.limits.write_bucket(queue, bucket.take(len(rows)))
     return Claimed(
         rows=rows,
-        in_flight_limited=limits.max_in_flight > 0,
+        in_flight_limited=limits.max_in_flight > 0 or bool(keys and keys.max_in_flight),
         room=limits.room - len(rows),
+        is_cut_short=is_cut_short,
     )
 
 
@@ -108,16 +130,21 @@ def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now
 
     Raises QueueNotFound if there is no such queue.
     """
-    claim_some = partial(
-        for_connection(connection).claim.claim,
-        queue,
-        now=now,
-        secret=secrets.token_hex(16),
-        worker=claim.worker,
-        lock_duration=claim.lock_ms,
-        at_least=claim.at_least_ms,
+    store, lease = for_connection(connection), _lease_values(claim)
+    taking = Taking(
+        partial(store.claim.claim, queue, now=now, **lease),
+        partial(store.turns.lock_chosen, queue, **lease),
     )
-    return _once_per_attempt(connection, queue, claim, claim_some, now=now)
+    return _once_per_attempt(connection, queue, claim, taking, now=now)
+
+
+def _lease_values(claim: Claim) -> dict[str, Any]:
+    return {
+        "secret": secrets.token_hex(16),
+        "worker": claim.worker,
+        "lock_duration": claim.lock_ms,
+        "at_least": claim.at_least_ms,
+    }
 
 
 def delete_rows(
@@ -129,16 +156,19 @@ def delete_rows(
     queue, messages are therefore taken one by one. Raises QueueNotFound.
     """
     store = for_connection(connection)
-    claim_some = partial(store.claim.claim_and_delete, queue, now=now)
+    taking = Taking(
+        partial(store.claim.claim_and_delete, queue, now=now),
+        partial(store.turns.delete_chosen, queue),
+    )
     step = 1 if store.claim.has_lines(queue) else claim.limit
-    return _once_per_attempt(connection, queue, claim, claim_some, now=now, step=step).rows
+    return _once_per_attempt(connection, queue, claim, taking, now=now, step=step).rows
 
 
 def _once_per_attempt(
     connection: BaseDatabaseWrapper,
     queue: str,
     claim: Claim,
-    claim_some: Take,
+    taking: Taking,
     *,
     now: int,
     step: int | None = None,
@@ -148,7 +178,7 @@ def _once_per_attempt(
         replayed = store.claim.replay_attempt(queue, claim.attempt_id, now=now)
         if replayed is not None:
             return Claimed(rows=replayed)
-    take = partial(claim_within_limits, connection, queue, claim_some, now=now, wait=claim.wait)
+    take = partial(claim_within_limits, connection, queue, taking, now=now, wait=claim.wait)
     claimed = _take_within(claim, take, step or claim.limit)
     if claimed.rows and claim.attempt_id is not None:
         store.claim.remember_attempt(queue, claim.attempt_id, claimed.rows, now=now)
@@ -176,7 +206,7 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
         rows += batch.rows
         size += sum(len(row.body) for row in batch.rows)
         if len(batch.rows) < limit:
-            break
+            return batch._replace(rows=rows, in_flight_limited=in_flight_limited)
     return Claimed(rows=rows, in_flight_limited=in_flight_limited)
 
 
@@ -274,7 +304,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
             with self._claiming() as (connection, now):
                 claimed = claim_rows(connection, queue, claim, now=now)
             messages = self._readable(connection, claimed)
-            if messages or not claimed.rows:
+            if messages or not (claimed.rows or claimed.is_cut_short):
                 return messages
 
     aclaim = async_twin(claim)
@@ -306,16 +336,13 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     @verb(retries=True)
     def _claim_deferred(self, queue: str, ids: Sequence[int], claim: Claim) -> list[MessageT]:
         with self._claiming() as (connection, now):
-            claim_some = partial(
-                for_connection(connection).claim.claim_deferred,
-                queue,
-                ids,
-                now=now,
-                secret=secrets.token_hex(16),
-                worker=claim.worker,
-                lock_duration=claim.lock_ms,
+            store, lease = for_connection(connection), _lease_values(claim)
+            taking = Taking(
+                partial(store.claim.claim_deferred, queue, ids, now=now, **lease),
+                partial(store.turns.lock_chosen, queue, **lease),
+                deferred=ids,
             )
-            claimed = claim_within_limits(connection, queue, claim_some, limit=len(ids), now=now)
+            claimed = claim_within_limits(connection, queue, taking, limit=len(ids), now=now)
         return self._readable(connection, claimed)
 
     @verb(retries=True, deletes=True)

@@ -10,7 +10,7 @@ from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..handlers.middleware import with_middleware_properties
-from ..message import Draft, MessageOptions, new_message
+from ..message import LAST_VISIBLE_AT, Draft, MessageOptions, new_message
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
 from ..tracing import current_trace, with_trace
@@ -43,12 +43,14 @@ def store_in_one_statement(
 ) -> Stored | None:
     """Store the message, or return None if it may be a duplicate: use store_unless_duplicate().
 
-    Raises QueueNotFound, GroupRequired or PriorityRefused.
+    Raises QueueNotFound, GroupRequired, PriorityRefused or LimitKeyRefused.
     """
     store = for_connection(connection)
-    stored = store.enqueue.enqueue(message, now=now)
+    stored = None if message.debounce_max_ms else store.enqueue.enqueue(message, now=now)
     if stored is None:
         store.enqueue.check_rules(message.queue, [message])
+    elif message.limit_key is not None:
+        store.turns.admit_own(message.queue)
     return stored
 
 
@@ -60,17 +62,63 @@ def store_unless_duplicate(
     Requires a write transaction, so that no other writer can come between check and insert. Raises
     DuplicateConflict.
     """
+    if message.debounce_max_ms:
+        return _store_debounced(connection, message, now=now)
     store = for_connection(connection)
     original = store.duplicates.original_of(message, now=now)
     if original is not None:
         return original
     for holder in _holders(connection, [message], now=now).values():
         return holder
+    stored = _store_checked(connection, message, now=now)
+    store.duplicates.remember_key(message, stored.id, now=now)
+    if message.limit_key is not None:
+        store.turns.admit_own(message.queue)
+    return stored
+
+
+def _store_checked(connection: BaseDatabaseWrapper, message: NewMessage, *, now: int) -> Stored:
+    """Store a message that is known not to be a duplicate."""
+    store = for_connection(connection)
     stored = store.enqueue.enqueue(message, now=now, deduplicated=True)
     if stored is None:  # the queue or its rules have changed since they were checked
         store.enqueue.check_rules(message.queue, [message])
         raise AssertionError(f"queue {message.queue!r} rejected a message without a reason")
-    store.duplicates.remember_key(message, stored.id, now=now)
+    return stored
+
+
+def _store_debounced(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | Duplicate:
+    """Replace or store a debounced message.
+
+    The window applies only to a message id. For equal data, it would drop the last of A, B, A.
+    """
+    if message.message_id is None:
+        return _replace_or_store(connection, message, now=now)
+    duplicates = for_connection(connection).duplicates
+    if (original := duplicates.original_of(message, now=now)) is not None:
+        return original
+    stored = _replace_or_store(connection, message, now=now)
+    duplicates.remember_key(message, stored.id, now=now)
+    return stored
+
+
+def _replace_or_store(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | MessageRow:
+    """Replace the holder of the unique key, or take the key from it and store a new message.
+
+    A holder that is due may already have been read, and a message never changes its group.
+    """
+    debounce = for_connection(connection).debounce
+    for holder in _holders(connection, [message], now=now).values():
+        is_same_group = holder.group_id == message.group_id
+        if is_same_group and (replaced := debounce.replace(holder.id, message, now=now)):
+            return replaced
+        debounce.free_key(holder.id)
+    stored = _store_checked(connection, message, now=now)
+    debounce.begin(stored.id, until=min(now + message.debounce_max_ms, LAST_VISIBLE_AT))
     return stored
 
 
@@ -79,14 +127,17 @@ def store_many(
 ) -> list[Stored | Duplicate | DuplicateConflict]:
     """Store messages in order; with a window, a conflict is returned in place of its message.
 
-    Requires a write transaction. Raises QueueNotFound, GroupRequired or PriorityRefused before
-    anything is written.
+    Requires a write transaction. Raises the errors of check_rules() before anything is written.
     """
-    if for_connection(connection).enqueue.check_rules(queue, messages):
+    store = for_connection(connection)
+    rules = store.enqueue.check_rules(queue, messages)
+    if rules.has_window or any(message.debounce_max_ms for message in messages):
         return [_store_or_conflict(connection, message, now=now) for message in messages]
     stored: list[Stored | Duplicate | DuplicateConflict] = []
     for chunk in _chunks(messages):
         stored += _store_chunk(connection, chunk, now=now)
+        if rules.takes_turns:
+            store.turns.admit_own(queue)
     return stored
 
 
@@ -169,16 +220,18 @@ class EnqueueVerbs(Verbs[MessageT]):
 
         `data` is bytes, stored as they are, str, stored as UTF-8 text, or any other value, stored
         as strict JSON. Options: `delay` or `visible_at` to schedule the message, `ttl`, `priority`,
-        `group_id`, `max_delivery_count`, `message_id`, `unique_key`, `correlation_id`, `reply_to`,
-        `subject`, `content_type` and `properties`. Durations are timedeltas or seconds. Returns
-        the stored message with its `id`.
+        `group_id`, `max_delivery_count`, `message_id`, `unique_key`, `debounce`, `debounce_max`,
+        `limit_key`, `correlation_id`, `reply_to`, `subject`, `content_type` and `properties`.
+        Durations are timedeltas or seconds. Returns the stored message with its `id`.
 
         Calling it twice stores two messages, unless the queue has a deduplication window or an
         unfinished message has the `unique_key`: then the second call stores nothing and returns
-        the first message with `duplicate` set to True.
+        the first message with `duplicate` set to True. With `debounce`, it replaces the contents of
+        the first message until that is due.
 
-        Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, DuplicateConflict, or
-        a ValueError or TypeError that names the argument, each before anything is written.
+        Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, LimitKeyRefused,
+        DuplicateConflict, or a ValueError or TypeError that names the argument, each before
+        anything is written.
         """
         new = _new_message(queue, data, options, current_trace(), self._runs_middleware)
         return self._store_one(new)
@@ -189,7 +242,8 @@ class EnqueueVerbs(Verbs[MessageT]):
     def _store_one(self, new: NewMessage) -> MessageT:
         """Store a message that is already encoded, because encoding may consume an iterator."""
         stored: Stored | Duplicate | None
-        begin = write_lock if new.unique_key is None else write_transaction  # a key may need a lock
+        is_one_statement = new.unique_key is None and new.limit_key is None
+        begin = write_lock if is_one_statement else write_transaction
         with begin(self.database) as (connection, now):
             stored = store_in_one_statement(connection, new, now=now)
         if stored is None:

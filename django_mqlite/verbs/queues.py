@@ -8,11 +8,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
-from ..conf import get_settings, queue_columns, queue_config
+from ..conf import check_consistent, get_settings, queue_columns, queue_config
 from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..handlers import queues_of_kinds
-from ..limits import QueueLimits
+from ..limits import QueueLimits, Rate
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, QueueStats, WorkerRecord
@@ -307,6 +307,7 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
 
 def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int) -> bool:
     """Write the queue's row, unless it has messages that rely on another ordering mode."""
+    check_consistent(config, f"queue {name!r}")
     store = for_connection(connection)
     current = store.queues.queue_config(name)
     if current is not None and _sender_rules(current) != _sender_rules(config):
@@ -322,6 +323,8 @@ def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *,
             )
         _keep_tokens(connection, name, config, now=now)
     is_written = store.queues.declare_queue(name, config, now=now)
+    if current is not None and _key_limits(current) != _key_limits(config):
+        store.turns.apply_options(name, now=now)
     if is_written:
         ring_after_commit(connection)
     return is_written
@@ -330,6 +333,10 @@ def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *,
 def _sender_rules(config: QueueConfig) -> tuple[str, bool]:
     """Return the options that must not change under an open transaction that has enqueued."""
     return config.ordering_mode, config.dedup_window_ms > 0
+
+
+def _key_limits(config: QueueConfig) -> tuple[int, Rate | None]:
+    return config.max_in_flight_per_key, config.rate_per_key
 
 
 def _keep_tokens(

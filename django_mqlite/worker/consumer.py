@@ -216,6 +216,8 @@ class Consumer:
             queues = queues or (self._claimable_queues() if claim else [])
         if self._settles.ready or queues:
             self._settle_and_claim(queues, limit=self._free)
+        if queues and self._queues.may_schedule:
+            self._sweeps.run_soon()
         return queues
 
     def _seconds_to_wait(self, *, can_claim: bool) -> float:

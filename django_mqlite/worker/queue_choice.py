@@ -33,6 +33,8 @@ class QueueChoice:
         self.may_have_work = True
         self.limits_open_at = math.inf
         """The monotonic time at which queues that have reached a limit are checked again."""
+        self.may_schedule = False
+        """True if a claim may schedule a message for its key's next token."""
         self.standby = StandbyQueues(options)
         self.positions = Positions()
         self._options = options
@@ -121,6 +123,7 @@ class QueueChoice:
         }
         queues = [queue for queue, wait in waits.items() if wait <= 0]
         self.may_have_work = bool(queues)
+        self.may_schedule = any((keys := limits[queue].keys) and keys.rate for queue in queues)
         self._empty_claims = self._empty_claims if queues else 0
         self._wait_for_limits([wait for wait in waits.values() if wait > 0])
         return queues

@@ -29,6 +29,7 @@ from ..verbs.sweeps import (
     release_expired_leases,
     repair_lines,
 )
+from ..verbs.turns import admit_noted
 from .database_errors import DatabaseErrors
 from .dispatcher import Dispatcher
 from .options import WorkerOptions
@@ -64,6 +65,7 @@ def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
         "dead letters pruned": partial(prune_dead_letters, retention=retention),
         "records pruned": prune_records,
         "match counts merged": merge_match_counts,
+        "limit keys checked": admit_noted,
     }
 
 

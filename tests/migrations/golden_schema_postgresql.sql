@@ -61,6 +61,9 @@ CREATE TABLE mqlite_messages (
     progress json,
     kept_until bigint NOT NULL DEFAULT 0,
     error_class text COLLATE "C" GENERATED ALWAYS AS (NULLIF("substring"(((errors -> '-1'::integer) ->> 'class'::text), '[^.]*$'::text), ''::text)) STORED,
+    limit_key text COLLATE "C",
+    turn bigint,
+    debounce_until bigint NOT NULL DEFAULT 0,
     CHECK (((state = 'locked'::text) = (lock_token IS NOT NULL))),
     CHECK (((NOT blocked) OR ((line IS NOT NULL) AND (state = ANY (ARRAY['active'::text, 'locked'::text, 'deferred'::text, 'scheduled'::text]))))),
     CHECK (((enqueued_at >= 0) AND (enqueued_at <= '253402300799999'::bigint))),
@@ -107,19 +110,28 @@ CREATE TABLE mqlite_queues (
     paused boolean NOT NULL DEFAULT false,
     created_at bigint NOT NULL,
     updated_at bigint NOT NULL,
+    max_in_flight_per_key bigint NOT NULL DEFAULT 0,
+    key_rate_count bigint NOT NULL DEFAULT 0,
+    key_rate_period_ms bigint NOT NULL DEFAULT 0,
+    fair boolean NOT NULL DEFAULT false,
+    last_turn bigint NOT NULL DEFAULT 1,
     CHECK ((backoff_base_ms >= 0)),
     CHECK ((backoff_max_ms >= 0)),
     CHECK (((rate_count = 0) = (rate_period_ms = 0))),
+    CHECK ((((key_rate_period_ms >= 0) AND (key_rate_period_ms <= '31622400000'::bigint)) AND ((key_rate_count = 0) = (key_rate_period_ms = 0)))),
     CHECK (((created_at >= 0) AND (created_at <= '253402300799999'::bigint))),
     CHECK ((dedup_window_ms >= 0)),
     CHECK ((default_ttl_ms >= 0)),
     CHECK ((dlq_max_age_ms >= '-1'::integer)),
     CHECK ((dlq_max_bytes >= '-1'::integer)),
     CHECK ((dlq_max_count >= '-1'::integer)),
+    CHECK (((key_rate_count >= 0) AND (key_rate_count <= 1000000))),
     CHECK ((kind = ANY (ARRAY['queue'::text, 'subscription'::text]))),
+    CHECK ((last_turn > 0)),
     CHECK ((lock_duration_ms > 0)),
     CHECK ((max_delivery_count > 0)),
     CHECK ((max_in_flight >= 0)),
+    CHECK ((max_in_flight_per_key >= 0)),
     CHECK ((ordering_mode = ANY (ARRAY['standard'::text, 'group_fifo'::text, 'strict_fifo'::text]))),
     PRIMARY KEY (name),
     CHECK (((rate_count >= 0) AND (rate_count <= 1000000))),
@@ -174,6 +186,8 @@ CREATE UNIQUE INDEX mqlite_dedup_pkey ON public.mqlite_dedup USING btree (queue,
 
 CREATE INDEX mqlite_messages_active ON public.mqlite_messages USING btree (queue, blocked, priority DESC, id) INCLUDE (visible_at) WHERE (state = 'active'::text);
 
+CREATE INDEX mqlite_messages_admitted ON public.mqlite_messages USING btree (queue, priority DESC, turn, id) WHERE ((turn <> 0) AND ((state || ''::text) = 'active'::text) AND (NOT blocked));
+
 CREATE INDEX mqlite_messages_completed ON public.mqlite_messages USING btree (queue, finished_at, id) WHERE (state = 'completed'::text);
 
 CREATE INDEX mqlite_messages_correlation_id ON public.mqlite_messages USING btree (correlation_id) WHERE (correlation_id IS NOT NULL);
@@ -191,6 +205,8 @@ CREATE INDEX mqlite_messages_group_id ON public.mqlite_messages USING btree (gro
 CREATE UNIQUE INDEX mqlite_messages_head ON public.mqlite_messages USING btree (queue, line) WHERE ((line IS NOT NULL) AND (NOT blocked) AND (state = ANY (ARRAY['active'::text, 'locked'::text, 'deferred'::text, 'scheduled'::text])));
 
 CREATE INDEX mqlite_messages_kept ON public.mqlite_messages USING btree (kept_until) WHERE (state = 'completed'::text);
+
+CREATE INDEX mqlite_messages_key ON public.mqlite_messages USING btree (queue, COALESCE(('key:'::text || limit_key), ('group:'::text || line), ''::text), ((state || ''::text)), turn, priority DESC, id) WHERE ((turn IS NOT NULL) AND (finished_at = 0) AND (NOT blocked));
 
 CREATE INDEX mqlite_messages_locked ON public.mqlite_messages USING btree (queue, locked_until, id) WHERE (state = 'locked'::text);
 
@@ -221,6 +237,76 @@ CREATE UNIQUE INDEX mqlite_settlement_receipts_pkey ON public.mqlite_settlement_
 CREATE UNIQUE INDEX mqlite_subscriptions_pkey ON public.mqlite_subscriptions USING btree (subscription);
 
 CREATE INDEX mqlite_subscriptions_topic ON public.mqlite_subscriptions USING btree (topic, subscription);
+
+CREATE OR REPLACE FUNCTION public.mqlite_admit(queue text, at_least bigint, batch bigint)
+ RETURNS bigint
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+DECLARE
+    notes TEXT[];
+    keys TEXT[];
+    key TEXT;
+    done BIGINT;
+    next_turn BIGINT;
+    room BIGINT;
+    changes BIGINT[];
+    free BIGINT[];
+BEGIN
+    SELECT last_turn + 1 INTO next_turn FROM mqlite_queues WHERE name = queue
+       FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN 0;
+    END IF;
+    SELECT array_agg(note.key), array_agg(DISTINCT note.data_sha256), count(*)
+      INTO notes, keys, done
+      FROM (SELECT d.key, d.data_sha256 FROM mqlite_dedup AS d
+             WHERE d.queue = queue AND d.key >= 'turn:' AND d.key < 'turn;'
+             ORDER BY d.key LIMIT batch) AS note;
+    IF done = 0 THEN
+        RETURN 0;
+    END IF;
+    DELETE FROM mqlite_dedup AS d WHERE d.queue = queue AND d.key = ANY (notes);
+    UPDATE mqlite_queues SET last_turn = next_turn WHERE name = queue;
+    FOREACH key IN ARRAY keys LOOP
+        room := mqlite_key_room(queue, key, at_least);
+        changes := ARRAY(
+            SELECT id
+              FROM (SELECT id, turn,
+                           row_number() OVER (ORDER BY priority DESC, turn = 0, turn, id) AS place
+                      FROM (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND m.turn < 0
+             UNION ALL
+            SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND m.turn > 0
+                             UNION ALL
+                           (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'active' AND m.turn = 0
+                             ORDER BY m.priority DESC, m.id LIMIT room)) AS first) AS placed
+             WHERE (place <= room) = (turn = 0));
+        CONTINUE WHEN changes = '{}';
+        free := ARRAY(SELECT id FROM mqlite_messages WHERE id = ANY (changes)
+                         FOR NO KEY UPDATE SKIP LOCKED);
+        UPDATE mqlite_messages SET turn = CASE turn WHEN 0 THEN next_turn ELSE 0 END
+         WHERE id = ANY (free) AND state || '' = 'active' AND blocked IS NOT TRUE;
+        IF cardinality(free) < cardinality(changes) THEN
+            PERFORM mqlite_note_key(queue, key);
+            done := done - 1;
+        END IF;
+    END LOOP;
+    RETURN done;
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION public.mqlite_bucket(queue text, name text)
  RETURNS integer
@@ -263,7 +349,7 @@ BEGIN
     FOR place IN 0 .. jsonb_array_length(lanes) - 1 LOOP
         lane := lanes -> place;
         RETURN QUERY
-        SELECT name, max_in_flight > 0 OR rate_count > 0 FROM mqlite_queues
+        SELECT name, max_in_flight > 0 OR rate_count > 0 OR (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0) FROM mqlite_queues
          WHERE name = lane ->> 0 AND NOT paused AND (SELECT id FROM mqlite_messages
              WHERE queue = lane ->> 0 AND state = 'active' AND NOT blocked
                AND priority <= (lane -> 1)::bigint AND priority >= (lane -> 2)::bigint
@@ -354,7 +440,7 @@ BEGIN
     IF send_wait IS NOT NULL AND version() LIKE '%linux%' THEN
         send_wait := set_config('tcp_user_timeout', send_wait, true);
     END IF;
-    unlimited := ARRAY(SELECT name FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0);
+    unlimited := ARRAY(SELECT name FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0 AND NOT (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0));
     IF current_setting('transaction_isolation') <> 'read committed'
        OR cardinality(names) > cardinality(unlimited)
        OR (ids <> '{}' AND NOT mqlite_complete(ids, leases)) THEN
@@ -377,7 +463,7 @@ BEGIN
                AND (expires_at = 0 OR expires_at > now)
              ORDER BY priority DESC, id LIMIT room FOR NO KEY UPDATE SKIP LOCKED)
           INTO duration, taken
-          FROM mqlite_queues WHERE name = lane ->> 0 AND NOT paused AND max_in_flight = 0 AND rate_count = 0;
+          FROM mqlite_queues WHERE name = lane ->> 0 AND NOT paused AND max_in_flight = 0 AND rate_count = 0 AND NOT (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0);
         CONTINUE WHEN NOT FOUND;
         IF cardinality(taken) < room THEN
             emptied := emptied || place;
@@ -467,6 +553,68 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_enqueue(queue text, body bytea, content_type text, delay_ms bigint, visible_at bigint, ttl_ms bigint, priority bigint, max_delivery_count bigint, message_id text, correlation_id text, reply_to text, group_id text, subject text, properties text, unique_key text, limit_key text, now bigint, deduplicated boolean)
+ RETURNS text
+ LANGUAGE plpgsql
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+#variable_conflict use_variable
+DECLARE
+    ordering TEXT;
+    dedup_window BIGINT;
+    default_ttl BIGINT;
+    turn BIGINT;
+    line TEXT;
+    state TEXT;
+    expires_at BIGINT;
+    id BIGINT;
+BEGIN
+    IF unique_key IS NOT NULL THEN
+        PERFORM mqlite_lock(1836149762, queue, unique_key);
+    END IF;
+    SELECT q.ordering_mode, q.dedup_window_ms, q.default_ttl_ms,
+           CASE WHEN (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0) THEN 0 END
+      INTO ordering, dedup_window, default_ttl, turn
+      FROM mqlite_queues AS q
+     WHERE q.name = queue
+       AND pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(queue, '')) IS NOT NULL
+       FOR KEY SHARE;
+    IF NOT FOUND OR (dedup_window > 0 AND NOT deduplicated)
+       OR (ordering = 'group_fifo' AND group_id IS NULL)
+       OR (ordering = 'strict_fifo' AND priority <> 0)
+       OR (limit_key IS NOT NULL AND turn IS NULL)
+       OR (unique_key IS NOT NULL AND mqlite_has_key(queue, unique_key)) THEN
+        RETURN NULL;
+    END IF;
+
+    now := coalesce(nullif(now, 0), floor(extract(epoch FROM clock_timestamp()) * 1000));
+    visible_at := coalesce(visible_at, now + delay_ms);
+    state := CASE WHEN visible_at > now THEN 'scheduled' ELSE 'active' END;
+    expires_at := coalesce(visible_at + least(nullif(ttl_ms, 0), nullif(default_ttl, 0)), 0);
+    line := CASE ordering WHEN 'strict_fifo' THEN '' ELSE group_id END;
+    IF line IS NOT NULL THEN
+        PERFORM mqlite_lock(1836149761, queue, line);
+    END IF;
+    INSERT INTO mqlite_messages AS m (
+        queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
+        max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
+        content_type, properties, body, limit_key, turn)
+    VALUES (
+        queue, state, priority, line, line IS NOT NULL, visible_at, now, expires_at,
+        max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
+        content_type, properties::json, body, limit_key, turn)
+    RETURNING m.id INTO id;
+
+    RETURN json_build_array(
+        id, state, line, now, expires_at,
+        NOT mqlite_is_free(1836149765)
+        OR EXISTS (SELECT FROM mqlite_meta
+                    WHERE key > 'worker:' AND key < 'worker;'
+                      AND value NOT LIKE '%"mutes": true%'));
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_has_key(name text, key text)
  RETURNS boolean
  LANGUAGE plpgsql
@@ -489,6 +637,88 @@ CREATE OR REPLACE FUNCTION public.mqlite_is_free(key bigint)
  LANGUAGE sql
 AS $function$
     SELECT CASE WHEN pg_try_advisory_lock(key) THEN pg_advisory_unlock(key) ELSE false END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_key_change()
+ RETURNS trigger
+ LANGUAGE plpgsql
+AS $function$
+BEGIN
+    IF TG_OP = 'UPDATE' OR OLD.finished_at = 0 THEN
+        PERFORM mqlite_note_key(OLD.queue, coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''));
+    END IF;
+    RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_key_join()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+DECLARE
+    queue TEXT := NEW.queue;
+    key TEXT := coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, '');
+BEGIN
+    IF NEW.turn <> 0 OR NEW.state <> 'active' OR NEW.blocked THEN
+        RETURN NEW;
+    END IF;
+    IF NOT EXISTS (SELECT FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'active' AND m.turn = 0)
+       AND (SELECT count(*) FROM (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND m.turn < 0
+             UNION ALL
+            SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND m.turn > 0) AS admitted) < mqlite_key_room(queue, key, 1) THEN
+        NEW.turn := (SELECT last_turn FROM mqlite_queues WHERE name = queue);
+    ELSE
+        PERFORM mqlite_note_key(queue, key);
+    END IF;
+    RETURN NEW;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_key_room(queue text, key text, at_least bigint)
+ RETURNS bigint
+ LANGUAGE plpgsql
+AS $function$
+#variable_conflict use_variable
+DECLARE
+    room BIGINT;
+    leases BIGINT;
+    has_rate BOOLEAN;
+BEGIN
+    SELECT CASE WHEN fair THEN least(at_least, 64) ELSE 64 END, max_in_flight_per_key,
+           key_rate_count > 0
+      INTO room, leases, has_rate
+      FROM mqlite_queues WHERE name = queue;
+    IF key NOT LIKE 'key:%' THEN
+        RETURN room;
+    END IF;
+    IF has_rate THEN
+        PERFORM FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+            AND m.state || '' = 'scheduled' AND m.turn < 0 AND m.turn = -m.visible_at LIMIT 1;
+        room := CASE WHEN FOUND THEN 0 ELSE 1 END;
+    END IF;
+    IF leases > 0 THEN
+        room := least(room, leases - (SELECT count(*) FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'locked'));
+    END IF;
+    RETURN greatest(room, 0);
+END
 $function$;
 
 CREATE OR REPLACE FUNCTION public.mqlite_line_join()
@@ -688,6 +918,45 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_next_turns(queue text, at_least bigint, batch bigint, wanted bigint, now bigint, OUT done bigint, OUT candidates text)
+ RETURNS record
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    done := mqlite_admit(queue, at_least, batch);
+    SELECT coalesce(json_agg(json_build_array(id, priority, limit_key, (
+               SELECT count(*) FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = 'key:' || next.limit_key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+                  AND m.state || '' = 'locked'))), '[]')
+      INTO candidates
+      FROM (SELECT m.id, m.priority, m.limit_key FROM mqlite_messages AS m
+             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > now)
+             ORDER BY m.priority DESC, m.turn, m.id LIMIT wanted
+               FOR NO KEY UPDATE SKIP LOCKED) AS next;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_note_key(queue text, noted text)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+BEGIN
+    INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+    SELECT name, 'turn:' || lpad(pg_current_xact_id()::text, 20, '0') || ':' || noted, noted, 0,
+           253402300799999
+      FROM mqlite_queues WHERE name = queue
+    ON CONFLICT DO NOTHING;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_now()
  RETURNS bigint
  LANGUAGE sql
@@ -730,6 +999,12 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN false;
 END
 $function$;
+
+CREATE TRIGGER mqlite_key_change AFTER UPDATE OF state, blocked ON public.mqlite_messages FOR EACH ROW WHEN ((new.turn IS NOT NULL)) EXECUTE FUNCTION mqlite_key_change();
+
+CREATE TRIGGER mqlite_key_join BEFORE INSERT ON public.mqlite_messages FOR EACH ROW WHEN ((new.turn IS NOT NULL)) EXECUTE FUNCTION mqlite_key_join();
+
+CREATE TRIGGER mqlite_key_leave AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN ((old.turn IS NOT NULL)) EXECUTE FUNCTION mqlite_key_change();
 
 CREATE TRIGGER mqlite_line_finish AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN (((old.line IS NOT NULL) AND (NOT old.blocked) AND (old.state = ANY (ARRAY['active'::text, 'locked'::text, 'deferred'::text, 'scheduled'::text])) AND (new.state = ANY (ARRAY['completed'::text, 'dead_lettered'::text])))) EXECUTE FUNCTION mqlite_line_leave();
 

@@ -59,7 +59,7 @@ CREATE TABLE mqlite_messages (
     progress                TEXT    CHECK (progress IS NULL OR json_valid(progress)),
     kept_until              INTEGER NOT NULL DEFAULT 0,
     error_class             TEXT    GENERATED ALWAYS AS
-                                    (CASE WHEN json_valid(errors) THEN nullif(replace(json_extract(errors, '$[#-1].class'), rtrim(json_extract(errors, '$[#-1].class'), replace(json_extract(errors, '$[#-1].class'), '.', '')), ''), '') END) STORED,
+                                    (CASE WHEN json_valid(errors) THEN nullif(replace(json_extract(errors, '$[#-1].class'), rtrim(json_extract(errors, '$[#-1].class'), replace(json_extract(errors, '$[#-1].class'), '.', '')), ''), '') END) STORED, limit_key TEXT, turn INTEGER, debounce_until INTEGER NOT NULL DEFAULT 0,
     CHECK (visible_at BETWEEN 0 AND 253402300799999),
     CHECK (enqueued_at BETWEEN 0 AND 253402300799999),
     CHECK (expires_at BETWEEN 0 AND 253402300799999),
@@ -103,7 +103,9 @@ CREATE TABLE mqlite_queues (
     rate_updated_at       INTEGER NOT NULL DEFAULT 0,
     paused                INTEGER NOT NULL DEFAULT 0 CHECK (paused IN (0, 1)),
     created_at            INTEGER NOT NULL,
-    updated_at            INTEGER NOT NULL,
+    updated_at            INTEGER NOT NULL, max_in_flight_per_key INTEGER NOT NULL DEFAULT 0 CHECK (max_in_flight_per_key >= 0), key_rate_count INTEGER NOT NULL DEFAULT 0 CHECK (key_rate_count BETWEEN 0 AND 1000000), key_rate_period_ms INTEGER NOT NULL DEFAULT 0
+        CHECK (key_rate_period_ms BETWEEN 0 AND 31622400000
+               AND (key_rate_count = 0) = (key_rate_period_ms = 0)), fair INTEGER NOT NULL DEFAULT 0 CHECK (fair IN (0, 1)), last_turn INTEGER NOT NULL DEFAULT 1 CHECK (last_turn > 0),
     CHECK ((rate_count = 0) = (rate_period_ms = 0)),
     CHECK (rate_updated_at BETWEEN 0 AND 253402300799999),
     CHECK (created_at BETWEEN 0 AND 253402300799999),
@@ -144,6 +146,10 @@ CREATE INDEX mqlite_messages_active ON mqlite_messages (queue, blocked, priority
                                                             state, visible_at)
      WHERE state = 'active';
 
+CREATE INDEX mqlite_messages_admitted
+        ON mqlite_messages (queue, priority DESC, turn, id)
+     WHERE turn <> 0 AND state || '' = 'active' AND NOT blocked;
+
 CREATE INDEX mqlite_messages_completed ON mqlite_messages (queue, finished_at, id, state)
      WHERE state = 'completed';
 
@@ -174,6 +180,10 @@ CREATE UNIQUE INDEX mqlite_messages_head ON mqlite_messages (queue, line)
 CREATE INDEX mqlite_messages_kept ON mqlite_messages (kept_until)
      WHERE state = 'completed';
 
+CREATE INDEX mqlite_messages_key
+        ON mqlite_messages (queue, (coalesce('key:' || limit_key, 'group:' || line, '')), (state || ''), turn, priority DESC, id)
+     WHERE turn IS NOT NULL AND finished_at = 0 AND NOT blocked;
+
 CREATE INDEX mqlite_messages_locked ON mqlite_messages (queue, locked_until, id, state)
      WHERE state = 'locked';
 
@@ -198,6 +208,33 @@ CREATE INDEX mqlite_attempts_expiry ON mqlite_receive_attempts (expires_at);
 CREATE INDEX mqlite_receipts_expiry ON mqlite_settlement_receipts (expires_at);
 
 CREATE INDEX mqlite_subscriptions_topic ON mqlite_subscriptions (topic, subscription);
+
+CREATE TRIGGER mqlite_key_change AFTER UPDATE OF state, blocked ON mqlite_messages
+    WHEN NEW.turn IS NOT NULL
+    BEGIN
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT name, 'turn:' || coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''), '', 0, 253402300799999
+          FROM mqlite_queues WHERE name = NEW.queue AND true
+        ON CONFLICT DO NOTHING;
+    END;
+
+CREATE TRIGGER mqlite_key_join AFTER INSERT ON mqlite_messages
+    WHEN NEW.turn IS NOT NULL
+    BEGIN
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT name, 'turn:' || coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''), '', 0, 253402300799999
+          FROM mqlite_queues WHERE name = NEW.queue AND NEW.state = 'active'
+        ON CONFLICT DO NOTHING;
+    END;
+
+CREATE TRIGGER mqlite_key_leave AFTER DELETE ON mqlite_messages
+    WHEN OLD.turn IS NOT NULL
+    BEGIN
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT name, 'turn:' || coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''), '', 0, 253402300799999
+          FROM mqlite_queues WHERE name = OLD.queue AND OLD.finished_at = 0
+        ON CONFLICT DO NOTHING;
+    END;
 
 CREATE TRIGGER mqlite_line_finish AFTER UPDATE OF state ON mqlite_messages
     WHEN OLD.line IS NOT NULL AND OLD.blocked = 0

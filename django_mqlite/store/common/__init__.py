@@ -12,6 +12,7 @@ from ..statement import Connection
 from .activate import Activate
 from .claim import Claim
 from .dead_letters import DeadLetters
+from .debounce import Debounce
 from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
@@ -32,6 +33,7 @@ from .settle import Settle
 from .storage import Storage
 from .sweeps import Sweeps
 from .topics import Topics
+from .turns import Turns
 from .workers import Workers
 
 
@@ -43,6 +45,7 @@ class Store(Protocol):
     activate: Activate
     claim: Claim
     dead_letters: DeadLetters
+    debounce: Debounce
     deletion: Deletion
     discard: Discard
     duplicates: Duplicates
@@ -63,4 +66,5 @@ class Store(Protocol):
     storage: Storage
     sweeps: Sweeps
     topics: Topics
+    turns: Turns
     workers: Workers

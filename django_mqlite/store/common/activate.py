@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Protocol
 
+from ..rules import FREE_DEBOUNCED_KEY
 from ..statement import Statement
 from .subject import Subject
 
@@ -10,8 +11,8 @@ from .subject import Subject
 class Activate(Subject, Protocol):
     ACTIVATE: Statement
 
-    RUN_NOW: Statement = Statement("""
-        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s
+    RUN_NOW: Statement = Statement(f"""
+        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s, {FREE_DEBOUNCED_KEY}
          WHERE id = %(id)s AND state = 'scheduled'
     """)
 

@@ -62,6 +62,7 @@ class Claim(Subject, Protocol):
         secret: str,
         worker: str | None,
         lock_duration: int | None,
+        at_least: int = 0,
     ) -> list[MessageRow]:
         """Lock the first `limit` of `ids` that are deferred in the queue, and count a delivery.
 
@@ -77,7 +78,7 @@ class Claim(Subject, Protocol):
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
-            at_least=0,
+            at_least=at_least,
         )
         return in_claim_order(rows)
 
@@ -101,10 +102,18 @@ class Claim(Subject, Protocol):
         return self.with_limits(self.CLAIMABLE.all(self.connection, now=now), now=now)
 
     def with_limits(self, rows: Sequence[tuple[Any, ...]], *, now: int) -> dict[str, QueueLimits]:
-        """Return the limits of each queue, given rows of (name, is_limited)."""
+        """Return the limits of each queue, given rows of (name, is_limited).
+
+        A queue is left out if all of its messages wait for their keys.
+        """
         limited = [name for name, is_limited in rows if is_limited]
         limits = self.store.limits.limits_of(limited, now=now) if limited else {}
-        return {name: limits.get(name, UNLIMITED) for name, _ in rows}
+        return {
+            name: own
+            for name, _ in rows
+            if (own := limits.get(name, UNLIMITED)).keys is None
+            or self.store.turns.may_have_turn(name, now=now)
+        }
 
     KNOWN_ATTEMPT: Statement = Statement("""
         SELECT deleted FROM mqlite_receive_attempts

@@ -4,16 +4,16 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
+from ...exceptions import GroupRequired, LimitKeyRefused, PriorityRefused, QueueNotFound
 from ...types import NewMessage
-from ..rows import Stored
+from ..rows import SenderRules, Stored
 from ..rules import TEXTS
 from ..statement import Statement
 from .subject import Subject
 
 INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
         queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
-        max_delivery_count, {TEXTS}, content_type, properties, body)"""
+        max_delivery_count, {TEXTS}, content_type, properties, body, turn)"""
 
 
 class Enqueue(Subject, Protocol):
@@ -39,18 +39,20 @@ class Enqueue(Subject, Protocol):
         rows = self.ENQUEUE.rows(self.connection, params)
         return Stored(*rows[0]) if rows else None
 
-    def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> bool:
-        """Return whether the queue has a deduplication window, which must be checked first.
+    def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> SenderRules:
+        """Return the queue's rules. Its ordering and its window cannot change before the commit.
 
-        The rules cannot change before the commit. Raises QueueNotFound, GroupRequired or
-        PriorityRefused if they reject a message.
+        Raises QueueNotFound, and GroupRequired, PriorityRefused or LimitKeyRefused if they reject
+        a message.
         """
         row = self.QUEUE_RULES.one(self.connection, queue=queue)
         if row is None:
             raise QueueNotFound(queue, self.store.queues.queue_names())
-        ordering_mode, dedup_window_ms = row
+        ordering_mode, dedup_window_ms, takes_turns = row
         if ordering_mode == "group_fifo" and any(m.group_id is None for m in messages):
             raise GroupRequired(queue)
         if ordering_mode == "strict_fifo" and any(m.priority for m in messages):
             raise PriorityRefused(queue)
-        return bool(dedup_window_ms)
+        if not takes_turns and any(m.limit_key is not None for m in messages):
+            raise LimitKeyRefused(queue)
+        return SenderRules(bool(dedup_window_ms), bool(takes_turns))

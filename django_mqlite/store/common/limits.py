@@ -4,7 +4,7 @@ from abc import abstractmethod
 from collections.abc import Iterable
 from typing import Any, Protocol
 
-from ...limits import Bucket, QueueLimits, Rate
+from ...limits import Bucket, KeyLimits, QueueLimits, Rate
 from ..statement import Statement
 from .subject import Subject
 
@@ -18,7 +18,8 @@ LIMIT_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_
                 ELSE 0 END,
            CASE WHEN max_in_flight > 0
                 THEN (SELECT min(locked_until) FROM mqlite_messages
-                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END"""
+                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END,
+           max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""
 """The columns that queue_limits() reads, for a statement on mqlite_queues."""
 
 
@@ -51,7 +52,7 @@ class Limits(Subject, Protocol):
 
 def queue_limits(columns: Iterable[Any], *, now: int) -> QueueLimits:
     """Return the values of LIMIT_COLUMNS as limits, with the bucket refilled to `now`."""
-    max_in_flight, count, period_ms, tokens, updated_at, in_flight, first_expiry = columns
+    max_in_flight, count, period_ms, tokens, updated_at, in_flight, first_expiry, *per_key = columns
     bucket = None
     if count > 0 and period_ms > 0:  # other programs may have written anything
         rate = Rate(count=count, period_ms=period_ms)
@@ -62,4 +63,10 @@ def queue_limits(columns: Iterable[Any], *, now: int) -> QueueLimits:
         in_flight=in_flight,
         first_expiry=first_expiry,
         bucket=bucket,
+        keys=_key_limits(*per_key) if any(per_key) else None,
     )
+
+
+def _key_limits(max_in_flight: int, count: int, period_ms: int, fair: int) -> KeyLimits:
+    rate = Rate(count=count, period_ms=period_ms) if count > 0 and period_ms > 0 else None
+    return KeyLimits(max_in_flight=max_in_flight, rate=rate, fair=bool(fair))

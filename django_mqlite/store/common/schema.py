@@ -33,6 +33,13 @@ class Schema(Subject, Protocol):
         self.WRITE_SCHEMA_TOKEN.run(self.connection, schema=SCHEMA, now=now)
 
     @abstractmethod
+    def is_outdated(self) -> bool:
+        """Return whether the tables exist but lack the additions of migration 0007.
+
+        This uses the open connection of the driver, because users count their queries.
+        """
+
+    @abstractmethod
     def shape(self) -> frozenset[Fact]:
         """Return the facts of the queue's tables, indexes, triggers and functions.
 

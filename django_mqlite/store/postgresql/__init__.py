@@ -15,6 +15,7 @@ from .activate import Activate
 from .base import PostgreSQL
 from .claim import Claim
 from .dead_letters import DeadLetters
+from .debounce import Debounce
 from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
@@ -34,6 +35,7 @@ from .settle import Settle
 from .storage import Storage
 from .sweeps import Sweeps
 from .topics import Topics
+from .turns import Turns
 from .workers import Workers
 
 
@@ -47,6 +49,7 @@ class PostgreSQLStore(Store):
         self.activate = Activate(self)
         self.claim = Claim(self)
         self.dead_letters = DeadLetters(self)
+        self.debounce = Debounce(self)
         self.deletion = Deletion(self)
         self.discard = Discard(self)
         self.duplicates = Duplicates(self)
@@ -67,4 +70,5 @@ class PostgreSQLStore(Store):
         self.storage = Storage(self)
         self.sweeps = Sweeps(self)
         self.topics = Topics(self)
+        self.turns = Turns(self)
         self.workers = Workers(self)

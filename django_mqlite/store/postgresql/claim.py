@@ -2,7 +2,7 @@
 
 from ..common import claim as common
 from ..rows import MessageRow
-from ..rules import UNFINISHED
+from ..rules import IS_LIMITED, UNFINISHED
 from ..statement import Statement
 from .base import M_COLUMNS, PostgreSQL
 from .locks import ATTEMPTS, LINES, lock_names
@@ -11,8 +11,8 @@ from .locks import ATTEMPTS, LINES, lock_names
 NEXT_DELIVERY_COUNT = "least(m.delivery_count, 9223372036854775806) + 1"
 
 # As in the SQLite store: a queue without limits needs no other statement.
-IS_OPEN = """(SELECT NOT paused AND
-                                   (%(within_limits)s OR (max_in_flight = 0 AND rate_count = 0))
+IS_OPEN = f"""(SELECT NOT paused AND
+                                   (%(within_limits)s OR NOT {IS_LIMITED})
                               FROM mqlite_queues WHERE name = %(queue)s)"""
 """The condition that messages of the queue can be claimed."""
 
@@ -116,8 +116,8 @@ class Claim(PostgreSQL, common.Claim):
     """)
 
     # Not EXISTS(), which the planner may turn into a join that reads the whole backlog.
-    CLAIMABLE = Statement("""
-        SELECT q.name, q.max_in_flight > 0 OR q.rate_count > 0
+    CLAIMABLE = Statement(f"""
+        SELECT q.name, {IS_LIMITED}
           FROM mqlite_queues AS q
          WHERE NOT q.paused
            AND (SELECT true FROM mqlite_messages AS m

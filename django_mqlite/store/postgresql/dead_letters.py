@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import M_TEXTS, TEXTS, UNFINISHED
+from ..rules import M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, PostgreSQL
 from .locks import LINES, UNIQUE_KEYS, lock_rows
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-        {TEXTS}, content_type, properties, body, errors"""
+        {TEXTS}, content_type, properties, body, errors, turn"""
 
 NEXT_ID = "nextval(pg_get_serial_sequence('mqlite_messages', 'id'))"
 
@@ -49,6 +49,7 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
         UPDATE mqlite_messages AS m
            SET state = CASE WHEN {DELAY} > 0 THEN 'scheduled' ELSE 'active' END,
                blocked = line IS NOT NULL,
+               turn = (SELECT {NEW_TURN} FROM mqlite_queues WHERE name = queue),
                delivery_count = 0, interruptions = 0, uncounted_retries = 0, progress = NULL,
                visible_at = %(now)s + {DELAY},
                expires_at = 0, finished_at = 0,
@@ -128,7 +129,7 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                    CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                    q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
                    %(now)s + copies.delay, %(now)s, m.max_delivery_count,
-                   {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}
+                   {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}, {NEW_TURN}
               FROM copies
              CROSS JOIN LATERAL (SELECT {COPIED_COLUMNS} FROM mqlite_messages
                                   WHERE id = copies.id OFFSET 0) AS m
@@ -155,7 +156,8 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
                %(now)s, %(now)s, m.max_delivery_count,
-               {M_TEXTS}, %(content_type)s::text, %(properties)s::json, %(body)s::bytea, {ERRORS}
+               {M_TEXTS}, %(content_type)s::text, %(properties)s::json, %(body)s::bytea, {ERRORS},
+               {NEW_TURN}
           FROM mqlite_messages AS m
           JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'

@@ -7,7 +7,7 @@ from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import TEXTS
+from ..rules import NEW_TURN, TAKES_TURNS, TEXTS
 from ..statement import Statement
 from .base import PostgreSQL
 from .locks import GATE, LINES
@@ -21,7 +21,9 @@ DRAFT_COLUMNS = (
     "body",
 )
 
-ARGUMENTS = ", ".join(f"%({name})s" for name in (*NewMessage._fields, "now", "deduplicated"))
+FIELDS = [name for name in NewMessage._fields if name != "debounce_max_ms"]
+
+ARGUMENTS = ", ".join(f"%({name})s" for name in (*FIELDS, "now", "deduplicated"))
 
 TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
 
@@ -32,7 +34,7 @@ class Enqueue(PostgreSQL, common.Enqueue):
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False
     ) -> Stored | None:
-        """Call the function of migration 0005. `now` 0 means the time of the server."""
+        """Call the function of migration 0007. `now` 0 means the time of the server."""
         params = message._asdict()
         params.update(now=now, deduplicated=deduplicated)
         ((stored,),) = self.ENQUEUE.rows(self.connection, params)
@@ -43,7 +45,7 @@ class Enqueue(PostgreSQL, common.Enqueue):
     ENQUEUE_MANY = Statement(f"""
         WITH new AS MATERIALIZED (
             SELECT visible_at, ttl, priority, d.max_delivery_count, {TEXTS}, content_type,
-                   properties, body, place, name, default_ttl_ms,
+                   properties, body, place, name, default_ttl_ms, {NEW_TURN} AS turn,
                    CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE group_id END AS line
               FROM unnest(%(visible_at)s::bigint[], %(ttl)s::bigint[], %(priority)s::bigint[],
                           %(max_delivery_count)s::bigint[], {TEXT_ARRAYS},
@@ -68,7 +70,7 @@ class Enqueue(PostgreSQL, common.Enqueue):
                     WHEN ttl = 0 THEN visible_at + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN visible_at + ttl
                     ELSE visible_at + least(ttl, default_ttl_ms) END,
-               max_delivery_count, {TEXTS}, content_type, properties::json, body
+               max_delivery_count, {TEXTS}, content_type, properties::json, body, turn
           FROM new
          WHERE (SELECT count(*) FROM locked) >= 0
          ORDER BY place
@@ -92,7 +94,7 @@ class Enqueue(PostgreSQL, common.Enqueue):
         return sorted(Stored(*row) for row in rows)
 
     QUEUE_RULES = Statement(f"""
-        SELECT ordering_mode, dedup_window_ms FROM mqlite_queues
+        SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
          WHERE name = %(queue)s AND {GATE}
            FOR KEY SHARE
     """)

@@ -5,14 +5,15 @@ from dataclasses import replace
 from ...limits import UNLIMITED, QueueLimits
 from ..common import limits as common
 from ..common.limits import LIMIT_COLUMNS
+from ..rules import IS_LIMITED
 from ..statement import Statement
 from .base import PostgreSQL
 from .transactions import sample_time
 
 # NO KEY, because storing a message locks the key of its queue.
-LIMITED_QUEUE = """
+LIMITED_QUEUE = f"""
     SELECT 1 FROM mqlite_queues
-     WHERE name = %(queue)s AND (max_in_flight > 0 OR rate_count > 0)
+     WHERE name = %(queue)s AND {IS_LIMITED}
        FOR NO KEY UPDATE"""
 
 

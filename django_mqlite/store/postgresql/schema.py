@@ -10,7 +10,6 @@ from types import ModuleType
 
 from ..common import schema as common
 from ..rows import Fact
-from ..statement import Connection
 from .base import PostgreSQL
 
 OBJECTS = r"""
@@ -42,29 +41,25 @@ OBJECTS = r"""
 """
 
 CREATED = re.compile(
-    r"CREATE\s+(?:OR\s+REPLACE\s+)?(?:UNIQUE\s+)?(TABLE|INDEX|TRIGGER|FUNCTION)\s+(mqlite_\w+)"
+    r"CREATE\s+(?:OR\s+REPLACE\s+)?(?:UNIQUE\s+)?(TABLE|INDEX|TRIGGER|FUNCTION)\s+"
+    r"(?:IF NOT EXISTS )?(mqlite_\w+)"
 )
 COLUMN = re.compile(r"^ {4}([a-z]\w*)\s+([A-Z]+)", re.MULTILINE)
-ADDED_COLUMN = re.compile(r"ALTER\s+TABLE\s+(mqlite_\w+)\s+ADD\s+COLUMN\s+(\w+)\s+([A-Z]+)")
+ADDED_COLUMN = re.compile(
+    r"ALTER\s+TABLE\s+(mqlite_\w+)\s+ADD\s+COLUMN\s+(?:IF NOT EXISTS )?(\w+)\s+([A-Z]+)"
+)
 
 
-# to_regproc() would not find a function that a later release has overloaded.
-LACKS_FUNCTIONS = """
-    SELECT to_regclass('mqlite_messages') IS NOT NULL AND count(DISTINCT proname) < 2
-      FROM pg_proc
-     WHERE proname IN ('mqlite_lock', 'mqlite_enqueue') AND pg_function_is_visible(oid)
+IS_OUTDATED = """
+    SELECT to_regclass('mqlite_messages') IS NOT NULL AND NOT EXISTS (
+               SELECT FROM pg_proc WHERE proname = 'mqlite_admit' AND pg_function_is_visible(oid))
 """
 
 
-def lacks_functions(connection: Connection) -> bool:
-    """Return whether the tables exist without the functions of migrations 0003 and 0005.
-
-    This uses the open connection of the driver, because users count their queries.
-    """
-    return bool(connection.connection.execute(LACKS_FUNCTIONS).fetchall()[0][0])
-
-
 class Schema(PostgreSQL, common.Schema):
+    def is_outdated(self) -> bool:
+        return bool(self.connection.connection.execute(IS_OUTDATED).fetchall()[0][0])
+
     def shape(self) -> frozenset[Fact]:
         return frozenset(map(Fact._make, self.connection.connection.execute(OBJECTS).fetchall()))
 

@@ -2,7 +2,7 @@
 
 from ..common import sweeps as common
 from ..common.schedules import FIRST_DUE_KEY
-from ..rules import BATCH_ROWS
+from ..rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from ..statement import Statement
 from .base import IN_ANY_QUEUE, PostgreSQL
 from .leases import RELEASED_COLUMNS
@@ -15,7 +15,7 @@ class Sweeps(PostgreSQL, common.Sweeps):
     # message keeps its place in its line.
     ACTIVATE_DUE = Statement(f"""
         UPDATE mqlite_messages AS m
-           SET state = 'active'
+           SET state = 'active', {FREE_DEBOUNCED_KEY}
          WHERE m.id = ANY (ARRAY(
                    SELECT id FROM mqlite_messages
                     WHERE {IN_ANY_QUEUE} AND state = 'scheduled'

@@ -11,6 +11,7 @@ from .activate import Activate
 from .base import SQLite
 from .claim import Claim
 from .dead_letters import DeadLetters
+from .debounce import Debounce
 from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
@@ -29,6 +30,7 @@ from .settle import Settle
 from .storage import Storage
 from .sweeps import Sweeps
 from .topics import Topics
+from .turns import Turns
 from .workers import Workers
 
 
@@ -42,6 +44,7 @@ class SQLiteStore(Store):
         self.activate = Activate(self)
         self.claim = Claim(self)
         self.dead_letters = DeadLetters(self)
+        self.debounce = Debounce(self)
         self.deletion = Deletion(self)
         self.discard = Discard(self)
         self.duplicates = Duplicates(self)
@@ -62,4 +65,5 @@ class SQLiteStore(Store):
         self.storage = Storage(self)
         self.sweeps = Sweeps(self)
         self.topics = Topics(self)
+        self.turns = Turns(self)
         self.workers = Workers(self)

@@ -1,7 +1,7 @@
 """Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
 
 from ..common import claim as common
-from ..rules import UNFINISHED
+from ..rules import IS_LIMITED, UNFINISHED
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 
@@ -12,13 +12,23 @@ NEXT_DELIVERY_COUNT = "min(delivery_count, 9223372036854775806) + 1"
 # A claim from a queue with a limit finds nothing, unless the caller has counted the queue's room in
 # this transaction and passes it as `limit` together with `within_limits`. A queue without limits
 # therefore needs no other statement, and reads them in a row that it reads anyway.
-IS_OPEN = """(SELECT paused = 0 AND
-                                 (%(within_limits)s OR (max_in_flight = 0 AND rate_count = 0))
+IS_OPEN = f"""(SELECT paused = 0 AND
+                                 (%(within_limits)s OR NOT {IS_LIMITED})
                             FROM mqlite_queues WHERE name = %(queue)s)"""
 """The condition that messages of the queue can be claimed."""
 
 # In a WHERE clause, SQLite would test the condition for each message of the backlog.
 LIMIT_IF_OPEN = f"iif({IS_OPEN}, %(limit)s, 0)"
+
+LOCK = f"""SET state = 'locked',
+               locked_at = %(now)s,
+               locked_until = %(now)s + max(%(at_least)s, coalesce(
+                   %(lock_duration)s,
+                   (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue))),
+               lock_token = %(secret)s || printf('%%016x', id),
+               locked_by = %(worker)s,
+               delivery_count = {NEXT_DELIVERY_COUNT}"""
+"""The columns that a claim sets."""
 
 # The delivery is counted, and the times are those of the lease that a claim would have got,
 # although the row that would store them is deleted.
@@ -42,14 +52,7 @@ class Claim(SQLite, common.Claim):
     # a handler needs no second query.
     CLAIM = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
-           SET state = 'locked',
-               locked_at = %(now)s,
-               locked_until = %(now)s + max(%(at_least)s, coalesce(
-                   %(lock_duration)s,
-                   (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue))),
-               lock_token = %(secret)s || printf('%%016x', id),
-               locked_by = %(worker)s,
-               delivery_count = {NEXT_DELIVERY_COUNT}
+           {LOCK}
          WHERE id IN (SELECT id FROM mqlite_messages
                        WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
                          AND (expires_at = 0 OR expires_at > %(now)s)
@@ -63,14 +66,7 @@ class Claim(SQLite, common.Claim):
     # deferred message that is not the head of its line waits until its group is free.
     CLAIM_DEFERRED = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
-           SET state = 'locked',
-               locked_at = %(now)s,
-               locked_until = %(now)s + coalesce(
-                   %(lock_duration)s,
-                   (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue)),
-               lock_token = %(secret)s || printf('%%016x', id),
-               locked_by = %(worker)s,
-               delivery_count = {NEXT_DELIVERY_COUNT}
+           {LOCK}
          WHERE id IN (SELECT m.id
                         FROM json_each(%(ids)s) AS requested
                        CROSS JOIN mqlite_messages AS m ON m.id = requested.value
@@ -102,8 +98,8 @@ class Claim(SQLite, common.Claim):
     """)
 
     # A read, so that an idle worker never takes the write lock.
-    CLAIMABLE = Statement("""
-        SELECT q.name, q.max_in_flight > 0 OR q.rate_count > 0
+    CLAIMABLE = Statement(f"""
+        SELECT q.name, {IS_LIMITED}
           FROM mqlite_queues AS q
          WHERE q.paused = 0
            AND EXISTS (SELECT 1 FROM mqlite_messages AS m

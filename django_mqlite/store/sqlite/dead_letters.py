@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import M_TEXTS, TEXTS, UNFINISHED
+from ..rules import M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, SQLite
 
@@ -25,6 +25,7 @@ class DeadLetters(SQLite, common.DeadLetters):
         UPDATE mqlite_messages NOT INDEXED
            SET state = CASE WHEN redelivery.delay > 0 THEN 'scheduled' ELSE 'active' END,
                blocked = line IS NOT NULL,
+               turn = (SELECT {NEW_TURN} FROM mqlite_queues WHERE name = queue),
                delivery_count = 0, interruptions = 0, uncounted_retries = 0, progress = NULL,
                visible_at = %(now)s + redelivery.delay,
                expires_at = 0, finished_at = 0,
@@ -76,7 +77,7 @@ class DeadLetters(SQLite, common.DeadLetters):
     COPY_DEAD_LETTERS = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-            {TEXTS}, content_type, properties, body, errors)
+            {TEXTS}, content_type, properties, body, errors, turn)
         SELECT q.name,
                CASE WHEN json_extract(requested.value, '$[1]') > 0 THEN 'scheduled'
                     ELSE 'active' END,
@@ -86,7 +87,7 @@ class DeadLetters(SQLite, common.DeadLetters):
                %(now)s + json_extract(requested.value, '$[1]'), %(now)s,
                max(m.max_delivery_count, 0), {M_TEXTS}, m.content_type,
                CASE WHEN m.properties IS NULL OR json_valid(m.properties) THEN m.properties
-                    ELSE json_quote(m.properties) END, m.body, {ERRORS}
+                    ELSE json_quote(m.properties) END, m.body, {ERRORS}, {NEW_TURN}
           FROM json_each(%(redeliveries)s) AS requested
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = json_extract(requested.value, '$[0]')
           JOIN mqlite_queues AS q ON q.name = %(queue)s
@@ -99,7 +100,7 @@ class DeadLetters(SQLite, common.DeadLetters):
     COPY_EDITED = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-            {TEXTS}, content_type, properties, body, errors)
+            {TEXTS}, content_type, properties, body, errors, turn)
         SELECT q.name, 'active',
                CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
                CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
@@ -108,7 +109,7 @@ class DeadLetters(SQLite, common.DeadLetters):
                CASE WHEN json_valid(m.properties) AND json_type(m.properties) = 'object'
                     THEN json_set(m.properties, '$.redriven_from', CAST(m.id AS TEXT))
                     ELSE json_object('redriven_from', CAST(m.id AS TEXT)) END,
-               %(body)s, {ERRORS}
+               %(body)s, {ERRORS}, {NEW_TURN}
           FROM mqlite_messages AS m NOT INDEXED
          CROSS JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s AND m.state = 'dead_lettered'

@@ -8,7 +8,7 @@ from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import TEXT_VALUES, TEXTS, UNFINISHED
+from ..rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import SQLite
 
@@ -38,12 +38,14 @@ class Enqueue(SQLite, common.Enqueue):
                     WHEN %(ttl_ms)s = 0 THEN %(visible_from)s + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN %(visible_from)s + %(ttl_ms)s
                     ELSE %(visible_from)s + min(%(ttl_ms)s, default_ttl_ms) END,
-               %(max_delivery_count)s, {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s
+               %(max_delivery_count)s, {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s,
+               {NEW_TURN}
           FROM mqlite_queues
          WHERE name = %(queue)s
            AND (dedup_window_ms = 0 OR %(deduplicated)s)
            AND (ordering_mode <> 'group_fifo' OR %(group_id)s IS NOT NULL)
            AND (ordering_mode <> 'strict_fifo' OR %(priority)s = 0)
+           AND (%(limit_key)s IS NULL OR {TAKES_TURNS})
            AND (%(unique_key)s IS NULL OR NOT EXISTS (
                    SELECT 1 FROM mqlite_messages
                     WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND {UNFINISHED}))
@@ -67,7 +69,7 @@ class Enqueue(SQLite, common.Enqueue):
                     WHEN default_ttl_ms = 0 THEN visible_at + ttl
                     ELSE visible_at + min(ttl, default_ttl_ms) END,
                message_max_delivery_count, {TEXTS}, content_type, properties,
-               coalesce(substr(%(bodies)s, body_start, body_length), x'')
+               coalesce(substr(%(bodies)s, body_start, body_length), x''), {NEW_TURN}
           FROM (SELECT key AS place,
                        json_extract(value, '$[0]') AS visible_at,
                        json_extract(value, '$[1]') AS ttl,
@@ -102,9 +104,10 @@ class Enqueue(SQLite, common.Enqueue):
         )
         return sorted(Stored(*row) for row in rows)
 
-    QUEUE_RULES = Statement(
-        "SELECT ordering_mode, dedup_window_ms FROM mqlite_queues WHERE name = %(queue)s"
-    )
+    QUEUE_RULES = Statement(f"""
+        SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
+         WHERE name = %(queue)s
+    """)
 
 
 def _encoded(message: NewMessage, start: int, now: int) -> tuple[object, ...]:

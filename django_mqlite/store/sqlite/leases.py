@@ -52,7 +52,8 @@ class Leases(SQLite, common.Leases):
     HELD = Statement("""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
                m.delivery_count, m.locked_by, m.locked_at,
-               (SELECT max_in_flight > 0 FROM mqlite_queues WHERE name = m.queue)
+               (SELECT max_in_flight > 0 OR max_in_flight_per_key > 0
+                  FROM mqlite_queues WHERE name = m.queue)
           FROM json_each(%(leases)s) AS lease
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = json_extract(lease.value, '$[0]')
          WHERE m.lock_token = json_extract(lease.value, '$[1]')

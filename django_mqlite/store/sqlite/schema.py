@@ -33,6 +33,10 @@ TOKEN = re.compile(
 
 
 class Schema(SQLite, common.Schema):
+    def is_outdated(self) -> bool:
+        columns = self.connection.connection.execute(COLUMNS, ("mqlite_messages",)).fetchall()
+        return bool(columns) and all(name != "debounce_until" for name, *_ in columns)
+
     def shape(self) -> frozenset[Fact]:
         return _shape_of(self.connection.connection)
 

@@ -2,7 +2,7 @@
 
 from ..common import sweeps as common
 from ..common.schedules import FIRST_DUE_KEY
-from ..rules import BATCH_ROWS
+from ..rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from ..statement import Statement
 from .base import SQLite
 from .leases import RELEASED_COLUMNS
@@ -13,7 +13,7 @@ class Sweeps(SQLite, common.Sweeps):
     # per queue. SQLite copies the body of each row that it updates.
     ACTIVATE_DUE = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
-           SET state = 'active'
+           SET state = 'active', {FREE_DEBOUNCED_KEY}
          WHERE id IN (WITH due AS NOT MATERIALIZED (
                           SELECT m.id, length(m.body) AS size
                             FROM mqlite_queues AS q

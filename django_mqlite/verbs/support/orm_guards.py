@@ -44,6 +44,8 @@ COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
                     "max_delivery_count",
                     "message_id",
                     "unique_key",
+                    "limit_key",
+                    "debounce_until",
                     "content_type",
                     "properties",
                     "body",
@@ -54,7 +56,7 @@ COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
         **dict.fromkeys(
             (
                 *("locked_at", "locked_until", "lock_token", "locked_by", "delivery_count"),
-                *("interruptions", "uncounted_retries"),
+                *("interruptions", "uncounted_retries", "turn"),
             ),
             CLAIM,
         ),

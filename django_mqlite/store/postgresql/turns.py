@@ -1,0 +1,110 @@
+"""Turns, with the functions of migration 0007. Whoever admits or claims holds the queue's row."""
+
+import json
+
+from ..common import turns as common
+from ..common.turns import FRONT, KEY, LEASES_OF_KEY, NOTES_PER_PASS
+from ..rows import Candidate
+from ..statement import Statement
+from .base import M_COLUMNS, PostgreSQL
+from .claim import DELETED_COLUMNS, IS_OPEN, LOCK
+from .locks import LINE_IS_FREE
+
+TIME = "(%(times)s::jsonb -> id::text)::bigint"
+
+
+class Turns(PostgreSQL, common.Turns):
+    ADMIT = Statement("SELECT mqlite_admit(%(queue)s, 1, %(limit)s)")
+
+    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS) -> int:
+        """Do nothing while another transaction holds the queue's row."""
+        return int(self.ADMIT.value(self.connection, queue=queue, limit=limit))
+
+    def admit_own(self, queue: str) -> None:
+        """Do nothing: the trigger mqlite_key_join has admitted those that it could."""
+
+    NEXT_TURNS = Statement(f"""
+        SELECT done, candidates
+          FROM mqlite_next_turns(%(queue)s, %(per_key)s, {NOTES_PER_PASS}, %(limit)s, %(now)s)
+    """)
+
+    def next_turns(
+        self, queue: str, *, now: int, limit: int, per_key: int
+    ) -> tuple[int, list[Candidate]]:
+        """Lock the rows of the candidates, and skip those that are in use."""
+        ((notes, candidates),) = self.NEXT_TURNS.all(
+            self.connection, queue=queue, now=now, limit=limit, per_key=per_key
+        )
+        return notes, list(map(Candidate._make, json.loads(candidates)))
+
+    # Setting `state` fires the trigger that notes the key.
+    ADOPT = Statement(f"""
+        UPDATE mqlite_messages SET turn = 0, state = state
+         WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                WHERE id = ANY (ARRAY({FRONT})) AND turn IS NULL
+                                  FOR NO KEY UPDATE SKIP LOCKED))
+    """)
+
+    DEFERRED_CANDIDATES = Statement(f"""
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+          FROM mqlite_messages AS e
+         WHERE e.id = ANY (%(ids)s::bigint[]) AND e.queue || '' = %(queue)s
+           AND e.state || '' = 'deferred' AND NOT e.blocked
+           AND (e.expires_at = 0 OR e.expires_at > %(now)s)
+           FOR NO KEY UPDATE SKIP LOCKED
+    """)
+
+    LOCK_CHOSEN = Statement(f"""
+        UPDATE mqlite_messages AS m
+           {LOCK}, turn = 0
+          FROM (SELECT %(now)s::bigint AS at) AS taken
+         WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' IN ('active', 'deferred')
+           AND {IS_OPEN}
+        RETURNING {M_COLUMNS}
+    """)
+
+    # As in claim.claim_and_delete(), a line whose lock is taken is passed over.
+    DELETE_CHOSEN = Statement(f"""
+        DELETE FROM mqlite_messages AS m
+         WHERE m.id = ANY (ARRAY(SELECT id FROM mqlite_messages AS e
+                                  WHERE id = ANY (%(ids)s::bigint[]) AND {IS_OPEN}
+                                    AND {LINE_IS_FREE}
+                                    FOR UPDATE SKIP LOCKED))
+           AND m.state || '' = 'active'
+        RETURNING {DELETED_COLUMNS}
+    """)
+
+    WITHDRAW = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = CASE WHEN {TIME} > 0 THEN 'scheduled' ELSE state END,
+               visible_at = coalesce(nullif({TIME}, 0), visible_at), turn = -{TIME}
+         WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
+    """)
+
+    # Served by mqlite_messages_scheduled (queue, visible_at).
+    RELEASE_SCHEDULED = Statement("""
+        UPDATE mqlite_messages SET state = 'active', visible_at = least(visible_at, %(now)s)
+         WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                WHERE queue = %(queue)s AND state = 'scheduled'
+                                  AND turn = -visible_at
+                                  FOR NO KEY UPDATE SKIP LOCKED))
+    """)
+
+    # Served by mqlite_messages_locked (queue, locked_until).
+    NOTE_KEYS_IN_FLIGHT = Statement(f"""
+        SELECT mqlite_note_key(queue, {KEY.format("")}) FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
+    """)
+
+    BUCKETS = Statement("""
+        SELECT key, data_sha256 FROM mqlite_dedup
+         WHERE queue = %(queue)s AND key = ANY (%(names)s::text[]) AND expires_at + 0 > %(now)s
+    """)
+
+    WRITE_BUCKETS = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT %(queue)s, given ->> 0, given ->> 1, 0, (given ->> 2)::bigint
+          FROM json_array_elements(%(rows)s::json) AS given
+        ON CONFLICT (queue, key) DO UPDATE
+           SET data_sha256 = excluded.data_sha256, expires_at = excluded.expires_at
+    """)

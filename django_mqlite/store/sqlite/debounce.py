@@ -1,0 +1,11 @@
+"""Debounced messages, which are replaced by each repeat until they are due."""
+
+from ..common import debounce as common
+from ..statement import Statement
+from .base import MESSAGE_COLUMNS, SQLite
+
+
+class Debounce(SQLite, common.Debounce):
+    REPLACE = Statement(
+        common.REPLACE.format(properties="%(properties)s", least="min", columns=MESSAGE_COLUMNS)
+    )

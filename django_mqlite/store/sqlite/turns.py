@@ -1,0 +1,184 @@
+"""Turns: the order of claims in a queue that is fair or has limits per key."""
+
+import json
+from collections.abc import Iterator
+
+from ..common import turns as common
+from ..common.turns import (
+    FRONT,
+    IN_KEY_INDEX,
+    IS_ADMITTED,
+    IS_NOTE,
+    KEY,
+    LEASES_OF_KEY,
+    NOTES_PER_PASS,
+)
+from ..rows import Candidate
+from ..statement import Statement
+from .base import MESSAGE_COLUMNS, SQLite
+from .claim import DELETED_COLUMNS, IS_OPEN, LOCK
+
+MAX_ADMITTED = 64
+"""The most admitted messages of a key, so that admitting one more has a bounded cost."""
+
+OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
+                 WHERE m.queue = q.name AND {KEY.format("m.")} = noted.value AND {IN_KEY_INDEX}"""
+
+# The number of messages that a key may have admitted. With a rate it is one, because each of them
+# would be scheduled again for every token.
+ROOM = f"""min(
+           CASE WHEN noted.value LIKE 'key:%%' AND q.key_rate_count > 0
+                THEN NOT EXISTS (SELECT 1 FROM {OF_KEY} AND m.state || '' = 'scheduled'
+                                    AND m.turn < 0 AND m.turn = -m.visible_at)
+                WHEN q.fair THEN %(per_key)s
+                ELSE {MAX_ADMITTED} END,
+           CASE WHEN noted.value LIKE 'key:%%' AND q.max_in_flight_per_key > 0
+                THEN q.max_in_flight_per_key
+                     - (SELECT count(*) FROM {OF_KEY} AND m.state || '' = 'locked')
+                ELSE {MAX_ADMITTED} END)"""
+
+RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
+"""The messages as arrays that sort in the order of admission."""
+
+IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_OPEN}"
+
+
+class Turns(SQLite, common.Turns):
+    TAKE_NOTES = Statement(f"""
+        DELETE FROM mqlite_dedup
+         WHERE queue = %(queue)s
+           AND key IN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_NOTE}
+                        LIMIT %(limit)s)
+        RETURNING substr(key, 6)
+    """)
+
+    NEXT_TURN = Statement("""
+        UPDATE mqlite_queues SET last_turn = last_turn + 1 WHERE name = %(queue)s
+        RETURNING last_turn,
+                  CASE WHEN fair THEN %(per_key)s
+                       ELSE coalesce(nullif(max_in_flight_per_key, 0), %(most)s) END
+    """)
+
+    # Served by mqlite_messages_key. The admitted messages are two ranges, because `turn <> 0` would
+    # read the waiting ones between them. Keys without limits may need more than `width` of those.
+    FIRST_OF_KEYS = Statement(f"""
+        SELECT {ROOM},
+               (SELECT {RANKS} FROM {OF_KEY} AND m.state || '' = 'active' AND m.turn < 0),
+               (SELECT {RANKS} FROM {OF_KEY} AND m.state || '' = 'active' AND m.turn > 0),
+               (SELECT {RANKS}
+                  FROM (SELECT priority, turn, id FROM {OF_KEY}
+                           AND m.state || '' = 'active' AND m.turn = 0
+                         ORDER BY priority DESC, id LIMIT %(width)s))
+          FROM json_each(%(keys)s) AS noted
+         CROSS JOIN mqlite_queues AS q ON q.name = %(queue)s
+    """)
+
+    SWITCH_TURNS = Statement("""
+        UPDATE mqlite_messages NOT INDEXED SET turn = iif(turn = 0, %(turn)s, 0)
+         WHERE id IN (SELECT value FROM json_each(%(ids)s))
+    """)
+
+    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS, per_key: int = 1) -> int:
+        keys = [key for (key,) in self.TAKE_NOTES.all(self.connection, queue=queue, limit=limit)]
+        if not keys:
+            return 0
+        values = {"queue": queue, "per_key": min(per_key, MAX_ADMITTED)}
+        ((turn, width),) = self.NEXT_TURN.all(self.connection, most=MAX_ADMITTED, **values)
+        width = MAX_ADMITTED if "" in keys else min(width, MAX_ADMITTED)
+        rows = self.FIRST_OF_KEYS.all(self.connection, keys=self.array(keys), width=width, **values)
+        if ids := [id for room, *first in rows for id in _misplaced(room, first)]:
+            self.SWITCH_TURNS.run(self.connection, ids=self.array(ids), turn=turn)
+        return len(keys)
+
+    def admit_own(self, queue: str) -> None:
+        self.admit(queue)
+
+    # Served by mqlite_messages_admitted (queue, priority DESC, turn, id).
+    CANDIDATES = Statement(f"""
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+          FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
+         WHERE e.queue = %(queue)s AND {IS_ADMITTED.replace("m.", "e.")}
+           AND (e.expires_at = 0 OR e.expires_at > %(now)s)
+         ORDER BY e.priority DESC, e.turn, e.id
+         LIMIT %(limit)s
+    """)
+
+    def next_turns(
+        self, queue: str, *, now: int, limit: int, per_key: int
+    ) -> tuple[int, list[Candidate]]:
+        notes = self.admit(queue, per_key=per_key)
+        rows = self.CANDIDATES.all(self.connection, queue=queue, now=now, limit=limit)
+        return notes, list(map(Candidate._make, rows))
+
+    # Setting `state` fires the trigger that notes the key. typeof() does not read past the body.
+    ADOPT = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED SET turn = 0, state = state
+         WHERE id IN ({FRONT}) AND typeof(turn) = 'null'
+    """)
+
+    DEFERRED_CANDIDATES = Statement(f"""
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+          FROM json_each(%(ids)s) AS requested
+         CROSS JOIN mqlite_messages AS e NOT INDEXED ON e.id = requested.value
+         WHERE e.queue = %(queue)s AND e.state = 'deferred' AND e.blocked = 0
+           AND (e.expires_at = 0 OR e.expires_at > %(now)s)
+    """)
+
+    LOCK_CHOSEN = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           {LOCK}, turn = 0
+         WHERE {IS_CHOSEN} AND state IN ('active', 'deferred')
+        RETURNING {MESSAGE_COLUMNS}
+    """)
+
+    DELETE_CHOSEN = Statement(f"""
+        DELETE FROM mqlite_messages NOT INDEXED
+         WHERE {IS_CHOSEN} AND state = 'active'
+        RETURNING {DELETED_COLUMNS}
+    """)
+
+    WITHDRAW = Statement("""
+        UPDATE mqlite_messages NOT INDEXED
+           SET state = iif(at > 0, 'scheduled', state), visible_at = iif(at > 0, at, visible_at),
+               turn = -at
+          FROM (SELECT m.id AS withdrawn, given.value AS at
+                  FROM json_each(%(times)s) AS given
+                 CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = CAST(given.key AS INTEGER))
+         WHERE id = withdrawn AND state = 'active'
+    """)
+
+    # Served by mqlite_messages_scheduled (queue, visible_at).
+    RELEASE_SCHEDULED = Statement("""
+        UPDATE mqlite_messages SET state = 'active', visible_at = min(visible_at, %(now)s)
+         WHERE queue = %(queue)s AND state = 'scheduled' AND +turn = -visible_at
+    """)
+
+    # Served by mqlite_messages_locked. Setting `state` fires the trigger that notes the key.
+    NOTE_KEYS_IN_FLIGHT = Statement("""
+        UPDATE mqlite_messages SET state = state
+         WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
+    """)
+
+    BUCKETS = Statement("""
+        SELECT d.key, d.data_sha256
+          FROM json_each(%(names)s) AS requested
+         CROSS JOIN mqlite_dedup AS d ON d.queue = %(queue)s AND d.key = requested.value
+         WHERE d.expires_at + 0 > %(now)s
+    """)
+
+    WRITE_BUCKETS = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT %(queue)s, json_extract(value, '$[0]'), json_extract(value, '$[1]'), 0,
+               json_extract(value, '$[2]')
+          FROM json_each(%(rows)s) WHERE true
+        ON CONFLICT (queue, key) DO UPDATE
+           SET data_sha256 = excluded.data_sha256, expires_at = excluded.expires_at
+    """)
+
+
+def _misplaced(room: int, first: list[str]) -> Iterator[int]:
+    """Yield the waiting messages among a key's first `room`, and the admitted ones after them."""
+    ranks = sorted(rank for part in first for rank in json.loads(part))
+    for place, (_, is_waiting, _, id) in enumerate(ranks):
+        if (place < room) == is_waiting:
+            yield id

@@ -1,0 +1,128 @@
+"""Claim from a queue that is fair or has limits per key. store/common/turns.py has the design."""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from itertools import takewhile
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..doorbell import ring_after_commit
+from ..limits import Bucket, KeyLimits
+from ..store import for_connection
+from ..store.rows import Candidate, MessageRow
+from ..transactions import write_transaction
+
+MAX_EMPTY_ROUNDS = 10
+"""A claim ends after this many rounds that only admit or reschedule, so that others can write."""
+
+TakeChosen = Callable[..., list[MessageRow]]
+"""A function that locks or deletes the messages with the given ids, at the time `now`."""
+
+
+class TurnTaker:
+    """The claims of one transaction, which holds the limits of the queue at the time `now`."""
+
+    def __init__(
+        self, connection: BaseDatabaseWrapper, queue: str, limits: KeyLimits, *, now: int
+    ) -> None:
+        self.is_cut_short = False
+        """True if another transaction may find the messages that take_next() has not reached."""
+        self._connection = connection
+        self._turns = for_connection(connection).turns
+        self._queue = queue
+        self._limits = limits
+        self._now = now
+
+    def take_next(self, take: TakeChosen, limit: int) -> list[MessageRow]:
+        """Take up to `limit` messages in the order of their turns.
+
+        Each round takes admitted messages of one priority, which admits their successors.
+        """
+        from ..store.common.turns import NOTES_PER_PASS  # noqa: PLC0415
+
+        self._turns.adopt(self._queue)
+        rows: list[MessageRow] = []
+        per_key, empty_rounds = 1, 0
+        while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:
+            notes, candidates = self._turns.next_turns(
+                self._queue, now=self._now, limit=left + 2**empty_rounds - 1, per_key=per_key
+            )
+            if notes >= NOTES_PER_PASS:  # the remaining notes may admit a higher priority
+                empty_rounds += 1
+                continue
+            taken, refused = self._take_allowed(take, _of_first_priority(candidates), left)
+            if refused:
+                self._withdraw(refused)
+            elif not taken:
+                return rows
+            rows += taken
+            empty_rounds += not taken
+            per_key = max(1, (limit - len(rows)) // len(candidates))  # few keys need few rounds
+        self._turns.admit(self._queue)
+        self.is_cut_short = len(rows) < limit
+        return rows
+
+    def take_deferred(self, take: TakeChosen, ids: Sequence[int], limit: int) -> list[MessageRow]:
+        """Take up to `limit` of the deferred messages, as far as the limits of their keys allow."""
+        candidates = self._turns.deferred_candidates(self._queue, ids, now=self._now)
+        return self._take_allowed(take, candidates, limit)[0]
+
+    def _take_allowed(
+        self, take: TakeChosen, candidates: Sequence[Candidate], limit: int
+    ) -> tuple[list[MessageRow], dict[int, int]]:
+        """Return the rows taken, and for each refused id the time of its token, or 0."""
+        keys = {c.limit_key for c in candidates if c.limit_key is not None}
+        rate = self._limits.rate
+        buckets = self._turns.buckets(self._queue, keys, rate, self._now) if rate and keys else {}
+        chosen, refused = choose(candidates, self._limits, buckets, limit)
+        rows = take(chosen, now=self._now) if chosen else []
+        if buckets:
+            used = Counter(row.limit_key for row in rows)
+            charged = {key: bucket.take(used[key]) for key, bucket in buckets.items()}
+            self._turns.write_buckets(self._queue, charged)
+        places = {id: place for place, id in enumerate(chosen)}
+        return sorted(rows, key=lambda row: places[row.id]), refused
+
+    def _withdraw(self, times: dict[int, int]) -> None:
+        self._turns.withdraw(times)
+        if any(times.values()):
+            ring_after_commit(self._connection)  # a reaper has to activate them
+
+
+def _of_first_priority(candidates: Sequence[Candidate]) -> list[Candidate]:
+    return list(takewhile(lambda other: other.priority == candidates[0].priority, candidates))
+
+
+def choose(
+    candidates: Sequence[Candidate], limits: KeyLimits, buckets: dict[str, Bucket], limit: int
+) -> tuple[list[int], dict[int, int]]:
+    """Return the first `limit` ids that their keys allow, and the ids that were passed over.
+
+    Each of those has the time of its key's next token, or 0 if the key has no free lease.
+    """
+    chosen: list[int] = []
+    refused: dict[int, int] = {}
+    used: Counter[str | None] = Counter()
+    for id, _, key, in_flight in candidates:
+        if len(chosen) == limit:
+            break
+        if key is not None and 0 < limits.max_in_flight <= in_flight + used[key]:
+            refused[id] = 0
+        elif key in buckets and buckets[key].tokens <= used[key]:
+            refused[id] = buckets[key].take(used[key]).next_token_at or 0
+        else:
+            chosen.append(id)
+            used[key] += 1
+    return chosen, refused
+
+
+def admit_noted(using: str, *, limit: int) -> int:
+    """Handle at most `limit` notes, which pile up in a queue that nobody claims from."""
+    turns = for_connection(connections[using]).turns
+    count = 0
+    for queue in turns.noted_queues():
+        if count < limit:
+            with write_transaction(using):
+                count += turns.admit(queue, limit=limit - count)
+    return count
