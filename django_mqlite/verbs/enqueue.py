@@ -1,6 +1,6 @@
 """Enqueue and publish messages."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from secrets import token_hex
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
@@ -10,18 +10,25 @@ from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..handlers.middleware import with_middleware_properties
-from ..message import LAST_VISIBLE_AT, Draft, MessageOptions, new_message
+from ..message import Draft, MessageOptions, new_message
 from ..store import for_connection
 from ..store.rows import MessageRow, Route, Stored
 from ..tracing import current_trace, with_trace
 from ..transactions import write_lock, write_transaction
-from ..types import NewMessage, State
+from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text, suggestion
+from .enqueue_rows import (
+    Duplicate,
+    store_copy,
+    store_copy_or_conflict,
+    store_in_one_statement,
+    store_many,
+    store_unless_duplicate,
+)
 from .match_counts import count_publishes
 from .support.base import MessageT, Verbs, duplicate_of, from_rows, from_stored
 from .support.decorator import async_twin, verb
-from .sweeps import end_expired
 
 if TYPE_CHECKING:
     from .routing import Publication
@@ -29,183 +36,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 OPTIONS = frozenset(MessageOptions.__annotations__)
-
-CHUNK_ROWS = 1_000
-CHUNK_BYTES = 16 * 1024 * 1024
-"""The limits of one statement, because the driver copies the BLOB that it binds."""
-
-Duplicate = int | MessageRow
-"""The id of the original in the deduplication window, or the message that has the unique key."""
-
-
-def store_in_one_statement(
-    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
-) -> Stored | None:
-    """Store the message, or return None if it may be a duplicate: use store_unless_duplicate().
-
-    Raises QueueNotFound, GroupRequired, PriorityRefused or LimitKeyRefused.
-    """
-    store = for_connection(connection)
-    stored = None if message.debounce_max_ms else store.enqueue.enqueue(message, now=now)
-    if stored is None:
-        store.enqueue.check_rules(message.queue, [message])
-    elif message.limit_key is not None:
-        store.turns.admit_own(message.queue)
-    return stored
-
-
-def store_unless_duplicate(
-    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
-) -> Stored | Duplicate:
-    """Store the message, or return what it duplicates: the queue's window is checked first.
-
-    Requires a write transaction, so that no other writer can come between check and insert. Raises
-    DuplicateConflict.
-    """
-    if message.debounce_max_ms:
-        return _store_debounced(connection, message, now=now)
-    store = for_connection(connection)
-    original = store.duplicates.original_of(message, now=now)
-    if original is not None:
-        return original
-    for holder in _holders(connection, [message], now=now).values():
-        return holder
-    stored = _store_checked(connection, message, now=now)
-    store.duplicates.remember_key(message, stored.id, now=now)
-    if message.limit_key is not None:
-        store.turns.admit_own(message.queue)
-    return stored
-
-
-def _store_checked(connection: BaseDatabaseWrapper, message: NewMessage, *, now: int) -> Stored:
-    """Store a message that is known not to be a duplicate."""
-    store = for_connection(connection)
-    stored = store.enqueue.enqueue(message, now=now, deduplicated=True)
-    if stored is None:  # the queue or its rules have changed since they were checked
-        store.enqueue.check_rules(message.queue, [message])
-        raise AssertionError(f"queue {message.queue!r} rejected a message without a reason")
-    return stored
-
-
-def _store_debounced(
-    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
-) -> Stored | Duplicate:
-    """Replace or store a debounced message.
-
-    The window applies only to a message id. For equal data, it would drop the last of A, B, A.
-    """
-    if message.message_id is None:
-        return _replace_or_store(connection, message, now=now)
-    duplicates = for_connection(connection).duplicates
-    if (original := duplicates.original_of(message, now=now)) is not None:
-        return original
-    stored = _replace_or_store(connection, message, now=now)
-    duplicates.remember_key(message, stored.id, now=now)
-    return stored
-
-
-def _replace_or_store(
-    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
-) -> Stored | MessageRow:
-    """Replace the holder of the unique key, or take the key from it and store a new message.
-
-    A holder that is due may already have been read, and a message never changes its group.
-    """
-    debounce = for_connection(connection).debounce
-    for holder in _holders(connection, [message], now=now).values():
-        is_same_group = holder.group_id == message.group_id
-        if is_same_group and (replaced := debounce.replace(holder.id, message, now=now)):
-            return replaced
-        debounce.free_key(holder.id)
-    stored = _store_checked(connection, message, now=now)
-    debounce.begin(stored.id, until=min(now + message.debounce_max_ms, LAST_VISIBLE_AT))
-    return stored
-
-
-def store_many(
-    connection: BaseDatabaseWrapper, queue: str, messages: Sequence[NewMessage], *, now: int
-) -> list[Stored | Duplicate | DuplicateConflict]:
-    """Store messages in order; with a window, a conflict is returned in place of its message.
-
-    Requires a write transaction. Raises the errors of check_rules() before anything is written.
-    """
-    store = for_connection(connection)
-    rules = store.enqueue.check_rules(queue, messages)
-    if rules.has_window or any(message.debounce_max_ms for message in messages):
-        return [_store_or_conflict(connection, message, now=now) for message in messages]
-    stored: list[Stored | Duplicate | DuplicateConflict] = []
-    for chunk in _chunks(messages):
-        stored += _store_chunk(connection, chunk, now=now)
-        if rules.takes_turns:
-            store.turns.admit_own(queue)
-    return stored
-
-
-def _store_chunk(
-    connection: BaseDatabaseWrapper, chunk: Sequence[NewMessage], *, now: int
-) -> Sequence[Stored | Duplicate]:
-    """Store messages of one queue in one statement: the first message of each unused unique key."""
-    if all(message.unique_key is None for message in chunk):
-        return _store_new(connection, chunk, now=now)
-    holders = _holders(connection, chunk, now=now)
-    first_index = {m.unique_key: index for index, m in reversed(list(enumerate(chunk)))}
-    new_indexes = [
-        index
-        for index, m in enumerate(chunk)
-        if m.unique_key is None
-        or (m.unique_key not in holders and first_index[m.unique_key] == index)
-    ]
-    rows = _store_new(connection, [chunk[index] for index in new_indexes], now=now)
-    stored = dict(zip(new_indexes, rows, strict=True))
-    if len(stored) < len(chunk):
-        holders |= _holders(connection, chunk, now=now)  # an earlier one may have ended since
-    return [stored.get(index) or holders[str(m.unique_key)] for index, m in enumerate(chunk)]
-
-
-def _store_new(
-    connection: BaseDatabaseWrapper, messages: Sequence[NewMessage], *, now: int
-) -> list[Stored]:
-    return for_connection(connection).enqueue.enqueue_many(messages, now=now) if messages else []
-
-
-def _holders(
-    connection: BaseDatabaseWrapper, messages: Sequence[NewMessage], *, now: int
-) -> dict[str, MessageRow]:
-    """Return the unfinished messages that have the unique keys of these new ones, by key.
-
-    A holder whose TTL has expired would never run, so it is ended.
-    """
-    keys = {message.unique_key for message in messages if message.unique_key is not None}
-    if not keys:
-        return {}
-    queue = messages[0].queue
-    rows = for_connection(connection).duplicates.holders(queue, sorted(keys))
-    expired = [row.id for row in rows if 0 < row.expires_at <= now and row.state != State.LOCKED]
-    if expired:
-        end_expired(connection.alias, queue, expired)
-    return {str(row.unique_key): row for row in rows if row.id not in expired}
-
-
-def _store_or_conflict(
-    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
-) -> Stored | Duplicate | DuplicateConflict:
-    try:
-        return store_unless_duplicate(connection, message, now=now)
-    except DuplicateConflict as conflict:
-        return conflict
-
-
-def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
-    chunk: list[NewMessage] = []
-    size = 0
-    for message in messages:
-        if chunk and (len(chunk) == CHUNK_ROWS or size + len(message.body) > CHUNK_BYTES):
-            yield chunk
-            chunk, size = [], 0
-        chunk.append(message)
-        size += len(message.body)
-    if chunk:
-        yield chunk
 
 
 class EnqueueVerbs(Verbs[MessageT]):
@@ -289,7 +119,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
         message = _new_message(topic, data, options, current_trace(), self._runs_middleware)
-        (copies,) = self._store_copies(topic, [message], Publication([message]), _store)
+        (copies,) = self._store_copies(topic, [message], Publication([message]), store_copy)
         ring_after_commit(self.connection)
         return [self._instance(self.database, new, result) for new, result in copies]
 
@@ -311,7 +141,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         topic = checked_text(topic, "topic")
         messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
-        copies = self._store_copies(topic, messages, publication, _store_copy)
+        copies = self._store_copies(topic, messages, publication, store_copy_or_conflict)
         ring_after_commit(self.connection)
         using = self.database
         return [[self._instance_or_conflict(using, *copy) for copy in batch] for batch in copies]
@@ -331,7 +161,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         topic: str,
         messages: Sequence[NewMessage],
         publication: "Publication",
-        store_copy: Callable[[Any, NewMessage, int], T],
+        store: Callable[[Any, NewMessage, int], T],
     ) -> list[list[tuple[NewMessage, T]]]:
         """Store the copies of each message in one transaction; return them with their results.
 
@@ -348,7 +178,7 @@ class EnqueueVerbs(Verbs[MessageT]):
                         [message._replace(queue=name) for name in names]
                         for message, names in zip(messages, queues, strict=True)
                     )
-                    return [[(new, store_copy(connection, new, now)) for new in b] for b in copies]
+                    return [[(new, store(connection, new, now)) for new in b] for b in copies]
             publication.evaluate(lacking, messages, now)
 
     def _instance_or_conflict(
@@ -408,17 +238,3 @@ def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
     if not routes:
         raise TopicNotFound(topic, for_connection(connection).topics.topic_names())
     return routes
-
-
-def _store(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | Duplicate:
-    stored = store_in_one_statement(connection, new, now=now)
-    return store_unless_duplicate(connection, new, now=now) if stored is None else stored
-
-
-def _store_copy(
-    connection: BaseDatabaseWrapper, new: NewMessage, now: int
-) -> Stored | Duplicate | DuplicateConflict:
-    try:
-        return _store(connection, new, now)
-    except DuplicateConflict as conflict:
-        return conflict

@@ -14,7 +14,7 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.timing import now_ms
 from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion
-from django_mqlite.verbs.claim import Claim, claim_rows
+from django_mqlite.verbs.claim_rows import Claim, claim_rows
 from django_mqlite.verbs.settle import Settlement
 from tests.support.engines import execute
 from tests.support.sessions import Caller
