@@ -10,7 +10,8 @@ from ..exceptions import QueueNotFound
 from ..extensions import extensions
 from ..models import Message
 from ..utils.foreign_code import get_logger
-from ..verbs.claim import Shares, most_per_statement
+from ..verbs.claim import Shares
+from ..verbs.claim_rows import most_per_statement
 from .database_errors import DatabaseErrors
 from .delivery_result import DeliveryResult
 from .isolation import Isolation, give_back
