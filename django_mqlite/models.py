@@ -288,6 +288,9 @@ class Message(GuardedModel):
     It was found in the deduplication window, or it is unfinished and has the same unique key.
     """
 
+    replaced = False
+    """True if a debounced enqueue() gave its contents to this message, which is a `duplicate`."""
+
     @property
     def claimed_at(self) -> datetime:
         """The `locked_at` of this instance's claim, even if a refresh has replaced that since."""

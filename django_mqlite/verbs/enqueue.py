@@ -193,7 +193,7 @@ class EnqueueVerbs(Verbs[MessageT]):
             return duplicate_of(self.model, using, stored, new)
         if isinstance(stored, MessageRow):
             (message,) = from_rows(self.model, using, [stored])
-            message.duplicate = True
+            message.duplicate, message.replaced = True, new.debounce_max_ms > 0
             return message
         return from_stored(self.model, using, new, stored)
 

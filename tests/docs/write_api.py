@@ -61,7 +61,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         **without_members("StepFailed WaitTimeout Cancelled WorkflowError"),
     },
     "django_mqlite.models": {
-        "Message": """data idempotency_key lease lease_fingerprint duplicate complete abandon reject
+        "Message": """data idempotency_key lease lease_fingerprint duplicate replaced
+            complete abandon reject
             defer renew set_progress cancel explain refresh_from_db""",
         "DeadLetter": "",
         "Queue": "lock_duration rate pause resume refresh_from_db",
