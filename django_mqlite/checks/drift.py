@@ -44,7 +44,9 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     alias, is_file = connection.alias, connection.vendor == "sqlite"
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
-            steps = "Stop the workers, run" if is_file else "Run"
+            from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415
+
+            steps = "Stop the workers, run" if is_format_1(connection) else "Run"
             hint = (
                 f"{steps} `manage.py migrate`, and then restart your processes. This warning is "
                 "expected in the output of `migrate` itself."
@@ -79,12 +81,13 @@ def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
     commands = (f"`manage.py sqlmigrate {label} 0001`" for label in ("django_mqlite", *extensions))
     hint = (
         "Messages may be stored and never delivered. Restore a backup, or create what is missing "
-        f"in `manage.py dbshell`; {' or '.join(commands)} prints the statements"
+        f"in `manage.py dbshell`; {' or '.join(commands)} prints the statements, and 0007 "
+        "has those for limit keys and turns"
     )
     if connection.vendor == "sqlite":
         hint += f". If a trigger was missing, also stop all workers and run: {REPAIR_GROUPS}"
     else:  # the reaper repairs the groups
-        hint += ". Take each function from the last migration that defines it (0003 or 0005)."
+        hint += ". Take each function from the last migration that defines it (0003, 0005 or 0007)."
     return [
         Error(
             f"The queue's tables in database {connection.alias!r} differ from what their "

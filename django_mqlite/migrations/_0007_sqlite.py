@@ -34,14 +34,16 @@ INDEXES = [
 ]
 
 # The triggers are small, because every connection compiles them for each statement that might fire
-# them. The queue's row is missing while the queue is being deleted.
+# them. The queue's row is missing while the queue is being deleted. A note has its key twice,
+# because PostgreSQL reads it from `data_sha256` after `mqlite move`.
 TRIGGERS = [
     f"""
     CREATE TRIGGER IF NOT EXISTS mqlite_key_{name} AFTER {event} ON mqlite_messages
     WHEN {row}.turn IS NOT NULL
     BEGIN
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT name, 'turn:' || {KEY.format(f"{row}.")}, '', 0, 253402300799999
+        SELECT name, 'turn:' || {KEY.format(f"{row}.")},
+               {KEY.format(f"{row}.")}, 0, 253402300799999
           FROM mqlite_queues WHERE name = {row}.queue AND {condition}
         ON CONFLICT DO NOTHING;
     END
@@ -66,9 +68,9 @@ DROP_QUEUES = [f"ALTER TABLE mqlite_queues DROP COLUMN {name}" for name in rever
 DELETE_NOTES = "DELETE FROM mqlite_dedup WHERE key LIKE 'turn:%'"
 
 DROP_MESSAGES = [
-    *(f"DROP TRIGGER mqlite_key_{name}" for name in ("join", "change", "leave")),
-    "DROP INDEX mqlite_messages_admitted",
-    "DROP INDEX mqlite_messages_key",
+    *(f"DROP TRIGGER IF EXISTS mqlite_key_{name}" for name in ("join", "change", "leave")),
+    "DROP INDEX IF EXISTS mqlite_messages_admitted",
+    "DROP INDEX IF EXISTS mqlite_messages_key",
     *(f"ALTER TABLE mqlite_messages DROP COLUMN {name}" for name in MESSAGE_COLUMNS),
     DELETE_NOTES,
 ]

@@ -213,7 +213,8 @@ CREATE TRIGGER mqlite_key_change AFTER UPDATE OF state, blocked ON mqlite_messag
     WHEN NEW.turn IS NOT NULL
     BEGIN
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT name, 'turn:' || coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''), '', 0, 253402300799999
+        SELECT name, 'turn:' || coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''),
+               coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''), 0, 253402300799999
           FROM mqlite_queues WHERE name = NEW.queue AND true
         ON CONFLICT DO NOTHING;
     END;
@@ -222,7 +223,8 @@ CREATE TRIGGER mqlite_key_join AFTER INSERT ON mqlite_messages
     WHEN NEW.turn IS NOT NULL
     BEGIN
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT name, 'turn:' || coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''), '', 0, 253402300799999
+        SELECT name, 'turn:' || coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''),
+               coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, ''), 0, 253402300799999
           FROM mqlite_queues WHERE name = NEW.queue AND NEW.state = 'active'
         ON CONFLICT DO NOTHING;
     END;
@@ -231,7 +233,8 @@ CREATE TRIGGER mqlite_key_leave AFTER DELETE ON mqlite_messages
     WHEN OLD.turn IS NOT NULL
     BEGIN
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT name, 'turn:' || coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''), '', 0, 253402300799999
+        SELECT name, 'turn:' || coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''),
+               coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''), 0, 253402300799999
           FROM mqlite_queues WHERE name = OLD.queue AND OLD.finished_at = 0
         ON CONFLICT DO NOTHING;
     END;
