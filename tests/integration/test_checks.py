@@ -338,7 +338,7 @@ def test_each_check_is_in_the_docs_once():
     page = (ROOT / "docs" / "checks.md").read_text(encoding="utf-8")
 
     assert len(ids) >= 38
-    assert sorted(f"mqlite.{id}" for id in re.findall(r" ([EWI]\d{3})\b", page)) == sorted(ids)
+    assert sorted(re.findall(rf"^\| ({CHECK_ID.pattern}) \|", page, re.MULTILINE)) == sorted(ids)
 
 
 def test_each_check_has_a_hint():

@@ -210,8 +210,7 @@ def test_documented_options_are_those_of_the_command():
         parser = command.create_parser("manage.py", "runworker")
         return {option for action in parser._actions for option in action.option_strings}
 
-    of_other_commands = {"--help", "--init", "--once"}
-    documented = set(re.findall(r"`(--[a-z-]+)", TEXT)) - of_other_commands
+    documented = set(re.findall(r"^\| `(--[a-z-]+)", TEXT, flags=re.MULTILINE))
 
     own = {option for option in options(Command()) - options(Bare()) if option.startswith("--")}
     assert documented == own | {"--skip-checks"}
