@@ -54,6 +54,8 @@ class ScheduleOptions(TypedDict, total=False):
     """The data of the message; by default None."""
     priority: int
     """As in enqueue()."""
+    limit_key: str | None
+    """As in enqueue(); for a task, instead of the task's own."""
     group_id: str | None
     """As in enqueue(); not for a task."""
     subject: str | None
@@ -77,10 +79,11 @@ class ScheduleOptions(TypedDict, total=False):
 
 
 INTEGER_OPTIONS = ("priority", "max_delivery_count")
-TASK_OPTIONS = ("task", "args", "kwargs", "queue", "priority")
+CALL_OPTIONS = ("priority", "limit_key")
+TASK_OPTIONS = ("task", "args", "kwargs", "queue", *CALL_OPTIONS)
 MESSAGE_OPTIONS = (
     "queue", "data", "priority", "group_id", "subject", "ttl", "max_delivery_count",
-    "correlation_id", "reply_to", "content_type", "properties",
+    "correlation_id", "reply_to", "content_type", "properties", "limit_key",
 )  # fmt: skip
 
 
@@ -181,7 +184,7 @@ def _task(options: Mapping[str, Any], where: str) -> dict[str, Any]:
         "args": tuple(args),
         "kwargs": MappingProxyType(dict(kwargs)),
         "queue": options.get("queue"),
-        "options": {"priority": options["priority"]} if "priority" in options else {},
+        "options": {name: options[name] for name in CALL_OPTIONS if name in options},
     }
 
 

@@ -29,9 +29,9 @@ from ..timing import milliseconds
 from ..transactions import after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
-from ..utils.validation import optional_text, suggestion_sentence
+from ..utils.validation import checked_text, suggestion_sentence
 from .checks import check_backend, check_installed
-from .codec import check_unique, encoded_call, unique_key
+from .codec import call_key, check_pattern, encoded_call
 from .compat import (
     AnyTask,
     BaseTaskBackend,
@@ -48,6 +48,7 @@ from .options import (
     Draft,
     MqliteTask,
     TaskOptions,
+    check_consistent,
     checked_options,
     encode_options,
     options_of,
@@ -61,6 +62,9 @@ if TYPE_CHECKING:
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
+KEY_FIELDS = {"unique": "unique_key", "limit_key": "limit_key"}
+"""The options that depend on the arguments of a call, and their fields of the message."""
+
 Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
 """A function from the arguments of a call to its message. Its errors name the argument."""
 
@@ -73,8 +77,8 @@ class MqliteBackend(BaseTaskBackend):
     STRICT_ARGUMENTS and EAGER, which are off by default.
 
     With EAGER, for tests and development, the process that enqueues a call also runs it, after the
-    commit, together with any messages ahead of it in its queue. Retries do not wait for their
-    backoff. A call stays in the queue if its run_after, a pause or a rate holds it back, and so
+    commit, together with any messages ahead of it in its queue. It does not wait for a backoff or
+    a debounce. A call stays in the queue if its run_after, a pause or a rate holds it back, and so
     does the tick of a schedule.
     """
 
@@ -141,8 +145,9 @@ class MqliteBackend(BaseTaskBackend):
             raise InvalidTask(
                 f"{task.name}() is async and cannot be atomic: Django has no async transactions."
             )
-        if isinstance(options.unique, str):
-            check_unique(task, options.unique)
+        for option in KEY_FIELDS:
+            if isinstance(pattern := getattr(options, option), str):
+                check_pattern(task, option, pattern)
         if options.group_id is not None and task.priority != 0:
             raise InvalidTask(
                 "A task with a group_id cannot have a priority: tasks of a group run in order."
@@ -169,9 +174,10 @@ class MqliteBackend(BaseTaskBackend):
         """Enqueue one call, in the caller's transaction if there is one, and return its TaskResult.
 
         If the queue has received the task's `message_id` within its `dedup_window`, or a call that
-        is `unique` is unfinished, store nothing and return the first call's result. Raises
-        InvalidTask, a TypeError or ValueError that names the argument, or an error of
-        Message.objects.enqueue(), each before anything is written.
+        is `unique` is unfinished, store nothing and return the first call's result. With
+        `debounce`, that call gets the new arguments. Raises InvalidTask, a TypeError or ValueError
+        that names the argument, or an error of Message.objects.enqueue(), each before anything is
+        written.
         """
         new = self.drafter(task)(args, kwargs)
         manager = message_manager()
@@ -244,6 +250,7 @@ class MqliteBackend(BaseTaskBackend):
 
     def _template(self, task: AnyTask, options: TaskOptions) -> NewMessage:
         """Validate the values that all calls of the task share."""
+        check_consistent(options, task.run_after)
         return new_message(
             task.queue_name,
             b"",
@@ -255,6 +262,9 @@ class MqliteBackend(BaseTaskBackend):
             message_id=options.message_id,
             max_delivery_count=options.max_attempts,
             ttl=options.ttl,
+            unique_key=task.module_path if options.debounce else None,  # each call replaces it
+            debounce=options.debounce,
+            debounce_max=options.debounce_max,
             visible_at=None if task.run_after is None else _aware(task.run_after),
             properties=self._properties(task, options),
         )
@@ -331,10 +341,14 @@ def _message_of_call(
     max_bytes = get_settings().max_body_bytes
     body = encoded_call(task, args, kwargs, conversion=conversion, max_bytes=max_bytes)
     message = template._replace(body=body, message_id=template.message_id or new_result_id())
-    if not options.unique:
+    if not (options.unique or options.limit_key):
         return message
-    key = unique_key(task, options.unique, args, kwargs, conversion=conversion)
-    return message._replace(unique_key=optional_text(key, "unique_key"))
+    keys: dict[str, Any] = {
+        field: checked_text(call_key(task, option, pattern, (args, kwargs), conversion), field)
+        for option, field in KEY_FIELDS.items()
+        if (pattern := getattr(options, option))
+    }
+    return message._replace(**keys)
 
 
 def message_manager() -> "MessageManager[Message]":

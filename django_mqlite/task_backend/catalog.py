@@ -13,12 +13,17 @@ from .options import MqliteTask, options_of
 
 
 def known_tasks() -> Iterator[KnownTask]:
+    """Yield the description of each of defined_tasks()."""
+    return map(_described, defined_tasks())
+
+
+def defined_tasks() -> Iterator[MqliteTask]:
     """Yield the tasks with this backend that the task modules define or import."""
     for module in task_modules():
         for value in list(vars(module).values()):
             # Not isinstance(), which would evaluate the lazy objects of the module.
             if issubclass(type(value), MqliteTask) and (task := _as_defined(value)):
-                yield _described(task)
+                yield task
 
 
 def _as_defined(task: MqliteTask) -> MqliteTask | None:

@@ -8,7 +8,11 @@ from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
+from ..exceptions import LimitKeyRefused
 from ..utils.validation import checked_name, suggestion_sentence
+from .catalog import defined_tasks
+from .compat import InvalidTask
+from .options import MqliteTask, check_consistent, options_of
 
 if TYPE_CHECKING:
     from .backend import MqliteBackend
@@ -22,6 +26,7 @@ def check_backend(backend: "MqliteBackend") -> list[CheckMessage]:
         *_check_flags(backend),
         *_check_queue_names(backend),
         *_check_windows(backend),
+        *_check_tasks(backend),
     ]
 
 
@@ -91,3 +96,23 @@ def _check_windows(backend: "MqliteBackend") -> Iterator[CheckMessage]:
                 hint="Make RESULT_TTL at least as long as the queue's dedup_window.",
                 id="mqlite.W012",
             )
+
+
+def _check_tasks(backend: "MqliteBackend") -> Iterator[CheckMessage]:
+    from ..checks.settings import handlers_can_be_read  # noqa: PLC0415 - only checks need it
+
+    tasks = defined_tasks() if apps.is_installed("django_mqlite") and handlers_can_be_read() else ()
+    for path, task in {task.module_path: task for task in tasks}.items():
+        if task.backend == backend.alias and (refusal := _refusal_of(task)):
+            hint = "Correct the options of the task or of its queue."
+            yield Warning(f"{path} cannot be enqueued. {refusal}", hint=hint, id="mqlite.W038")
+
+
+def _refusal_of(task: MqliteTask) -> str | None:
+    options, queue = options_of(task), get_settings().queues.get(task.queue_name)
+    try:
+        check_consistent(options)
+    except InvalidTask as error:
+        return str(error)
+    ignores_keys = queue and not (queue.max_in_flight_per_key or queue.rate_per_key or queue.fair)
+    return str(LimitKeyRefused(task.queue_name)) if options.limit_key and ignores_keys else None

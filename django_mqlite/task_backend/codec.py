@@ -1,4 +1,4 @@
-"""A task's call: encode it, check it against the signature, and derive its unique key."""
+"""A task's call: encode it, check it against the signature, and derive its keys."""
 
 import inspect
 import json
@@ -115,32 +115,31 @@ def _bind(
         ) from None
 
 
-def unique_key(
+def call_key(
     task: AnyTask,
-    unique: Literal[True] | str,
-    args: Sequence[Any],
-    kwargs: Mapping[str, Any],
-    *,
+    option: str,
+    pattern: Literal[True] | str,
+    call: tuple[Sequence[Any], Mapping[str, Any]],
     conversion: Conversion,
 ) -> str:
-    """Return the unique key of a call.
+    """Return the key that the option `unique` or `limit_key` gives to a call's args and kwargs.
 
-    For `unique=True` it is the path of the task and a hash of the arguments; otherwise `unique` is
-    a format string for the arguments. Passing an argument by name makes no difference. Raises
-    InvalidTask if the format string does not fit the call.
+    For True it is the path of the task and a hash of the arguments; otherwise `pattern` is a format
+    string for the arguments. Passing an argument by name makes no difference. Raises InvalidTask if
+    the format string does not fit the call.
     """
-    bound = _bind(task.func, args, kwargs, takes_context=task.takes_context)
+    bound = _bind(task.func, *call, takes_context=task.takes_context)
     first = 1 if task.takes_context else 0
-    if unique is True:
+    if pattern is True:
         return f"{task.module_path}:{_digest(bound.args[first:], bound.kwargs, conversion)}"
     bound.apply_defaults()
     by_name = {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
     render = _PlainFormatter(conversion).format if conversion.typed else str.format
     try:
-        return render(unique, *bound.args[first:], **by_name)
+        return render(pattern, *bound.args[first:], **by_name)
     except (LookupError, AttributeError, TypeError, ValueError) as error:
         raise InvalidTask(
-            f"unique={unique!r} does not fit this call of {task.name}(): "
+            f"{option}={pattern!r} does not fit this call of {task.name}(): "
             f"{type(error).__name__}: {error}"
         ) from error
 
@@ -165,19 +164,19 @@ class _PlainFormatter(Formatter):
     def format_field(self, value: Any, format_spec: str) -> Any:
         if not format_spec:
             with suppress(TypeError):  # a default or an attribute, which need not be storable
-                value = Encoder(self._conversion, "unique").plain(value)
+                value = Encoder(self._conversion, "the key").plain(value)
         return format(value, format_spec)
 
 
-def check_unique(task: AnyTask, unique: str) -> None:
-    """Raise InvalidTask if `unique` is not a format string for arguments of the task."""
+def check_pattern(task: AnyTask, option: str, pattern: str) -> None:
+    """Raise InvalidTask if the option is not a format string for arguments of the task."""
     signature = _signature(task.func)
     parameters = list(signature.parameters.values())[1 if task.takes_context else 0 :]
     kinds = {parameter.kind for parameter in parameters}
     names = {parameter.name for parameter in parameters}
     positional = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
     count = sum(parameter.kind in positional for parameter in parameters)
-    for index, name in enumerate(_arguments_of(unique)):
+    for index, name in enumerate(_arguments_of(option, pattern)):
         number = str(index) if name == "" else name
         if number.isdecimal():
             is_known = int(number) < count or Parameter.VAR_POSITIONAL in kinds
@@ -185,15 +184,15 @@ def check_unique(task: AnyTask, unique: str) -> None:
             is_known = name in names or Parameter.VAR_KEYWORD in kinds
         if not is_known:
             raise InvalidTask(
-                f"unique={unique!r} refers to {{{number}}}, which is not an argument of "
+                f"{option}={pattern!r} refers to {{{number}}}, which is not an argument of "
                 f"{task.func.__qualname__}{signature}"
             )
 
 
-def _arguments_of(unique: str) -> list[str]:
+def _arguments_of(option: str, pattern: str) -> list[str]:
     """Return the names and numbers of the arguments in a format string; "" for "{}"."""
     try:
-        fields = [field for _, field, _, _ in Formatter().parse(unique) if field is not None]
+        fields = [field for _, field, _, _ in Formatter().parse(pattern) if field is not None]
     except ValueError as error:
-        raise InvalidTask(f"unique={unique!r} is not a format string: {error}") from error
+        raise InvalidTask(f"{option}={pattern!r} is not a format string: {error}") from error
     return [re.split(r"[.\[]", field, maxsplit=1)[0] for field in fields]

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, replace
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from asgiref.sync import sync_to_async
 
@@ -42,13 +42,20 @@ class TaskOptions:
     give_up_on: ExceptionClasses | None = None
     atomic: bool | None = None
     schedulable: bool = False
+    limit_key: str | Literal[False] | None = None
+    debounce: Duration | None = None
+    debounce_max: Duration | None = None
 
 
 NO_OPTIONS = TaskOptions()
 
-NAMES = ("max_attempts", "backoff", "group_id", "message_id", "ttl", "unique", "timeout")
+NAMES = (
+    "max_attempts", "backoff", "group_id", "message_id", "ttl", "unique", "timeout", "limit_key",
+    "debounce", "debounce_max",
+)  # fmt: skip
 """The options that a single call can set. They are stored with it, because a worker runs it."""
-DURATIONS = ("backoff", "ttl", "timeout")
+DURATIONS = ("backoff", "ttl", "timeout", "debounce", "debounce_max")
+NO_DEBOUNCE = {"debounce": None, "debounce_max": None}
 FIRST_TIMESTAMP = 1_000_000_000
 """Seconds: as a timestamp the year 2001, as a delay 31 years."""
 _ATTRIBUTE = "_mqlite_task_options"
@@ -66,6 +73,9 @@ def task_options(  # noqa: PLR0913 - the options of a task
     timeout: Duration | None = None,
     atomic: bool | None = None,
     schedulable: bool = False,
+    limit_key: str | None = None,
+    debounce: Duration | None = None,
+    debounce_max: Duration | None = None,
 ) -> Callable[[F], F]:
     """Set a task's options, as a decorator below `@task`. None means the queue's own setting.
 
@@ -85,6 +95,11 @@ def task_options(  # noqa: PLR0913 - the options of a task
     `atomic`: run the task and store its result in one transaction on the queue's database. Not for
     async tasks.
     `schedulable`: let users of the admin create recurring schedules for the task.
+    `limit_key`: the key for the queue's `max_in_flight_per_key`, `rate_per_key` and `fair`. It is a
+    format string, such as "tenant-{tenant_id}"; write a literal brace twice. Tasks of one queue
+    share equal keys. `.using(limit_key=False)` removes the key.
+    `debounce`, `debounce_max`: with `unique`, a call runs after `debounce`. Until then, a repeat
+    replaces its arguments and postpones it, by at most `debounce_max` in total.
 
     Works on every version of Django; other backends ignore it. A `message_id` identifies one call,
     so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
@@ -101,8 +116,12 @@ def task_options(  # noqa: PLR0913 - the options of a task
             timeout=timeout,
             atomic=atomic,
             schedulable=schedulable,
+            limit_key=limit_key,
+            debounce=debounce,
+            debounce_max=debounce_max,
         )
     )
+    check_consistent(options)
 
     def set_options(function: F) -> F:
         if isinstance(function, Task):
@@ -127,6 +146,9 @@ class MqliteTask(Task):  # type: ignore[type-arg]
     ttl: Duration | None = None
     unique: bool | str | None = None
     timeout: Duration | None = None
+    limit_key: str | Literal[False] | None = None
+    debounce: Duration | None = None
+    debounce_max: Duration | None = None
 
     def __post_init__(self) -> None:
         if callable(self.backoff):
@@ -146,7 +168,8 @@ class MqliteTask(Task):  # type: ignore[type-arg]
     def using(self, **changes: Any) -> "MqliteTask":
         """Return a copy with these options changed. None leaves an option unchanged.
 
-        `run_after` is a datetime, or a duration from now, such as 60 or "1h30m".
+        `run_after` is a datetime, or a duration from now, such as 60 or "1h30m". `unique=False`
+        also turns off `debounce`.
         """
         options = {name: value for name, value in changes.items() if value is not None}
         known = {field.name for field in fields(self)} - {"func", "takes_context"}
@@ -154,7 +177,7 @@ class MqliteTask(Task):  # type: ignore[type-arg]
             raise TypeError(f"using() has no option {name!r}{suggestion(name, known)}")
         if "run_after" in options:
             options["run_after"] = _run_after(options["run_after"])
-        return replace(self, **options)
+        return replace(self, **_overrides(options))
 
     # Positional-only, so that a task may have an argument named `self`.
     def enqueue(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -237,7 +260,11 @@ class Call:
 def options_of(task: AnyTask) -> TaskOptions:
     """Return the options set on the task or, by default, on its function. Accepts any Task."""
     options, own = getattr(task.func, _ATTRIBUTE, NO_OPTIONS), _own_options(task)
-    return replace(options, **own) if own else options
+    return replace(options, **_overrides(own)) if own else options
+
+
+def _overrides(options: dict[str, Any]) -> dict[str, Any]:
+    return NO_DEBOUNCE | options if options.get("unique") is False else options
 
 
 def encode_options(task: AnyTask) -> dict[str, Any]:
@@ -273,6 +300,25 @@ def checked_options(options: TaskOptions) -> TaskOptions:
     return options
 
 
+def check_consistent(options: TaskOptions, run_after: datetime | None = None) -> None:
+    """Raise InvalidTask if the options of a new call contradict each other.
+
+    Workers do not check this: a stored call may be older than an option of its task.
+    """
+    if options.limit_key and options.group_id is not None:
+        raise InvalidTask(
+            "A task with a group_id cannot have a limit_key: a group already runs one task at a "
+            "time."
+        )
+    debounce, maximum = (milliseconds(getattr(options, name) or 0, name) for name in NO_DEBOUNCE)
+    if debounce and not options.unique:
+        raise InvalidTask("debounce needs unique, which identifies the call to replace.")
+    if debounce and run_after is not None:
+        raise InvalidTask("A task with debounce cannot have a run_after: debounce sets that time.")
+    if maximum and not 0 < debounce <= maximum:
+        raise InvalidTask("debounce_max needs a debounce, and must be at least as long.")
+
+
 def _check_flags(options: TaskOptions) -> None:
     for name in ("atomic", "schedulable"):
         if not isinstance(value := getattr(options, name), bool | None):
@@ -288,7 +334,10 @@ def _check_values(options: TaskOptions) -> None:
         raise ValueError(
             f"unique must be True, False or a format string such as 'report-{{0}}', not {unique!r}"
         )
-    for name in ("ttl", "timeout"):
+    key = options.limit_key
+    if not (key is None or key is False or (isinstance(key, str) and key)):
+        raise ValueError(f"limit_key must be a format string such as 'tenant-{{0}}', not {key!r}")
+    for name in ("ttl", "timeout", "debounce", "debounce_max"):
         if getattr(options, name) is not None:
             milliseconds(getattr(options, name), name, minimum=1)
     for name in ("group_id", "message_id"):

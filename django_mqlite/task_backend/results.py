@@ -224,8 +224,9 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         pruned, or has succeeded with a RESULT_TTL of 0.
 
         With EAGER, and in a test that has no worker, this runs the task and the messages ahead of
-        it in its queue. It skips backoff, and moves a FakeClock to a run_after within the timeout.
-        For a workflow or a batch, it also runs the children, and moves a FakeClock through waits.
+        it in its queue. It skips backoff and debounce, and moves a FakeClock to a run_after within
+        the timeout. For a workflow or a batch, it also runs the children, and moves a FakeClock
+        through waits.
         """
         from .waiting import wait  # noqa: PLC0415 - only projects that wait need it
 
@@ -257,7 +258,8 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         return await sync_to_async(self.discard)()
 
     def _copy(self, current: object) -> None:
-        for name in (*TASK_REFRESH_ATTRS, "progress", "batch"):
+        """Update this result, including the arguments, which a debounced repeat replaces."""
+        for name in (*TASK_REFRESH_ATTRS, "progress", "batch", "args", "kwargs"):
             object.__setattr__(self, name, getattr(current, name))
 
 

@@ -19,7 +19,7 @@ from ..transactions.django_internals import is_test_run
 from ..types import UNFINISHED, State
 from ..verbs.waiting import await_task, wait_for_task
 from ..verbs.workers import LIVE_WITHIN_MS, registered_workers
-from ..worker.inline import InlineWorker
+from ..worker.inline import AWAITS_TOKEN, InlineWorker
 from .compat import TaskResultDoesNotExist, TaskResultStatus
 from .results import MqliteTaskResult, readable_result, shared_backend
 
@@ -130,15 +130,18 @@ class Waiting:
 
 
 def _due_in(message: Message, *, since: int) -> float | None:
-    """Return the seconds until the message is due and its queue's rate lets it run, if it waits.
+    """Return the seconds until the message is due and the rates let it run, if it waits.
 
     The result is 0 if the message became due after `since`, the time of the last claim.
     """
     if message.state == State.SCHEDULED and message.visible_at:
         due = epoch_ms(message.visible_at)
     else:
-        limit = Message.objects.db_manager(message._state.db).claimable_limits().get(message.queue)
+        messages = Message.objects.db_manager(message._state.db)
+        limit = messages.claimable_limits().get(message.queue)
         due = limit.opens_at if limit and limit.free_leases > 0 else 0
+        of_key = messages.filter(AWAITS_TOKEN, queue=message.queue, limit_key=message.limit_key)
+        due = max([due, *map(epoch_ms, of_key.values_list("visible_at", flat=True))])
     return max(0, due - timing.now_ms()) / 1000 if due > since else None
 
 

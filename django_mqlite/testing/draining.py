@@ -16,7 +16,7 @@ from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer
 from ..worker.dispatcher import Dispatcher
-from ..worker.inline import claim, deliver
+from ..worker.inline import AWAITS_TOKEN, claim, deliver
 from ..worker.inline_connections import worker_connections
 from ..worker.reaper import run_round, urgent_sweeps
 from .fake_clock import FakeClock
@@ -51,12 +51,13 @@ def drain(
 
     With `retries`, failed messages are retried without waiting: the FakeClock in use is moved to
     the time of the retry, or a FakeClock that lasts for this call. Messages that were scheduled for
-    later are not delivered; move a FakeClock to deliver them. The same holds for a workflow that
-    sleeps or waits for an event; a delivery in which it begins to wait is not an error.
+    later or debounced are not delivered; move a FakeClock to deliver them. The same holds for a
+    workflow that sleeps or waits for an event; a delivery in which it begins to wait is not an
+    error.
 
     The limits of a queue apply. With `retries`, the clock is also moved to the next token of a
-    `rate`; without, the messages above the rate are left. Messages that wait because the caller
-    holds `max_in_flight` leases are left.
+    `rate` or a `rate_per_key`; without, the messages above the rate are left. Messages that wait
+    because the caller holds all leases of their queue or their limit key are left.
 
     With `schedules`, the due ticks of recurring schedules are enqueued as well. A declared schedule
     starts with its next tick after the first such call, as it does with the first worker. Move a
@@ -168,7 +169,7 @@ def _next_queue(
 def _next_retry(queues: Sequence[str], using: str) -> int | None:
     was_delivered = Q(delivery_count__gt=0) | Q(uncounted_retries__gt=0)
     retries = Message.objects.using(using).filter(
-        was_delivered, queue__in=queues, state=State.SCHEDULED
+        was_delivered | AWAITS_TOKEN, queue__in=queues, state=State.SCHEDULED
     )
     due = retries.aggregate(due=Min("visible_at"))["due"]
     return None if due is None else epoch_ms(due)

@@ -168,7 +168,7 @@ def _task_path(task: Any, where: str) -> Any:
     if task != getattr(inspect.getmodule(task.func), task.func.__qualname__, task):
         raise ValueError(
             f"{where} has options from using(), which a schedule does not store: pass the task "
-            "itself, with the schedule's options 'queue' and 'priority'"
+            "itself, with the schedule's options 'queue', 'priority' and 'limit_key'"
         )
     return task.module_path
 

@@ -99,12 +99,12 @@ def enqueue_ticks(
 def enqueue_now(
     connection: BaseDatabaseWrapper, schedule: Schedule, record: ScheduleRecord, *, now: int
 ) -> "tuple[ScheduleRecord, Message | None]":
-    """Enqueue a message between the ticks; return the new record, and the message if it is new."""
+    """Enqueue a message between the ticks; return the new record, and the message or None."""
     if schedule.overlap == "skip" and unfinished_state(connection, record) is not None:
         return record, None
     # Not the id of a tick at this time, which would then be a duplicate.
     message = _enqueue(connection.alias, schedule, now, id_suffix=f"+{uuid4()}")
-    if message.duplicate:
+    if message.duplicate and not message.replaced:
         return replace(record, last_id=message.pk), None
     return replace(record, last_id=message.pk, last_tick=now, last_at=now), message
 
@@ -121,7 +121,7 @@ def _enqueue_tick(
     if schedule.overlap == "skip" and unfinished_state(connection, record) is not None:
         return replace(record, skipped_tick=tick)
     message = _enqueue(connection.alias, schedule, tick)
-    if message.duplicate:  # the call of a unique task that is unfinished
+    if message.duplicate and not message.replaced:  # the call of a unique task that is unfinished
         return replace(record, last_id=message.pk, skipped_tick=tick)
     return replace(record, last_id=message.pk, last_tick=tick, last_at=now)
 

@@ -4,6 +4,8 @@ from collections.abc import Callable, Mapping
 from contextvars import copy_context
 from datetime import timedelta
 
+from django.db.models import Q
+
 from ..exceptions import TransactionLeftOpen
 from ..handlers import Handler, get_handlers, handler_of
 from ..handlers.retries import MAX_POSTPONEMENTS
@@ -30,12 +32,16 @@ LONG_LEASE = timedelta(days=365)
 MAX_DELIVERIES = 10_000
 """The deliveries after which an InlineWorker gives up: tasks may enqueue tasks forever."""
 
+AWAITS_TOKEN = Q(state=State.SCHEDULED, turn__lt=0)
+"""The messages that are scheduled for the next token of their limit key."""
+
 
 class InlineWorker:
     """Deliver the messages of a task's queue in their order, until that task has ended.
 
-    The retries of the task and its group skip their backoff, except after many uncounted ones.
-    Unlike drain(), this leaves the clock alone, which the threads of a development server share.
+    The retries of the task and its group skip their backoff, except after many uncounted ones, and
+    the task skips its debounce. Unlike drain(), this leaves the clock alone, which the threads of a
+    development server share.
     """
 
     def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
@@ -91,7 +97,8 @@ class InlineWorker:
         while any(run_round(urgent_sweeps(), self._messages.database).values()):
             pass  # more messages may be due
         message = self._messages.of_task(task_id, queue)
-        if message and message.delivery_count > 0 and self._skip_backoff(message):
+        is_debounced = message and message.debounce_until and message.unique_key
+        if message and (message.delivery_count > 0 or is_debounced) and self._skip_backoff(message):
             return self._messages.of_task(task_id, queue)
         return message
 
@@ -103,7 +110,7 @@ class InlineWorker:
             self.completed[message.message_id, message.queue] = message
 
     def _skip_backoff(self, message: Message) -> bool:
-        """Make a retry due now, unless the task keeps polling with Retry(counts=False)."""
+        """Make the message due now, unless its task keeps polling with Retry(counts=False)."""
         if message.state != State.SCHEDULED or message.is_suspended:
             return False
         stored = self._messages.using(self._messages.database).filter(pk=message.pk)

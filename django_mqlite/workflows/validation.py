@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 
-from ..exceptions import GroupRequired, MessageTooLarge, PriorityRefused
+from ..exceptions import GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused
 from ..task_backend.compat import FrameworkInvalidTask
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text
@@ -17,7 +17,7 @@ MAX_NAME = 200
 
 INVALID = (
     *(TypeError, ValueError, OverflowError),
-    *(FrameworkInvalidTask, GroupRequired, MessageTooLarge, PriorityRefused),
+    *(FrameworkInvalidTask, GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused),
 )
 """The errors of invalid arguments and calls, which a retry would not cure."""
 

@@ -1,0 +1,365 @@
+"""The task options limit_key, debounce and debounce_max."""
+
+import json
+from datetime import date, timedelta
+
+import pytest
+from django.contrib.auth.models import Group
+from django.db import transaction
+from django.utils import translation
+
+from django_mqlite import LimitKeyRefused
+from django_mqlite.models import Message, Queue, Schedule
+from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
+from django_mqlite.task_backend.compat import InvalidTask, task
+from django_mqlite.testing import assert_enqueued, drain
+
+from . import calls
+
+
+@task()
+@task_options(limit_key="tenant-{tenant}")
+def load(url, tenant=1):
+    return url
+
+
+@task(takes_context=True)
+@task_options(limit_key="tenant-{0}")
+def export(context, tenant):
+    return context.message.limit_key
+
+
+@task()
+@task_options(unique="page-{page}", debounce=5, debounce_max="12s")
+def reindex(page, text=""):
+    calls.seen.append(text)
+    return text
+
+
+@task()
+def plain(value=None):
+    return value
+
+
+class Observer:
+    separates_unique_keys = True
+
+    def on_enqueue(self, message):
+        calls.failures.append((message.limit_key, message.delay_ms, message.debounce_max_ms))
+        return {"language": translation.get_language()}
+
+
+@pytest.fixture(autouse=True)
+def limited(settings, clock, make_queue):
+    settings.MQLITE = {"TASK_MODULES": [__name__], "QUEUES": {"default": {"fair": True}}}
+    return make_queue("default", max_in_flight_per_key=1)
+
+
+def stored(column):
+    return list(Message.objects.order_by("pk").values_list(column, flat=True))
+
+
+def test_tasks_share_the_limit_of_an_equal_key():
+    enqueue_tasks([Call(load, "a", 7), Call(export, tenant=7), Call(load, "b")])
+    load.enqueue_many([Draft("c", tenant=7), Draft("d", tenant=8)])
+
+    claimed = Message.objects.claim("default", limit=10)
+
+    assert stored("limit_key") == ["tenant-7", "tenant-7", "tenant-1", "tenant-7", "tenant-8"]
+    assert sorted(message.pk for message in claimed) == [1, 3, 5]
+
+
+@pytest.mark.parametrize(
+    ("option", "key"), [("fixed", "fixed"), ("{{{url}}}", "{a}"), (None, "tenant-1"), (False, None)]
+)
+def test_using_sets_or_removes_the_limit_key(finish, option, key):
+    changed = load.using(limit_key=option)
+
+    result = finish(changed, "a")
+
+    assert (stored("limit_key"), result.return_value) == ([key], "a")
+    assert load.get_result(result.id).task == changed
+
+
+def test_typed_arguments_are_formatted_as_they_are_stored(set_tasks):
+    set_tasks(OPTIONS={"TYPED_ARGUMENTS": True})
+    group = Group.objects.create(name="staff")
+
+    for tenant in (group, group.pk, date(2026, 1, 2)):
+        load.enqueue("a", tenant)
+
+    assert stored("limit_key") == [f"tenant-{group.pk}"] * 2 + ["tenant-2026-01-02"]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "error", "text"),
+    [
+        ("{tenant}", 1, InvalidTask, r"limit_key='\{tenant\}' refers to \{tenant\}, which is not"),
+        ("a{", 1, InvalidTask, r"limit_key='a\{' is not a format string"),
+        ("{value[id]}", {}, InvalidTask, "limit_key=.* does not fit this call of plain"),
+        ("{value}", "", ValueError, "limit_key"),
+        ("{value}", "x" * 1025, ValueError, "limit_key"),
+    ],
+    ids=range(5),
+)
+def test_key_that_does_not_fit_is_refused(key, value, error, text):
+    with pytest.raises(error, match=text):
+        plain.using(limit_key=key).enqueue(value)
+
+    assert not Message.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"limit_key": 7}, "limit_key must be a format string"),
+        ({"limit_key": True}, "limit_key must be a format string"),
+        ({"limit_key": "k", "group_id": "g"}, "group_id cannot have a limit_key"),
+        ({"debounce": 5}, "debounce needs unique"),
+        ({"debounce": 5, "unique": False}, "debounce needs unique"),
+        ({"debounce": 0, "unique": True}, "debounce must be"),
+        ({"debounce_max": 5, "unique": True}, "debounce_max needs a debounce"),
+        ({"debounce": 6, "debounce_max": 5, "unique": True}, "at least as long"),
+    ],
+)
+def test_contradicting_options_are_refused(options, text):
+    with pytest.raises(InvalidTask, match=text):
+        task_options(**options)
+    with pytest.raises(InvalidTask, match=text):
+        plain.using(**options).enqueue()
+
+
+def test_debounced_task_refuses_run_after():
+    with pytest.raises(InvalidTask, match="debounce cannot have a run_after"):
+        reindex.using(run_after=60).enqueue(1)
+
+
+def test_stored_calls_run_after_their_task_got_a_contradicting_option(monkeypatch, clock):
+    results = [plain.using(group_id="g").enqueue(), plain.using(run_after=1).enqueue()]
+    monkeypatch.setattr(plain.func, "_mqlite_task_options", None, raising=False)
+    task_options(limit_key="k", unique=True, debounce=5)(plain.func)
+
+    assert [result.wait(60).status for result in results] == ["SUCCESSFUL"] * 2
+
+
+def test_queue_without_an_option_for_keys_stores_no_call():
+    Queue.objects.create_queue("default")
+
+    with pytest.raises(LimitKeyRefused):
+        enqueue_tasks([Call(plain), Call(load, "a")])
+
+    assert not Message.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("queues", "tasks"),
+    [
+        ({"default": {}}, ["load", "export"]),
+        ({"default": {"fair": True}}, []),
+        ({"default": {"rate_per_key": "1/s"}}, []),
+        ({"default": {"max_in_flight_per_key": 1}}, []),
+        ({}, []),
+    ],
+)
+def test_check_reports_a_key_that_the_declared_queue_refuses(settings, queues, tasks):
+    settings.MQLITE = {**settings.MQLITE, "QUEUES": queues}
+
+    found = [(m.id, m.msg.split()[0]) for m in plain.get_backend().check()]
+
+    assert found == [("mqlite.W038", f"{__name__}.{name}") for name in tasks]
+
+
+def test_check_reports_a_contradiction_between_the_decorators(monkeypatch):
+    monkeypatch.setitem(globals(), "load", load.using(group_id="g"))
+
+    (warning,) = plain.get_backend().check()
+
+    assert "load cannot be enqueued. A task with a group_id cannot have a limit_key" in warning.msg
+
+
+def test_repeat_returns_the_pending_call_with_the_last_arguments(clock, sent, commit):
+    with commit():
+        first = reindex.enqueue(1, "a")
+        clock.advance(4)
+        second = reindex.using(max_attempts=2).enqueue(1, text="b")
+    first.refresh()
+
+    assert (first.id, first.args, first.kwargs) == (second.id, second.args, second.kwargs)
+    assert (second.args, second.kwargs, second.task.max_attempts) == ([1], {"text": "b"}, 2)
+    assert [(name, id) for name, *_, id in sent] == [("task_enqueued", first.id)]
+    assert_enqueued(task=reindex, kwargs={"text": "b"}, count=1)
+    clock.advance(4.999)
+    assert drain() == []
+    clock.advance(0.001)
+    drain()
+    assert reindex.get_result(first.id).return_value == "b"
+
+
+def test_debounce_max_ends_a_burst(clock):
+    for text in "abcde":
+        reindex.enqueue(1, text)
+        clock.advance(4)
+        drain()
+
+    assert calls.seen == ["c"]
+
+
+def test_call_during_the_delivery_gets_its_own_result(clock):
+    first = reindex.enqueue(1, "a")
+    clock.advance(5)
+    Message.objects.run_now(1)
+    assert Message.objects.claim("default")
+
+    second = reindex.enqueue(1, "b")
+
+    assert (second.id == first.id, second.wait(60).return_value) == (False, "b")
+
+
+@pytest.mark.parametrize("together", ["enqueue_many", "enqueue_tasks"])
+def test_burst_in_one_bulk_call_becomes_one_call(clock, together):
+    arguments = [(1, "a"), (2, "b"), (1, "c")]
+
+    if together == "enqueue_many":
+        results = reindex.enqueue_many([Draft(*each) for each in arguments])
+    else:
+        results = enqueue_tasks([Call(reindex, *each) for each in arguments])
+
+    assert results[0].id == results[2].id != results[1].id
+    assert [result.wait(60).return_value for result in results] == ["c", "b", "c"]
+
+
+def test_debounce_of_using_is_stored_with_the_call():
+    debounced = plain.using(debounce="1m").using(unique=True)
+
+    result = debounced.enqueue()
+
+    assert json.loads(stored("properties")[0]["options"]) == {"unique": True, "debounce": 60}
+    assert plain.get_result(result.id).task == debounced
+
+
+@pytest.mark.parametrize("debounced", [reindex, reindex.using(debounce=1)], ids=["defined", "own"])
+def test_call_that_is_not_unique_is_not_debounced(debounced):
+    debounced.using(unique=False).enqueue(1)
+
+    assert stored("state") == ["active"]
+
+
+def test_middleware_sees_the_options_and_separates_bursts(settings):
+    settings.MQLITE = {"MIDDLEWARE": [f"{__name__}.Observer"]}
+
+    for language in ("de", "es", "de"):
+        with translation.override(language):
+            reindex.using(limit_key="k-{page}").enqueue(1)
+
+    assert calls.failures == [("k-1", 5_000, 12_000)] * 3
+    assert [properties["language"] for properties in stored("properties")] == ["de", "es"]
+
+
+def test_eager_runs_the_burst_of_a_transaction_once_without_waiting(set_tasks):
+    set_tasks(OPTIONS={"EAGER": True})
+
+    with transaction.atomic():
+        results = [reindex.enqueue(1, text) for text in "abc"]
+    reindex.enqueue(1, "d")
+
+    assert [result.return_value for result in results] == ["c"] * 3
+    assert calls.seen == ["c", "d"]
+
+
+def test_eager_leaves_a_call_that_the_rate_of_its_key_holds_back(set_tasks):
+    set_tasks(OPTIONS={"EAGER": True})
+    Queue.objects.create_queue("default", rate_per_key="1/min")
+
+    results = [load.enqueue("a", tenant) for tenant in (1, 1, 2)]
+
+    assert [result.status for result in results] == ["SUCCESSFUL", "READY", "SUCCESSFUL"]
+
+
+@pytest.mark.parametrize("way", ["drain", "wait"])
+def test_clock_is_moved_to_each_token_of_a_key(clock, way):
+    Queue.objects.create_queue("default", rate_per_key="1/min")
+    *_, last = load.enqueue_many([Draft("a")] * 4)
+    start = clock.now_ms()
+
+    if way == "drain":
+        assert len(drain(retries=False)) == 1
+        assert len(drain()) == 3
+    else:
+        with pytest.raises(TimeoutError):
+            last.wait(59)
+        assert last.wait(3_600).return_value == "a"
+
+    assert clock.now_ms() - start == 180_000
+
+
+def test_drain_leaves_the_calls_of_a_key_that_the_caller_holds():
+    load.enqueue_many([Draft("a", 1), Draft("b", 1), Draft("c", 2), Draft("d", 2)])
+    (held,) = Message.objects.claim("default")
+
+    assert [message.pk for message in drain()] == [3, 4]
+    held.complete()
+    assert [message.pk for message in drain()] == [2]
+
+
+SCHEDULES = {
+    "tenant-3": {"task": load.module_path, "args": ["a", 3]},
+    "own-a": {"task": load.module_path, "args": ["a"], "limit_key": "own-{url}"},
+    "{literal}": {"queue": "default", "limit_key": "{literal}"},
+}
+
+
+@pytest.fixture(params=["declared", "at run time"])
+def add_schedule(request, settings):
+    def add_schedule(**options):
+        if request.param == "declared":
+            settings.MQLITE = {**settings.MQLITE, "SCHEDULES": {"s": {"every": 60, **options}}}
+        else:
+            Schedule.objects.create_schedule("s", every=60, **options)
+        dispatch()
+
+    return add_schedule
+
+
+def dispatch():
+    Queue.objects.create_or_configure("idle")
+    drain("idle", schedules=True)
+
+
+@pytest.mark.parametrize("key", SCHEDULES)
+def test_tick_has_a_limit_key_and_waiting_for_it_counts_as_overlap(add_schedule, clock, key):
+    Message.objects.enqueue("default", None, limit_key=key)
+    Message.objects.claim("default", lock_duration=timedelta(hours=1))
+    add_schedule(overlap="skip", **SCHEDULES[key])
+
+    clock.advance(60)
+    dispatch()
+    clock.advance(60)
+    dispatch()
+
+    assert stored("limit_key") == [key, key]
+    assert Schedule.objects.status("s").explanation.code == "skipping"
+
+
+def test_tick_that_replaces_a_debounced_call_is_not_skipped(add_schedule, clock):
+    add_schedule(task=reindex.module_path, args=[1, "tick"])
+    clock.advance(58)
+    result = reindex.enqueue(1, "caller")
+
+    clock.advance(2)
+    dispatch()
+
+    status = Schedule.objects.status("s")
+    assert (status.last_message, status.last_run) == (1, clock.now)
+    assert status.explanation.code != "skipping"
+    assert Schedule.objects.run_now("s").pk == 1
+    assert result.wait(60).return_value == "tick"
+
+
+def test_schedule_reports_a_queue_that_refuses_its_key(add_schedule, clock):
+    add_schedule(queue="default", limit_key="k")
+    Queue.objects.create_queue("default")
+
+    clock.advance(60)
+    dispatch()
+
+    assert "does not accept a limit_key" in Schedule.objects.status("s").explanation.text
