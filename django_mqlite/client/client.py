@@ -67,7 +67,7 @@ class Client(Operations, TaskCalls):
 
         `options` are those of Outgoing. Of a topic, the number is that of one copy; 0 if no
         subscription wanted the message. If an unfinished message has the `unique_key`, nothing is
-        stored, and its number is returned.
+        stored, and its number is returned. With `debounce`, that message is replaced instead.
 
         Raises OutcomeUnknown if the answer is lost and the message has no `message_id`; with one,
         the request is repeated.

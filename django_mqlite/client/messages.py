@@ -12,7 +12,10 @@ from ..message import decode, encode
 from ..timing import EPOCH, Duration, epoch_ms, milliseconds, moment
 from .transport import OWN_SERVICE, QUEUE_SERVICE, LeaseLost, Transport
 
-TEXTS = ("message_id", "correlation_id", "reply_to", "group_id", "content_type", "subject")
+TEXTS = (
+    "message_id", "correlation_id", "reply_to", "group_id", "limit_key", "content_type", "subject",
+)  # fmt: skip
+DURATIONS = ("ttl", "debounce", "debounce_max")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,6 +39,9 @@ class Outgoing:
     subject: str = ""
     content_type: str = ""
     properties: Mapping[str, str] = field(default_factory=dict)
+    limit_key: str = ""
+    debounce: Duration | None = None
+    debounce_max: Duration | None = None
 
     def document(self) -> dict[str, Any]:
         """Return the message as the broker expects it.
@@ -56,8 +62,10 @@ class Outgoing:
             "scheduled_enqueue_time_ms": 0
             if self.visible_at is None
             else epoch_ms(self.visible_at),
-            "ttl_ms": 0 if self.ttl is None else milliseconds(self.ttl, "ttl", minimum=1),
         }
+        for name in DURATIONS:
+            if (duration := getattr(self, name)) is not None:
+                fields[f"{name}_ms"] = milliseconds(duration, name, minimum=1)
         return {name: value for name, value in fields.items() if value}
 
 
@@ -81,6 +89,7 @@ class Received:
     lease_ms: int
     """The duration of the lease when it was received or renewed, in milliseconds."""
     transport: Transport = field(repr=False)
+    limit_key: str = ""
     is_renewable: bool = field(default=True, init=False, repr=False)
     """False once the broker has refused to renew the lease."""
     _ends_at: float = field(default=0.0, init=False, repr=False)

@@ -27,7 +27,7 @@ class Operations:
         """Create a queue, or overwrite its configuration.
 
         The options are those of the broker's CreateQueue, such as `lock_duration_ms`,
-        `max_delivery_count`, `dedup_window_ms` and `ordering_mode`.
+        `max_delivery_count`, `dedup_window_ms`, `ordering_mode` and `max_in_flight_per_key`.
         """
         request = {"name": name, "config": options}
         self.transport.call(ADMIN_SERVICE + "CreateQueue", request, expect=None)

@@ -39,6 +39,7 @@ FIELDS = {
     "failures": "The deliveries that failed.",
     "finished_at_ms": "The time at which the message was completed or became a dead letter.",
     "group_id": "The messages of a group are delivered in order, one at a time.",
+    "limit_key": "The key for the queue's limits per key and fairness. Not with a `group_id`.",
     "lock_token": "The secret of the lease, which a receive returns and a settle needs.",
     "locked_by": "The worker or access key that holds the lease.",
     "locked_until_ms": "The deadline of the lease.",
@@ -58,7 +59,12 @@ FIELDS = {
     "Failure.message": "The text of the error.",
     # Sending
     "conflict": "Not stored, because the `message_id` was used with different data.",
-    "duplicate": "Not stored, because it repeats the message `seq_number`.",
+    "debounce_max_ms": "The longest total delay that repeats can cause; 0 is unlimited.",
+    "debounce_ms": (
+        "Deliver after this delay. Until then, a repeat with the same `unique_key` replaces the "
+        "message and restarts the delay. Not allowed with another delay or a scheduled time."
+    ),
+    "duplicate": "Not added, because it repeats the message `seq_number` or has replaced it.",
     "scheduled_enqueue_time_ms": "Deliver at this time in the future; 0 is at once.",
     "ttl_ms": "The time to live, limited by that of the queue.",
     "OutgoingMessage.delay_ms": "Deliver after this delay. Not allowed with a scheduled time.",
@@ -139,8 +145,9 @@ FIELDS = {
     # Queues
     "changed": "False if the queue was in this state already.",
     "config": (
-        "The options of the queue; absent ones get their defaults. Options that the protocol "
-        "lacks, such as `backoff_base` and `retain_completed`, keep their values."
+        "The options of the queue; absent ones get their defaults, except `fair` and the limits "
+        "per key. Those keep their values, as do options that the protocol lacks, such as "
+        "`backoff_base` and `retain_completed`."
     ),
     "dead_letter_on_expire": "Expired messages become dead letters (default), or are deleted.",
     "dedup_window_ms": "How long a `message_id` is remembered; 0 turns deduplication off.",
@@ -149,11 +156,14 @@ FIELDS = {
     "dlq_max_bytes": "The size limit of the dead letters; 0 is as in the settings, -1 is none.",
     "dlq_max_count": "The count limit of the dead letters; 0 is as in the settings, -1 is none.",
     "everything": "Also delete unfinished messages and dead letters.",
+    "fair": "Limit keys and groups take turns.",
     "kind": "`queue` (default), or `subscription` for the queue of a subscription.",
     "lock_duration_ms": "How long a lease lasts, 30,000 by default.",
+    "max_in_flight_per_key": "The largest number of leases for each `limit_key`; 0 is unlimited.",
     "name": "The name of the queue or subscription.",
     "ordering_mode": "`standard` (default), `group_fifo` or `strict_fifo`.",
     "queues": "The queues, sorted by name.",
+    "rate_per_key": "The rate for each `limit_key`, such as `10/s`; empty is unlimited.",
     "QueueConfig.max_delivery_count": "The delivery limit of a message, 10 by default.",
     "QueueInfo.max_delivery_count": "The delivery limit of a message.",
     # Topics

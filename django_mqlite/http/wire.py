@@ -58,6 +58,7 @@ class Message(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     state: str = ""
     dead_letter_reason: str = ""
     dead_letter_description: str = ""
+    limit_key: str = ""
 
 
 class OkResponse(Response):

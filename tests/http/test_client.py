@@ -63,6 +63,19 @@ def queue(wire):
     return wire.queue()
 
 
+def test_client_sends_limit_keys_and_debounces(wire, broker):
+    queue = wire.queue(max_in_flight_per_key=1)
+    burst = {"unique_key": "u", "debounce": 3_600, "debounce_max": timedelta(hours=1)}
+
+    broker.send_many(queue, [Outgoing(data=data, limit_key="k") for data in "ab"])
+    (number,) = {broker.send(queue, data, **burst) for data in "cd"}
+
+    (received,) = broker.receive(queue, limit=5, wait=0)
+    debounced = broker.get(queue, number)
+    assert (received.data, received.limit_key, debounced["body"]) == ("a", "k", b"d")
+    assert debounced["visible_at_ms"] == debounced["enqueued_at_ms"] + 3_600_000
+
+
 class Proxy(ThreadingHTTPServer):
     """A proxy that forwards each request and loses the answers that `lost` counts by method."""
 

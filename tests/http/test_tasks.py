@@ -489,3 +489,18 @@ def test_database_error_during_the_wait_does_not_hide_the_id(call, call_view, mo
     ids = {caller(task=ADD, args=[2, 3], wait_time_ms=1)["id"] for caller in (call, call_view)}
 
     assert ids == {message.message_id for message in Message.objects.all()}
+
+
+def test_task_keeps_its_limit_key_and_debounce(call):
+    reindex = partial(call, task=f"{SHOP}tasks.reindex")
+    assert refusal(reindex(args=[1, "a"])) == (400, "invalid_argument")
+    Queue.objects.create_queue("default", fair=True)
+
+    first = reindex(args=[1, "a"], idempotency_key="first")
+    last = reindex(args=[1, "b"])
+    late = reindex(args=[1, "a"], idempotency_key="first")
+
+    message = Message.objects.get()
+    assert first["id"] == last["id"] == late["id"] == message.message_id
+    assert (message.state, message.limit_key) == ("scheduled", "site-b")
+    assert refusal(reindex(args=[1, "c"], delay_ms=1)) == (400, "invalid_argument")

@@ -8,7 +8,13 @@ from functools import partial
 import pytest
 from django.db import connection, connections, transaction
 
-from django_mqlite import DuplicateConflict, GroupRequired, QueueNotFound, TransactionRefused
+from django_mqlite import (
+    DuplicateConflict,
+    GroupRequired,
+    LimitKeyRefused,
+    QueueNotFound,
+    TransactionRefused,
+)
 from django_mqlite.http import wire
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
@@ -194,6 +200,13 @@ def test_concurrent_sends_share_a_statement(queue, monkeypatch):
 
     assert [Message.objects.get(pk=number).data for (number,) in answers] == [b"a", b"b", b"c"]
     assert sizes == [3]
+
+
+def test_refused_limit_key_among_other_sends_fails_alone(queue):
+    answers = send_all([request(b"a"), request(b"b", limit_key="k"), request(b"c")])
+
+    assert [type(answer) for answer in answers] == [list, LimitKeyRefused, list]
+    assert stored() == [b"a", b"c"]
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,9 @@ class QueueConfig(Request):
     dlq_max_age_ms: Integer = 0
     dlq_max_count: Integer = 0
     dlq_max_bytes: Integer = 0
+    max_in_flight_per_key: Integer | None = None
+    rate_per_key: str | None = None
+    fair: bool | None = None
 
 
 class CreateQueueRequest(Request):
@@ -65,6 +68,9 @@ def create_queue(request: CreateQueueRequest, context: Context) -> EmptyResponse
         options[name] = (bound if bound > 0 else None) if bound else "inherit"
     if config.dlq_max_age_ms > 0:
         options["dlq_max_age"] = duration(config, "dlq_max_age_ms")
+    for name, off in (("max_in_flight_per_key", None), ("rate_per_key", None), ("fair", False)):
+        if (value := getattr(config, name)) is not None:  # older clients must not reset them
+            options[name] = value or off
     try:
         context.queues.create_or_configure(new_name(request), kind=kind, **options)
     except ImproperlyConfigured as error:
@@ -72,13 +78,16 @@ def create_queue(request: CreateQueueRequest, context: Context) -> EmptyResponse
     return EmptyResponse()
 
 
-class QueueInfo(Response):
+class QueueInfo(Response, omit_defaults=True):
     name: str
     kind: str
     lock_duration_ms: int
     max_delivery_count: int
     default_ttl_ms: int
     dedup_window_ms: int
+    max_in_flight_per_key: int = 0
+    rate_per_key: str = ""
+    fair: bool = False
 
 
 class ListQueuesResponse(Response):
@@ -97,6 +106,9 @@ def list_queues(request: None, context: Context) -> ListQueuesResponse:
                 max_delivery_count=queue.max_delivery_count,
                 default_ttl_ms=queue.default_ttl_ms,
                 dedup_window_ms=queue.dedup_window_ms,
+                max_in_flight_per_key=queue.max_in_flight_per_key,
+                rate_per_key=str(queue.rate_per_key or ""),
+                fair=queue.fair,
             )
             for queue in context.queues.order_by("name")
             if is_listed(context.key, queue.name)

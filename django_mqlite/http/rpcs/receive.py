@@ -23,7 +23,9 @@ MAX_WAIT_MS = 20_000
 RECEIVE_AND_DELETE = 1
 """The receive mode without a lease; any other value means a lease."""
 
-TEXTS = ("message_id", "correlation_id", "reply_to", "group_id", "content_type", "subject")
+TEXTS = (
+    "message_id", "correlation_id", "reply_to", "group_id", "limit_key", "content_type", "subject",
+)  # fmt: skip
 
 M = TypeVar("M", bound=wire.Message)
 
@@ -115,6 +117,7 @@ def to_wire(message: Message, kind: type[M], **facts: Any) -> M:
         correlation_id=message.correlation_id or "",
         reply_to=message.reply_to or "",
         group_id=message.group_id or "",
+        limit_key=message.limit_key or "",
         content_type=message.content_type or "",
         subject=message.subject or "",
         properties=_properties(message.properties),

@@ -10,6 +10,7 @@ from ... import timing
 from ...exceptions import (
     DuplicateConflict,
     GroupRequired,
+    LimitKeyRefused,
     MessageTooLarge,
     QueueNotFound,
     TopicNotFound,
@@ -34,6 +35,8 @@ MAX_MERGED_BYTES = 16 * 1024
 """The largest body that shares a statement, so that the statement stays short."""
 
 HELLO = {"body": "aGVsbG8=", "content_type": "text/plain"}
+
+REFUSED = (QueueNotFound, GroupRequired, LimitKeyRefused, MessageTooLarge)
 
 Stored = Message | DuplicateConflict | None
 
@@ -118,7 +121,7 @@ def send_together(calls: list[tuple[SendRequest, Context]]) -> list[SendResponse
     try:
         merged = SendRequest(queue=first.queue, messages=messages)
         numbers = send(merged, replace(context)).seq_numbers  # a copy, for its own publication
-    except (ValueError, Postponed, Refusal, QueueNotFound, GroupRequired, MessageTooLarge):
+    except (ValueError, Postponed, Refusal, *REFUSED):
         return unsent
     return [SendResponse(seq_numbers=[n]) if n else None for n in numbers or ()]
 
@@ -140,6 +143,9 @@ class OutgoingMessage(Request):
     ttl_ms: Integer = 0
     delay_ms: Integer = 0
     scheduled_enqueue_time_ms: Integer = 0
+    limit_key: str = ""
+    debounce_ms: Integer = 0
+    debounce_max_ms: Integer = 0
 
 
 class SendWithOptionsRequest(Request):
@@ -152,9 +158,9 @@ class SendWithOptionsRequest(Request):
 class SentMessage(Response):
     """The result of one message of a request.
 
-    `duplicate`: it was not stored, and `seq_number` is the message that it repeats. `conflict`: it
-    was not stored, because its message_id was used with different data. `seq_number` is 0 for a
-    conflict, and if no subscription of a topic took the message.
+    `duplicate`: no message was added, and `seq_number` is the one that it repeats or replaces.
+    `conflict`: it was not stored, because its message_id was used with different data. `seq_number`
+    is 0 for a conflict, and if no subscription of a topic took the message.
     """
 
     seq_number: int
@@ -198,9 +204,8 @@ def send_with_options(request: SendWithOptionsRequest, context: Context) -> Send
 
 
 def _options(message: OutgoingMessage) -> MessageOptions:
-    check_not_negative(
-        message, "delay_ms", "scheduled_enqueue_time_ms", "ttl_ms", "max_delivery_count"
-    )
+    check_not_negative(message, "delay_ms", "scheduled_enqueue_time_ms", "ttl_ms")
+    check_not_negative(message, "max_delivery_count", "debounce_ms", "debounce_max_ms")
     if message.delay_ms and message.scheduled_enqueue_time_ms:
         raise invalid_argument("Send either delay_ms or scheduled_enqueue_time_ms, not both.")
     options = message_texts(message)
@@ -212,6 +217,10 @@ def _options(message: OutgoingMessage) -> MessageOptions:
         options["ttl"] = duration(message, "ttl_ms")
     if message.delay_ms:
         options["delay"] = duration(message, "delay_ms")
+    if message.debounce_ms:
+        options["debounce"] = duration(message, "debounce_ms")
+    if message.debounce_max_ms:
+        options["debounce_max"] = duration(message, "debounce_max_ms")
     if message.scheduled_enqueue_time_ms:
         options["visible_at"] = _future(message.scheduled_enqueue_time_ms)
     return options
@@ -236,6 +245,7 @@ def message_texts(message: wire.Message | OutgoingMessage) -> MessageOptions:
         "correlation_id": message.correlation_id or None,
         "reply_to": message.reply_to or None,
         "group_id": message.group_id or None,
+        "limit_key": message.limit_key or None,
         "content_type": message.content_type or None,
         "subject": message.subject or None,
         "properties": properties or None,

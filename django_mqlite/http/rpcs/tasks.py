@@ -64,8 +64,8 @@ def call_task(request: CallTaskRequest, context: Context) -> TaskResult:
     """Enqueue a task, and return its result so far.
 
     The task's own options apply, such as its queue and its retries. If it is `unique` and an equal
-    call is unfinished, the result is that call's. With `wait_time_ms`, the server answers when the
-    task has finished or the time is up.
+    call is unfinished, the result is that call's. A task with `debounce` takes no `delay_ms`. With
+    `wait_time_ms`, the server answers when the task has finished or the time is up.
     """
     if context.call is None:
         # Not in the writer's transaction: the first call imports the project's task modules.

@@ -27,3 +27,9 @@ def fail(card):
 @task_options(unique="order-{order}", ttl=3_600)
 def ship(order):
     pass
+
+
+@task()
+@task_options(unique="page-{page}", debounce=60, limit_key="site-{site}")
+def reindex(page, site):
+    pass
