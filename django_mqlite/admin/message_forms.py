@@ -162,18 +162,21 @@ class EnqueueForm(BodyForm):
 
     OPTIONS = (
         "delay", "ttl", "priority", "group_id", "subject", "message_id", "unique_key",
-        "correlation_id", "reply_to", "properties",
+        "correlation_id", "reply_to", "properties", "limit_key", "debounce", "debounce_max",
     )  # fmt: skip
 
     target = forms.ChoiceField(label=_("Queue or topic"))
     subject = forms.CharField(label=_("Subject"), required=False)
     group_id = forms.CharField(label=_("Group id"), required=False)
+    limit_key = forms.CharField(label=_("Limit key"), required=False)
     priority = forms.IntegerField(label=_("Priority"), required=False)
     delay = forms.FloatField(label=_("Delay in seconds"), required=False, min_value=0)
     ttl = forms.FloatField(label=_("Time to live in seconds"), required=False)
     properties = PropertiesField(label=_("Properties"), initial=dict)
     message_id = forms.CharField(label=_("Message id"), required=False)
     unique_key = forms.CharField(label=_("Unique key"), required=False)
+    debounce = forms.FloatField(label=_("Debounce in seconds"), required=False)
+    debounce_max = forms.FloatField(label=_("Maximum debounce in seconds"), required=False)
     correlation_id = forms.CharField(label=_("Correlation id"), required=False)
     reply_to = forms.CharField(label=_("Reply to"), required=False)
 
@@ -249,25 +252,37 @@ def _enqueued(model_admin: BaseAdmin, request: HttpRequest, form: EnqueueForm) -
             if kind == "topic"
             else [manager.enqueue(name, data, **options)]
         )
-        if model_admin.hides_rows(request) and not all(
-            model_admin.get_object(request, str(message.pk)) for message in stored
-        ):
-            raise ValueError(gettext("You may not enqueue this message."))
+        check_visible(model_admin, request, stored)
         log(request, [m for m in stored if not m.duplicate], ADDITION, "Enqueued.")
+        log(request, [m for m in stored if m.replaced], CHANGE, "Replaced.")
     return stored
+
+
+def check_visible(model_admin: BaseAdmin, request: HttpRequest, stored: list[Message]) -> None:
+    """Raise ValueError if a message is hidden from the user, or replaces one that may have been."""
+    if model_admin.hides_rows(request) and any(
+        message.replaced or not model_admin.get_object(request, str(message.pk))
+        for message in stored
+    ):
+        raise ValueError(gettext("You may not enqueue this message."))
+
+
+def report_enqueued(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> None:
+    """Show whether the message is new, has replaced a debounced one, or was a duplicate."""
+    text, level = gettext("Enqueued %(message)s."), messages.SUCCESS
+    if message.replaced:
+        text = gettext("Replaced %(message)s, which was not due yet.")
+    elif message.duplicate:
+        text = gettext("Not enqueued: the queue already has this message as %(message)s.")
+        level = messages.WARNING
+    model_admin.message_user(request, text % {"message": message}, level)
 
 
 def _after_enqueue(
     model_admin: BaseAdmin, request: HttpRequest, stored: list[Message]
 ) -> HttpResponse:
     for message in stored[:20]:
-        text = (
-            gettext("Not enqueued: the queue already has this message as %(message)s.")
-            if message.duplicate
-            else gettext("Enqueued %(message)s.")
-        )
-        level = messages.WARNING if message.duplicate else messages.SUCCESS
-        model_admin.message_user(request, text % {"message": message}, level)
+        report_enqueued(model_admin, request, message)
     if not stored:
         text = gettext("Nothing was enqueued: the message matches no subscription of the topic.")
         model_admin.message_user(request, text, messages.WARNING)

@@ -21,7 +21,7 @@ from ..handlers.known_tasks import KnownTask
 from ..models import Message
 from ..transactions import write_transaction
 from ..utils.foreign_code import safe_repr
-from .message_forms import REFUSALS
+from .message_forms import REFUSALS, check_visible, report_enqueued
 from .model_admin import log
 from .task_fields import argument_field, shown_default
 
@@ -143,18 +143,12 @@ def _run(
             model_admin.message_user(request, text, messages.WARNING)
             return id
         message = enqueue(database, {})
-        other = model_admin.admin_of(Message)
-        if other and other.hides_rows(request) and not other.get_object(request, str(message.pk)):
-            raise ValueError(gettext("You may not enqueue this message."))
-        if not message.duplicate:
-            log(request, [message], ADDITION, logged)
+        if other := model_admin.admin_of(Message):
+            check_visible(other, request, [message])
+        if message.replaced or not message.duplicate:
+            log(request, [message], CHANGE if message.replaced else ADDITION, logged)
             log(request, [model_admin.row(task.path)], CHANGE, f"Ran as #{message.pk}.")
-    if message.duplicate:
-        text = gettext("Not enqueued: the queue already has this message as %(message)s.")
-        model_admin.message_user(request, text % {"message": message}, messages.WARNING)
-    else:
-        text = gettext("Enqueued %(message)s.")
-        model_admin.message_user(request, text % {"message": message}, messages.SUCCESS)
+    report_enqueued(model_admin, request, message)
     return int(message.pk)
 
 

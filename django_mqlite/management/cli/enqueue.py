@@ -28,7 +28,7 @@ from .output import Output, as_command_error, plural
 
 ENQUEUE_OPTIONS = (
     "delay", "ttl", "priority", "group_id", "subject", "message_id", "unique_key", "correlation_id",
-    "reply_to",
+    "reply_to", "limit_key", "debounce", "debounce_max",
 )  # fmt: skip
 
 
@@ -67,6 +67,14 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
         metavar="KEY",
         help="skip if an unfinished message of the queue has this key",
     )
+    add(
+        "--debounce",
+        type=duration,
+        metavar="DURATION",
+        help="deliver after this long; until then, a repeat with its --unique-key replaces it",
+    )
+    add("--debounce-max", type=duration, metavar="DURATION", help="longest delay through repeats")
+    add("--limit-key", metavar="KEY", help="key for the queue's limits per key and fairness")
     add("--correlation-id", metavar="ID", help="id that connects this message with others")
     add("--reply-to", metavar="NAME", help="queue or topic in which an answer is expected")
     add(
@@ -92,13 +100,15 @@ def _enqueue(options: Options, output: Output) -> None:
             "id": message.pk,
             "queue": message.queue,
             "duplicate": message.duplicate,
-            "visible_at": None if message.duplicate else message.visible_at,
+            "visible_at": message.visible_at if message.replaced or not message.duplicate else None,
         },
         _stored(message),
     )
 
 
 def _stored(message: Message) -> str:
+    if message.replaced:
+        return f"#{message.pk} replaced in queue {message.queue}."
     if message.duplicate:
         return f"Not enqueued: queue {message.queue} already has it as #{message.pk}."
     return f"#{message.pk} enqueued in queue {message.queue}."

@@ -222,3 +222,33 @@ def test_enqueueing_requires_its_own_permission(make_staff, queue, caplog):
     assert client.post(ENQUEUE, fields).status_code == 403
     assert make_staff("enqueue_message").get(ENQUEUE).status_code == 403
     assert not Message.objects.exists()
+
+
+def test_repeat_with_debounce_is_reported_and_logged_as_a_replacement(sender, clock, make_queue):
+    make_queue("jobs", fair=True)
+    burst = {"unique_key": "u", "debounce": "5", "debounce_max": "6", "limit_key": "k"}
+    fields = JSON | burst | {"target": "queue:jobs"}
+
+    sender.post(ENQUEUE, fields | {"body": "1"}, follow=True)
+    clock.advance(4)
+    page = text_of(sender.post(ENQUEUE, fields | {"body": "2"}, follow=True))
+
+    message = Message.objects.get()
+    assert (message.data, message.limit_key) == (2, "k")
+    assert (message.visible_at - clock.now).total_seconds() == 2
+    assert f"Replaced {message}, which was not due yet." in page
+    assert [e.change_message for e in LogEntry.objects.order_by("pk")] == ["Enqueued.", "Replaced."]
+
+
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"limit_key": "k"}, "does not accept a limit_key"),
+        ({"debounce": "5"}, "needs a unique_key"),
+    ],
+)
+def test_refused_limit_key_or_debounce_is_shown_in_the_form(sender, queue, fields, error):
+    response = sender.post(ENQUEUE, JSON | {"target": "queue:jobs", "body": "1"} | fields)
+
+    assert error in text_of(response)
+    assert not Message.objects.exists()

@@ -158,6 +158,21 @@ def test_message_that_would_be_hidden_is_not_enqueued(make_request, letters, mix
     assert [message.queue for message in Message.objects.filter(state="active")] == ["jobs"]
 
 
+def test_hidden_message_is_not_replaced_by_a_debounced_one(make_request, queue):
+    class OwnSubject:
+        def get_queryset(self, request):
+            return super().get_queryset(request).filter(subject="own")
+
+    burst = {"unique_key": "u", "debounce": 5}
+    Message.objects.enqueue("jobs", "hidden", subject="other", **burst)
+    fields = {"target": "queue:jobs", "format": "json", "body": "1", "subject": "own"}
+
+    response = admins(OwnSubject)[Message].enqueue(make_request("post", **fields, **burst))
+
+    assert Message.objects.get().data == "hidden"
+    assert "You may not enqueue this message." in response.render().content.decode()
+
+
 def test_dead_letter_is_not_redriven_to_where_it_would_be_hidden(make_request, letters):
     own, _other = letters
     fields = selection("redrive", own) | confirmation(1) | {"into": "others"}

@@ -251,3 +251,16 @@ def test_message_that_would_be_hidden_is_not_enqueued(runner, monkeypatch):
 
     assert errors_of(runner, "once") == {"__all__": "You may not enqueue this message."}
     assert not LogEntry.objects.exists()
+
+
+def test_run_that_replaces_a_debounced_call_is_reported_and_logged(runner, monkeypatch):
+    debounced = runnable.plain.using(unique="order-{order}", debounce=60)
+    monkeypatch.setattr(runnable, "plain", debounced)
+    debounced.enqueue(7, "old")
+
+    page = text_of(runner.post(url_of("plain"), fields(order="7", note="new"), follow=True))
+
+    message = Message.objects.get()
+    assert "new" in str(message.data)
+    assert f"Replaced {message}, which was not due yet." in page
+    assert LogEntry.objects.filter(object_id=message.pk).get().is_change()
