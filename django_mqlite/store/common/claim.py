@@ -3,6 +3,7 @@
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Any, Protocol
 
 from ...limits import UNLIMITED, QueueLimits
@@ -10,6 +11,8 @@ from ..rows import MessageRow, in_claim_order
 from ..rules import ATTEMPT_LIFE_MS
 from ..statement import Statement
 from .subject import Subject
+
+FIRST_NEWER_COLUMN = MessageRow._fields.index("limit_key")
 
 
 class Claim(Subject, Protocol):
@@ -116,7 +119,7 @@ class Claim(Subject, Protocol):
         }
 
     KNOWN_ATTEMPT: Statement = Statement("""
-        SELECT deleted FROM mqlite_receive_attempts
+        SELECT deleted, leases FROM mqlite_receive_attempts
          WHERE queue = %(queue)s AND attempt_id = %(attempt_id)s AND expires_at + 0 > %(now)s
     """)
 
@@ -128,9 +131,9 @@ class Claim(Subject, Protocol):
         known = self.KNOWN_ATTEMPT.one(self.connection, queue=queue, attempt_id=attempt_id, now=now)
         if known is None:
             return None
-        (deleted,) = known
-        if deleted is not None:
-            return [_decoded(row) for row in json.loads(deleted)]
+        if known[0] is not None:
+            parts = zip_longest(*map(json.loads, known), fillvalue=())
+            return [_decoded([*first, *rest]) for first, rest in parts]
         rows = self.REPLAY_ATTEMPT.all(self.connection, queue=queue, attempt_id=attempt_id, now=now)
         return in_claim_order(rows)
 
@@ -145,14 +148,22 @@ class Claim(Subject, Protocol):
     def remember_attempt(
         self, queue: str, attempt_id: str, rows: Sequence[MessageRow], *, now: int
     ) -> None:
-        """Record the leases of the attempt, or the messages themselves if it deleted them."""
-        has_deleted = rows[0].lock_token is None
+        """Record the leases of the attempt, or the messages themselves if it deleted them.
+
+        Earlier releases fail on a deleted row with more columns than they know, so the newer
+        columns take the place of its lease.
+        """
+        leases: list[Sequence[Any]] = [(row.id, row.lock_token) for row in rows]
+        deleted = None
+        if rows[0].lock_token is None:
+            deleted = json.dumps([_encoded(row)[:FIRST_NEWER_COLUMN] for row in rows])
+            leases = [row[FIRST_NEWER_COLUMN:] for row in rows]
         self.REMEMBER_ATTEMPT.run(
             self.connection,
             queue=queue,
             attempt_id=attempt_id,
-            leases=json.dumps([] if has_deleted else [(row.id, row.lock_token) for row in rows]),
-            deleted=json.dumps([_encoded(row) for row in rows]) if has_deleted else None,
+            leases=json.dumps(leases),
+            deleted=deleted,
             expires_at=now + ATTEMPT_LIFE_MS,
         )
 
