@@ -122,16 +122,18 @@ def prepare_upgrade(
 
 def begin_migrating(*, using: str, **_: Any) -> None:
     """Note that verbs may be called by migrations of the project that run before the package's."""
-    from .schema import migrating  # noqa: PLC0415 - the registry is ready only now
+    from .schema import start_migrating, upgrade_if_migrating  # noqa: PLC0415
 
-    migrating.add(using)
+    start_migrating(connections[using])
+    if not _has_migrations(MqliteConfig.name):  # nothing else would upgrade existing tables
+        upgrade_if_migrating()
 
 
 def end_migrating(*, using: str, **_: Any) -> None:
     """Undo begin_migrating()."""
     from .schema import migrating  # noqa: PLC0415 - the registry is ready only now
 
-    migrating.discard(using)
+    migrating.discard(connections[using])
 
 
 def sync_queues(*, using: str, verbosity: int = 0, **options: Any) -> None:

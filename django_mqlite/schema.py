@@ -4,13 +4,15 @@ from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pkgutil import iter_modules
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 from django.apps import apps
+from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .exceptions import MigrationRequired, SchemaVersionMismatch
 from .extensions import extensions
-from .store import for_connection
+from .store import VENDORS, for_connection
 from .store.rows import Fact
 from .store.rules import SCHEMA
 
@@ -19,8 +21,8 @@ if TYPE_CHECKING:
 
 _known: set[tuple[str, str]] = set()
 
-migrating: set[str] = set()
-"""The aliases of the databases that `migrate` is changing in this process."""
+migrating: WeakSet[BaseDatabaseWrapper] = WeakSet()
+"""The connections on which `migrate` is running."""
 
 
 def check_schema(connection: BaseDatabaseWrapper) -> None:
@@ -28,35 +30,58 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
 
     Tables that pass are not checked again. Additions of a later release are accepted.
     """
-    file = (connection.alias, str(connection.settings_dict["NAME"]))
+    file = _file(connection)
     if file in _known:
         return
     store = for_connection(connection)
-    if connection.alias in migrating:
-        _upgrade_early(connection)
+    upgrade_if_migrating()
     check_migrated(connection)
     file_schema = store.schema.schema_token()
     if file_schema is not None and int(file_schema) > int(SCHEMA):
         raise SchemaVersionMismatch(file_schema, SCHEMA)
-    if connection.alias not in migrating:  # the tables may not exist yet
+    if connection not in migrating:  # the tables may still change
         _known.add(file)
 
 
-def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
-    """Let a project's migration use the queue even if it runs before the queue's migrations."""
-    from .migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite  # noqa: PLC0415
-    from .migrations._0002_format_1 import is_format_1  # noqa: PLC0415
-    from .migrations._vendor_sql import without_added_columns  # noqa: PLC0415
+def _file(connection: BaseDatabaseWrapper) -> tuple[str, str]:
+    return connection.alias, str(connection.settings_dict["NAME"])
 
-    if is_format_1(connection) or not needs_migration(connection):
+
+def start_migrating(connection: BaseDatabaseWrapper) -> None:
+    """Add the connection to `migrating`, and forget that its tables have passed the check."""
+    if connection.vendor in VENDORS:
+        migrating.add(connection)
+        _known.discard(_file(connection))
+
+
+def upgrade_if_migrating() -> None:
+    """Let a project's migration use the queue even if it runs before the queue's migrations."""
+    for connection in connections.all(initialized_only=True) if migrating else ():
+        if connection in migrating:
+            _upgrade_early(connection)
+
+
+def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
+    """Add what this code needs to tables of format 2. The migrations can repeat these steps."""
+    from .migrations import (  # noqa: PLC0415
+        _0003_postgresql,
+        _0005_postgresql,
+        _0007_postgresql,
+        _0007_sqlite,
+    )
+    from .migrations._0002_format_1 import is_format_1  # noqa: PLC0415
+    from .migrations._vendor_sql import altering_sqlite_table  # noqa: PLC0415
+
+    if not needs_migration(connection) or is_format_1(connection):
         return
     statements = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]
     if connection.vendor == "postgresql":
         statements = [*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS]
         statements += [*_0007_postgresql.QUEUES, *_0007_postgresql.MESSAGES]
-    with connection.cursor() as cursor:
-        for statement in without_added_columns(connection, statements):
-            cursor.execute(statement)
+    with transaction.atomic(connection.alias), connection.cursor() as cursor:
+        for statement in statements:
+            with altering_sqlite_table(connection, statement):
+                cursor.execute(statement)
 
 
 def needs_migration(connection: BaseDatabaseWrapper) -> bool:

@@ -1,9 +1,10 @@
 """The operation that runs the SQL for the kind of database that is migrated."""
 
-import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
+from django.db import OperationalError
 from django.db.migrations import RunSQL
 
 from ..exceptions import UnsupportedDatabase
@@ -27,31 +28,30 @@ class RunVendorSQL(RunSQL):
         return _of_vendor(self.sql, vendor)
 
     def _run_sql(self, schema_editor: Any, sqls: Any) -> None:
-        statements = _of_vendor(sqls, schema_editor.connection.vendor)
-        if not schema_editor.collect_sql:
-            statements = list(without_added_columns(schema_editor.connection, statements))
-        super()._run_sql(schema_editor, statements)  # type: ignore[misc]
+        for statement in _of_vendor(sqls, schema_editor.connection.vendor):
+            with altering_sqlite_table(schema_editor.connection, statement):
+                super()._run_sql(schema_editor, [statement])  # type: ignore[misc]
 
 
-ADD_COLUMN = re.compile(r"ALTER TABLE (\w+) ADD COLUMN (\w+)")
+@contextmanager
+def altering_sqlite_table(connection: Any, statement: str) -> Iterator[None]:
+    """Let ALTER TABLE on SQLite be repeated, and accept rows that another program has damaged.
 
-
-def without_added_columns(connection: Any, statements: Iterable[str]) -> Iterator[str]:
-    """Yield the statements except those that add an existing column on SQLite.
-
-    A project's migration may have needed the column earlier, and SQLite has no IF NOT EXISTS.
+    SQLite has no IF NOT EXISTS for columns. Reading the columns first is no alternative, because a
+    DEFERRED transaction waits for the write lock only if it has not read yet.
     """
-    for statement in statements:
-        added = connection.vendor == "sqlite" and ADD_COLUMN.match(statement)
-        if not (added and added[2] in sqlite_columns(connection, added[1])):
-            yield statement
-
-
-def sqlite_columns(connection: Any, table: str) -> set[str]:
-    """Return the names of the table's columns; none if there is no such table."""
-    connection.ensure_connection()
-    with connection.wrap_database_errors:  # not Django's cursor: users count their queries
-        return {row[1] for row in connection.connection.execute(f"PRAGMA table_info({table})")}
+    if connection.vendor != "sqlite" or not statement.startswith("ALTER TABLE"):
+        yield
+        return
+    with connection.cursor() as cursor:
+        cursor.execute("PRAGMA ignore_check_constraints = ON")  # ADD COLUMN checks every row
+        try:
+            yield
+        except OperationalError as error:
+            if not str(error).startswith(("duplicate column name", "no such column")):
+                raise
+        finally:
+            cursor.execute("PRAGMA ignore_check_constraints = OFF")
 
 
 def _of_vendor(sql: SQLByVendor, vendor: str) -> Sequence[str]:

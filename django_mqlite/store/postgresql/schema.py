@@ -50,9 +50,11 @@ ADDED_COLUMN = re.compile(
 )
 
 
+# A function would not tell, because it may be left over from tables that were dropped.
 IS_OUTDATED = """
     SELECT to_regclass('mqlite_messages') IS NOT NULL AND NOT EXISTS (
-               SELECT FROM pg_proc WHERE proname = 'mqlite_admit' AND pg_function_is_visible(oid))
+               SELECT FROM pg_attribute
+                WHERE attrelid = to_regclass('mqlite_messages') AND attname = 'debounce_until')
 """
 
 

@@ -13,7 +13,7 @@ from django.db.models.signals import post_init, pre_init
 
 from ...exceptions import QueueNotFound
 from ...message import decode_json, decode_own_json
-from ...schema import check_schema
+from ...schema import check_schema, upgrade_if_migrating
 from ...store import for_connection
 from ...store.rows import MessageRow, Stored
 from ...timing import Duration, milliseconds, moment
@@ -203,6 +203,7 @@ class Verbs(models.Manager[M]):
     """
 
     def get_queryset(self) -> models.QuerySet[M]:
+        upgrade_if_migrating()
         return super().get_queryset().using(self.database)
 
     _queryset_class = GuardedQuerySet
