@@ -6,8 +6,8 @@ import pytest
 from django.core.management import call_command
 from django.db import transaction
 
-from django_mqlite import enqueue
-from django_mqlite.models import Message
+from django_mqlite import enqueue, enqueue_many
+from django_mqlite.models import Dedup, Message
 from tests.support.verbs import claim_ids, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -51,3 +51,17 @@ def test_ids_continue_after_a_loaded_id_that_was_never_used(queue, tmp_path):
     call_command("loaddata", str(path), verbosity=0)
 
     assert enqueue("jobs", None).pk == message.pk + 11
+
+
+def test_loaded_messages_of_a_key_are_delivered_within_its_limit(make_queue, tmp_path):
+    make_queue("keys", max_in_flight_per_key=1)
+    _, second, _ = enqueue_many("keys", range(3), limit_key="a")
+    Message.objects.claim("keys")[0].complete()  # the fixture lacks the note of the key
+    path = str(tmp_path / "queue.json")
+    call_command("dumpdata", "django_mqlite.Queue", "django_mqlite.Message", output=path)
+    call_command("flush", interactive=False, verbosity=0)
+    assert not Dedup.objects.exists()
+
+    call_command("loaddata", path, verbosity=0)
+
+    assert claim_ids("keys") == [second.pk]

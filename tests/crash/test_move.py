@@ -258,3 +258,23 @@ def test_other_direction_is_refused():
 def test_unknown_alias_is_refused():
     with pytest.raises(CommandError, match="no database 'nowhere'"):
         mqlite("move", "--from", OLD, "--to", "nowhere")
+
+
+def test_keys_keep_their_leases_tokens_and_waiting_messages(clock):
+    queues = Queue.objects.db_manager(OLD)
+    queues.create_queue("limited", max_in_flight_per_key=1)
+    queues.create_queue("rated", rate_per_key="1/h")
+    _, successor = old.enqueue_many("limited", [1, 2], limit_key="free")
+    old.enqueue_many("limited", [1, 2], limit_key="busy")
+    debounced = old.enqueue("jobs", 1, unique_key="k", debounce=5)
+    old.claim("limited", limit=2)[0].complete()  # only a note leads to the successor
+    old.enqueue("rated", 1, limit_key="a")
+    old.claim("rated")[0].complete()
+
+    move()
+
+    assert contents(ALIAS) == contents(OLD)
+    assert [message.pk for message in new.claim("limited", limit=9)] == [successor.pk]
+    new.enqueue("rated", 2, limit_key="a")
+    assert new.claim("rated") == []
+    assert new.enqueue("jobs", 2, unique_key="k", debounce=5).pk == debounced.pk

@@ -64,7 +64,7 @@ def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
     assert loader.detect_conflicts() == {}
-    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0005_one_round_trip")]
+    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0007_turns")]
 
 
 @COMMITTED

@@ -6,7 +6,6 @@ import pytest
 from django.core.management import call_command
 from django.db import connection
 
-from django_mqlite import schema
 from django_mqlite.models import Message
 from tests.support.schema import golden, schema_of
 
@@ -14,10 +13,11 @@ MIGRATION = """
 from django.db import migrations
 
 from django_mqlite import enqueue_many, publish
-from django_mqlite.models import Queue, Subscription
+from django_mqlite.models import Message, Queue, Subscription
 
 
 def fill(apps, schema_editor):
+    {first}
     Queue.objects.create_queue("jobs")
     Queue.objects.configure("jobs", ordering_mode="group_fifo")
     Subscription.objects.subscribe("orders", "stock")
@@ -36,25 +36,30 @@ class Migration(migrations.Migration):
 
 
 @pytest.fixture
-def accounts(transactional_db, settings, tmp_path, monkeypatch):
+def accounts(request, transactional_db, settings, tmp_path, monkeypatch):
     """An app whose label sorts before the package's, and a database without the queue."""
     directory = tmp_path / "accounts" / "migrations"
     directory.mkdir(parents=True)
     for package in (directory, directory.parent):
         (package / "__init__.py").touch()
-    (directory / "0001_fill.py").write_text(MIGRATION)
+    (directory / "0001_fill.py").write_text(MIGRATION.format(first=getattr(request, "param", "")))
     monkeypatch.syspath_prepend(tmp_path)
     call_command("migrate", "django_mqlite", "zero", verbosity=0)
-    monkeypatch.setattr(schema, "_known", set())
     settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "accounts"]
     yield
     call_command("migrate", "accounts", "zero", verbosity=0)
-    call_command("migrate", "mqlite_workflows", verbosity=0)
+    for app in ("django_mqlite", "mqlite_workflows"):
+        call_command("migrate", app, verbosity=0)
     for name in [name for name in sys.modules if name.partition(".")[0] == "accounts"]:
         del sys.modules[name]
 
 
-@pytest.mark.parametrize("target", [(), ("accounts",)], ids=["all apps", "its own app"])
+@pytest.mark.parametrize(
+    ("accounts", "target"),
+    [("", ()), ("list(Message.objects.iterator())", ("accounts",))],
+    ids=["all apps, a verb first", "its own app, a query first"],
+    indirect=["accounts"],
+)
 def test_early_migration_of_the_project_can_use_the_queue(accounts, target):
     call_command("migrate", *target, verbosity=0)
     call_command("migrate", verbosity=0)
@@ -66,7 +71,6 @@ def test_early_migration_of_the_project_can_use_the_queue(accounts, target):
 
 def test_early_migration_of_the_project_can_use_the_queue_in_reverse(accounts):
     call_command("migrate", verbosity=0)
-    schema._known.clear()  # as in another process
 
     call_command("migrate", "django_mqlite", "zero", verbosity=0)
 

@@ -53,6 +53,9 @@ OTHER_VALUES = {
     "dlq_max_bytes": 1,
     "max_in_flight": 1,
     "rate": "100/min",
+    "max_in_flight_per_key": 1,
+    "rate_per_key": "100/min",
+    "fair": True,
 }
 
 

@@ -101,6 +101,17 @@ def test_body_survives_byte_for_byte(queue, load, body, content_type, key):
     assert (bytes(letter.body), letter.content_type) == (body, content_type)
 
 
+def test_redriven_import_keeps_the_limit_of_its_key(make_queue, load):
+    make_queue("keys", max_in_flight_per_key=1)
+    for key in "aab":
+        dead_letter("keys", None, limit_key=key)
+
+    load(export_and_purge("keys"))
+    DeadLetter.objects.redrive(DeadLetter.objects.values_list("pk", flat=True))
+
+    assert sorted(m.limit_key for m in Message.objects.claim("keys", limit=9)) == ["a", "b"]
+
+
 @pytest.mark.parametrize("name", ["groups", "strict"])
 def test_redriven_import_keeps_the_order_of_its_group(group_queue, strict_queue, clock, load, name):
     messages = Message.objects.enqueue_many(name, range(3), group_id="a")

@@ -78,9 +78,13 @@ def test_enqueue_stores_and_returns_the_same_as_a_batch(db, clock):
 
 
 def test_enqueue_function_has_a_parameter_for_each_field(db):
-    sql = "SELECT proargnames FROM pg_proc WHERE proname = 'mqlite_enqueue'"
+    sql = "SELECT proargnames FROM pg_proc WHERE proname = 'mqlite_enqueue' ORDER BY pronargs"
+    fields = [name for name in NewMessage._fields if name != "debounce_max_ms"]  # stored afterwards
 
-    assert execute(connection, sql) == [([*NewMessage._fields, "now", "deduplicated"],)]
+    (earlier,), (current,) = execute(connection, sql)
+
+    assert current == [*fields, "now", "deduplicated"]
+    assert earlier == [name for name in current if name != "limit_key"]
 
 
 def test_constants_of_the_functions_are_those_of_the_store():

@@ -65,7 +65,7 @@ def test_database_before_its_first_migrate_has_no_differences():
     tables = [name for name in connection.introspection.table_names() if "mqlite_" in name]
     execute(connection, f"DROP TABLE {', '.join(tables)} CASCADE")
     for (name,) in execute(
-        connection, "SELECT proname FROM pg_proc WHERE proname LIKE 'mqlite\\_%%'"
+        connection, "SELECT oid::regprocedure::text FROM pg_proc WHERE proname LIKE 'mqlite\\_%%'"
     ):
         execute(connection, f"DROP FUNCTION {name}")
 
