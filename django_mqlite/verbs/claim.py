@@ -25,8 +25,8 @@ from .claim_rows import (
     claim_deferred_rows,
     claim_rows,
     delete_rows,
+    most_per_statement,
 )
-from .claim_rows import most_per_statement as most_per_statement  # noqa: PLC0414
 from .exchanges import claim_from_positions, complete_and_claim
 from .positions import Positions
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
@@ -190,9 +190,11 @@ class ClaimVerbs(SettleVerbs[MessageT]):
             attempt_id=optional_text(attempt_id, "attempt_id"),
             max_bytes=checked_integer(max_bytes, "max_bytes"),
         )
-        with write_transaction(self.database) as (connection, now):
-            rows = delete_rows(connection, queue, claim, now=now)
-        return from_claimed_rows(self.model, self.database, rows)
+        while True:
+            with write_transaction(self.database) as (connection, now):
+                claimed = delete_rows(connection, queue, claim, now=now)
+            if claimed.rows or not claimed.is_cut_short:
+                return from_claimed_rows(self.model, self.database, claimed.rows)
 
     aclaim_and_delete = async_twin(claim_and_delete)
 

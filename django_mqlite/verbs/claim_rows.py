@@ -139,9 +139,7 @@ def _lease_values(claim: Claim) -> dict[str, Any]:
     }
 
 
-def delete_rows(
-    connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int
-) -> list[MessageRow]:
+def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
     """Claim and delete messages of the queue, or return those that the same attempt deleted.
 
     The next message of a line can be claimed when the one before it is deleted. With lines in the
@@ -153,7 +151,7 @@ def delete_rows(
         partial(store.turns.delete_chosen, queue),
     )
     step = 1 if store.claim.has_lines(queue) else claim.limit
-    return _once_per_attempt(connection, queue, claim, taking, now=now, step=step).rows
+    return _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
 
 
 def _once_per_attempt(

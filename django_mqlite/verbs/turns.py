@@ -7,10 +7,11 @@ from itertools import takewhile
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from .. import timing
 from ..doorbell import ring_after_commit
 from ..limits import Bucket, KeyLimits
 from ..store import for_connection
-from ..store.rows import Candidate, MessageRow
+from ..store.rows import Candidate, MessageRow, in_claim_order
 from ..transactions import write_transaction
 
 MAX_EMPTY_ROUNDS = 10
@@ -33,6 +34,8 @@ class TurnTaker:
         self._queue = queue
         self._limits = limits
         self._now = now
+        self._skipped: set[int] = set()
+        """The ids that could not be taken: the queue is paused, or their group is in use."""
 
     def take_next(self, take: TakeChosen, limit: int) -> list[MessageRow]:
         """Take up to `limit` messages in the order of their turns.
@@ -41,32 +44,34 @@ class TurnTaker:
         """
         from ..store.common.turns import NOTES_PER_PASS  # noqa: PLC0415
 
-        self._turns.adopt(self._queue)
         rows: list[MessageRow] = []
-        per_key, empty_rounds = 1, 0
+        per_key, empty_rounds, may_adopt = 1, 0, True
         while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:
-            notes, candidates = self._turns.next_turns(
-                self._queue, now=self._now, limit=left + 2**empty_rounds - 1, per_key=per_key
+            may_adopt = may_adopt and self._turns.adopt(self._queue)
+            spare = len(self._skipped) + 2**empty_rounds - 1
+            notes, admitted = self._turns.next_turns(
+                self._queue, now=self._now, limit=left + spare, per_key=per_key
             )
             if notes >= NOTES_PER_PASS:  # the remaining notes may admit a higher priority
                 empty_rounds += 1
                 continue
+            candidates = [message for message in admitted if message.id not in self._skipped]
+            if not candidates:
+                return rows
             taken, refused = self._take_allowed(take, _of_first_priority(candidates), left)
             if refused:
                 self._withdraw(refused)
-            elif not taken:
-                return rows
             rows += taken
             empty_rounds += not taken
             per_key = max(1, (limit - len(rows)) // len(candidates))  # few keys need few rounds
         self._turns.admit(self._queue)
-        self.is_cut_short = len(rows) < limit
+        self.is_cut_short = len(rows) < limit and not self._skipped
         return rows
 
     def take_deferred(self, take: TakeChosen, ids: Sequence[int], limit: int) -> list[MessageRow]:
         """Take up to `limit` of the deferred messages, as far as the limits of their keys allow."""
         candidates = self._turns.deferred_candidates(self._queue, ids, now=self._now)
-        return self._take_allowed(take, candidates, limit)[0]
+        return in_claim_order(self._take_allowed(take, candidates, limit)[0])
 
     def _take_allowed(
         self, take: TakeChosen, candidates: Sequence[Candidate], limit: int
@@ -81,8 +86,9 @@ class TurnTaker:
             used = Counter(row.limit_key for row in rows)
             charged = {key: bucket.take(used[key]) for key, bucket in buckets.items()}
             self._turns.write_buckets(self._queue, charged)
-        places = {id: place for place, id in enumerate(chosen)}
-        return sorted(rows, key=lambda row: places[row.id]), refused
+        by_id = {row.id: row for row in rows}
+        self._skipped.update(id for id in chosen if id not in by_id)
+        return [by_id[id] for id in chosen if id in by_id], refused
 
     def _withdraw(self, times: dict[int, int]) -> None:
         self._turns.withdraw(times)
@@ -115,6 +121,11 @@ def choose(
             chosen.append(id)
             used[key] += 1
     return chosen, refused
+
+
+def queues_waiting_for_keys(using: str) -> list[str]:
+    """Return the queues in which a message may be waiting for a slot or a token. Reads only."""
+    return for_connection(connections[using]).turns.waiting_queues(now=timing.now_ms())
 
 
 def admit_noted(using: str, *, limit: int) -> int:

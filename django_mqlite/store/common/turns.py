@@ -76,9 +76,9 @@ class Turns(Subject, Protocol):
         A key of a fair queue admits up to `per_key` messages instead of one.
         """
 
-    def adopt(self, queue: str) -> None:
-        """Let the messages at the front of the queue take turns, if they do not yet."""
-        self.ADOPT.run(self.connection, queue=queue)
+    def adopt(self, queue: str) -> bool:
+        """Let the messages at the front of the queue take turns; return False if all of them do."""
+        return self.ADOPT.run(self.connection, queue=queue) > 0
 
     MAY_HAVE_TURN: Statement = Statement(f"""
         SELECT CASE
@@ -105,6 +105,23 @@ class Turns(Subject, Protocol):
     def noted_queues(self) -> list[str]:
         """Return the queues for which admit() has work."""
         return [name for (name,) in self.NOTED_QUEUES.all(self.connection)]
+
+    WAITING_QUEUES: Statement = Statement("""
+        SELECT name FROM mqlite_queues
+         WHERE NOT paused AND (max_in_flight_per_key > 0 OR key_rate_count > 0)
+           AND ((SELECT id FROM mqlite_messages
+                  WHERE queue = name AND state = 'active' AND blocked = false
+                    AND (expires_at = 0 OR expires_at > %(now)s)
+                  ORDER BY priority DESC, id LIMIT 1) IS NOT NULL
+                OR (SELECT id FROM mqlite_messages
+                     WHERE queue = name AND state = 'scheduled' AND turn + visible_at = 0
+                       AND visible_at <= %(now)s + key_rate_period_ms
+                     ORDER BY visible_at LIMIT 1) IS NOT NULL)
+    """)
+
+    def waiting_queues(self, *, now: int) -> list[str]:
+        """Return the queues with a limit per key in which a message is due or awaits a token."""
+        return [name for (name,) in self.WAITING_QUEUES.all(self.connection, now=now)]
 
     def deferred_candidates(self, queue: str, ids: Sequence[int], *, now: int) -> list[Candidate]:
         """Return those of the messages that are deferred in the queue, in the given order."""

@@ -21,21 +21,24 @@ from .claim import DELETED_COLUMNS, IS_OPEN, LOCK
 MAX_ADMITTED = 64
 """The most admitted messages of a key, so that admitting one more has a bounded cost."""
 
+NOTED_KEY = "substr(mqlite_dedup.key, 6)"
+
 OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
-                 WHERE m.queue = q.name AND {KEY.format("m.")} = noted.value AND {IN_KEY_INDEX}"""
+                 WHERE m.queue = %(queue)s AND {KEY.format("m.")} = {{}} AND {IN_KEY_INDEX}"""
+OF_NOTED_KEY, OF_GIVEN_KEY = OF_KEY.format(NOTED_KEY), OF_KEY.format("given.value")
 
 # The number of messages that a key may have admitted. With a rate it is one, because each of them
 # would be scheduled again for every token.
-ROOM = f"""min(
-           CASE WHEN noted.value LIKE 'key:%%' AND q.key_rate_count > 0
-                THEN NOT EXISTS (SELECT 1 FROM {OF_KEY} AND m.state || '' = 'scheduled'
+ROOM = f"""max(0, min(
+           CASE WHEN {NOTED_KEY} LIKE 'key:%%' AND key_rate_count > 0
+                THEN NOT EXISTS (SELECT 1 FROM {OF_NOTED_KEY} AND m.state || '' = 'scheduled'
                                     AND m.turn < 0 AND m.turn = -m.visible_at)
-                WHEN q.fair THEN %(per_key)s
+                WHEN fair THEN min(%(per_key)s, {MAX_ADMITTED})
                 ELSE {MAX_ADMITTED} END,
-           CASE WHEN noted.value LIKE 'key:%%' AND q.max_in_flight_per_key > 0
-                THEN q.max_in_flight_per_key
-                     - (SELECT count(*) FROM {OF_KEY} AND m.state || '' = 'locked')
-                ELSE {MAX_ADMITTED} END)"""
+           CASE WHEN {NOTED_KEY} LIKE 'key:%%' AND max_in_flight_per_key > 0
+                THEN max_in_flight_per_key
+                     - (SELECT count(*) FROM {OF_NOTED_KEY} AND m.state || '' = 'locked')
+                ELSE {MAX_ADMITTED} END))"""
 
 RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
 """The messages as arrays that sort in the order of admission."""
@@ -49,28 +52,25 @@ class Turns(SQLite, common.Turns):
          WHERE queue = %(queue)s
            AND key IN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_NOTE}
                         LIMIT %(limit)s)
-        RETURNING substr(key, 6)
+        RETURNING {NOTED_KEY}, (SELECT {ROOM} FROM mqlite_queues WHERE name = %(queue)s)
+    """)
+
+    # Served by mqlite_messages_key. The admitted messages are two ranges, because `turn <> 0` would
+    # read the waiting ones between them.
+    FIRST_OF_KEYS = Statement(f"""
+        SELECT value,
+               (SELECT {RANKS} FROM {OF_GIVEN_KEY} AND m.state || '' = 'active' AND m.turn < 0),
+               (SELECT {RANKS} FROM {OF_GIVEN_KEY} AND m.state || '' = 'active' AND m.turn > 0),
+               (SELECT {RANKS}
+                  FROM (SELECT priority, turn, id FROM {OF_GIVEN_KEY}
+                           AND m.state || '' = 'active' AND m.turn = 0
+                         ORDER BY priority DESC, id LIMIT %(limit)s))
+          FROM json_each(%(keys)s) AS given
     """)
 
     NEXT_TURN = Statement("""
         UPDATE mqlite_queues SET last_turn = last_turn + 1 WHERE name = %(queue)s
-        RETURNING last_turn,
-                  CASE WHEN fair THEN %(per_key)s
-                       ELSE coalesce(nullif(max_in_flight_per_key, 0), %(most)s) END
-    """)
-
-    # Served by mqlite_messages_key. The admitted messages are two ranges, because `turn <> 0` would
-    # read the waiting ones between them. Keys without limits may need more than `width` of those.
-    FIRST_OF_KEYS = Statement(f"""
-        SELECT {ROOM},
-               (SELECT {RANKS} FROM {OF_KEY} AND m.state || '' = 'active' AND m.turn < 0),
-               (SELECT {RANKS} FROM {OF_KEY} AND m.state || '' = 'active' AND m.turn > 0),
-               (SELECT {RANKS}
-                  FROM (SELECT priority, turn, id FROM {OF_KEY}
-                           AND m.state || '' = 'active' AND m.turn = 0
-                         ORDER BY priority DESC, id LIMIT %(width)s))
-          FROM json_each(%(keys)s) AS noted
-         CROSS JOIN mqlite_queues AS q ON q.name = %(queue)s
+        RETURNING last_turn
     """)
 
     SWITCH_TURNS = Statement("""
@@ -79,16 +79,16 @@ class Turns(SQLite, common.Turns):
     """)
 
     def admit(self, queue: str, *, limit: int = NOTES_PER_PASS, per_key: int = 1) -> int:
-        keys = [key for (key,) in self.TAKE_NOTES.all(self.connection, queue=queue, limit=limit)]
-        if not keys:
+        notes = self.TAKE_NOTES.all(self.connection, queue=queue, limit=limit, per_key=per_key)
+        if not (rooms := dict(notes)):
             return 0
-        values = {"queue": queue, "per_key": min(per_key, MAX_ADMITTED)}
-        ((turn, width),) = self.NEXT_TURN.all(self.connection, most=MAX_ADMITTED, **values)
-        width = MAX_ADMITTED if "" in keys else min(width, MAX_ADMITTED)
-        rows = self.FIRST_OF_KEYS.all(self.connection, keys=self.array(keys), width=width, **values)
-        if ids := [id for room, *first in rows for id in _misplaced(room, first)]:
+        rows = self.FIRST_OF_KEYS.all(
+            self.connection, queue=queue, keys=self.array(rooms), limit=max(rooms.values())
+        )
+        if ids := [id for key, *first in rows for id in _misplaced(rooms[key], first)]:
+            turn = self.NEXT_TURN.value(self.connection, queue=queue)
             self.SWITCH_TURNS.run(self.connection, ids=self.array(ids), turn=turn)
-        return len(keys)
+        return len(rooms)
 
     def admit_own(self, queue: str) -> None:
         self.admit(queue)
@@ -153,9 +153,10 @@ class Turns(SQLite, common.Turns):
          WHERE queue = %(queue)s AND state = 'scheduled' AND +turn = -visible_at
     """)
 
-    # Served by mqlite_messages_locked. Setting `state` fires the trigger that notes the key.
+    # Served by mqlite_messages_locked. Setting `state` fires the trigger that notes the key. A
+    # message that was redriven while the queue had no such option gets a turn, so that it counts.
     NOTE_KEYS_IN_FLIGHT = Statement("""
-        UPDATE mqlite_messages SET state = state
+        UPDATE mqlite_messages SET state = state, turn = 0
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 
