@@ -184,7 +184,7 @@ class QueueLimits:
 
     @property
     def room(self) -> int:
-        """The number of messages that can be claimed now."""
+        """The number of messages that can be claimed now, apart from limits per key."""
         return min(self.free_leases, self.tokens)
 
     @property
@@ -193,13 +193,16 @@ class QueueLimits:
 
         `next_token_at` is None while the rate has a token.
         """
-        bucket = self.bucket
+        bucket, keys = self.bucket, self.keys or KeyLimits()
         return {
             "max_in_flight": self.max_in_flight or None,
             "in_flight": self.in_flight if self.max_in_flight else None,
             "rate": None if bucket is None else str(bucket.rate),
             "tokens": None if bucket is None else bucket.tokens,
             "next_token_at": None if bucket is None or bucket.tokens else iso(bucket.next_token_at),
+            "max_in_flight_per_key": keys.max_in_flight or None,
+            "rate_per_key": None if keys.rate is None else str(keys.rate),
+            "fair": keys.fair,
         }
 
     @property

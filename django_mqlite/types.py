@@ -337,7 +337,8 @@ class QueueStats:
     sequence number of the first. `retrying` messages are scheduled after a failed delivery.
     `recent_dead_letters` died in the last hour. `due_since_ms` is the time at which the oldest
     message that nothing blocks became due. `limits` are those on the queue's deliveries, and how
-    much of them is used.
+    much of them is used. `held_by_keys` active messages wait because their limit key is at its
+    limit; like blocked ones, they do not count for `due_since_ms`.
     """
 
     queue: str
@@ -349,6 +350,17 @@ class QueueStats:
     recent_dead_letters: int
     due_since_ms: int | None
     limits: QueueLimits
+    held_by_keys: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyStats:
+    """The number of messages of a limit key, or of a group, that wait and that are in flight."""
+
+    key: str
+    is_group: bool
+    waiting: int
+    in_flight: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

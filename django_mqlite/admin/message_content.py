@@ -2,8 +2,9 @@
 
 The texts of errors and of progress belong to it because they can quote the body. Without the
 permission `view_body`, the content is hidden. MQLITE["ADMIN_MASKED_KEYS"] masks it by key, and then
-MQLITE["ADMIN_BODY"] masks or formats it. The unique key of a task and the errors of schedules also
-require `view_body`; either setting hides them, and the errors in explanations, from everyone.
+MQLITE["ADMIN_BODY"] masks or formats it. Limit keys, the unique key of a task and the errors of
+schedules also require `view_body`; either setting hides them, and the errors in explanations, from
+everyone.
 
 The ADMIN_BODY function receives indented JSON or text, and its result is escaped and truncated. A
 list calls it for each row, where reading `message.body` costs a query. A body that is not UTF-8 is

@@ -128,6 +128,8 @@ class MessagePage(MessageRows):
             message.pk, quote_errors=self._may_quote_errors(request, message)
         )
         named = [explanation.facts.get(fact) for fact in ("head", "longest")]
+        for fact in ("holders", "expired", "next"):
+            named += explanation.facts.get(fact, ())
         context["explanation"] = with_links(
             explanation.text, list(filter(None, named)), lambda id: self.url("change", id)
         )

@@ -14,7 +14,7 @@ from django.utils.translation import gettext_lazy as _
 
 from .. import timing
 from ..fields import EpochMillisecondsField
-from ..formatting import format_duration, format_time, state_label
+from ..formatting import debounce_limit, format_duration, format_time, is_debounced, state_label
 from ..formatting.message_fields import Section, View, shown_fields
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
@@ -50,6 +50,7 @@ TASK_ROWS = ("task_call", "task_status", "task_attempts")
 
 ROWS = {
     "group_id": "shown_group",
+    "debounce_until": "latest_due",
     "delivery_count": "deliveries",
     "locked_by": "lease",
     "dead_letter_description": "shown_description",
@@ -103,6 +104,17 @@ class MessageRows(BaseAdmin):
         """Return the unique key; that of a task is made of its arguments."""
         is_hidden = is_task(message) and not content_of(message).is_unmasked
         return gettext("hidden") if is_hidden else printable(message.unique_key or "")
+
+    @admin.display(description=_("limit key"))
+    def shown_limit_key(self, message: Message) -> str:
+        """Return the limit key, which may be made of the arguments of a task."""
+        is_shown = content_of(message).is_unmasked
+        return printable(message.limit_key or "") if is_shown else gettext("hidden")
+
+    @admin.display(description=_("debounced at most until"))
+    def latest_due(self, message: Message) -> str:
+        until = debounce_limit(message)
+        return time_with_age(until) if until else gettext("unlimited")
 
     @admin.display(description=_("correlation id"))
     def shown_correlation_id(self, message: Message) -> str:
@@ -206,6 +218,8 @@ def _has_value(message: Message, name: str) -> bool:
     match name:
         case "body" | "delivery_count":
             return True
+        case "debounce_until":
+            return is_debounced(message)
         case "result":
             return message.result is not None
         case "locked_by":  # a completed message keeps its worker, but has no lease

@@ -63,27 +63,29 @@ class AgeLimitField(LimitField):
 class RateField(forms.CharField):
     """A rate such as 100/min; its value is a Rate, or None if the field is empty."""
 
+    def __init__(self, **options: Any) -> None:
+        help_text = _("For example 100/min, 10/s or 1/30s; leave empty for no limit.")
+        super().__init__(required=False, max_length=50, help_text=help_text, **options)
+
     def clean(self, value: Any) -> Any:
         text = super().clean(value)
         return validated(read_rate, text, "rate") if text else None
 
 
 class QueueForm(forms.ModelForm):  # type: ignore[type-arg]
-    rate = RateField(
-        label=_("Rate"),
-        required=False,
-        max_length=50,
-        help_text=_("For example 100/min, 10/s or 1/30s; leave empty for no limit."),
-    )
+    rate = RateField(label=_("Rate"))
+    rate_per_key = RateField(label=_("Rate per key"))
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.initial["rate"] = str(self.instance.rate or "")
+        self.initial["rate_per_key"] = str(self.instance.rate_per_key or "")
 
     def clean(self) -> Any:
-        rate = self.cleaned_data.get("rate")
-        self.instance.rate_count = rate.count if rate else 0
-        self.instance.rate_period_ms = rate.period_ms if rate else 0
+        for name, prefix in (("rate", "rate"), ("rate_per_key", "key_rate")):
+            rate = self.cleaned_data.get(name)
+            setattr(self.instance, f"{prefix}_count", rate.count if rate else 0)
+            setattr(self.instance, f"{prefix}_period_ms", rate.period_ms if rate else 0)
         return super().clean()
 
     class Meta:

@@ -19,12 +19,13 @@ from django.utils.translation import gettext_lazy as _
 from django.views.decorators.gzip import gzip_page
 
 from ..conf import get_settings
-from ..exceptions import MqliteError
+from ..exceptions import MqliteError, QueueNotFound
 from ..models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..transactions import write_transaction
 from ..types import QueueConfig, State
 from .actions import EMPTY, PRUNE, Action, is_permitted
 from .formatting import LazyText
+from .message_content import has_masks
 from .model_admin import BaseAdmin, log, nothing_changed
 from .queue_form import QueueForm
 from .tasks import TaskAdmin
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 DELIVERY = (
     "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
     "default_ttl_ms", "dead_letter_on_expire", "dedup_window_ms", "max_in_flight", "rate",
+    "max_in_flight_per_key", "rate_per_key", "fair",
 )  # fmt: skip
 RETENTION = ("retain_completed_ms", "dlq_max_age_ms", "dlq_max_count", "dlq_max_bytes")
 
@@ -77,6 +79,7 @@ class QueueAdmin(BaseAdmin):
     dedup_window_ms_shown = _readable("dedup_window_ms", zero=_("off"))
     retain_completed_ms_shown = _readable("retain_completed_ms", zero=_("deleted immediately"))
     max_in_flight_shown = _readable("max_in_flight", zero=_("unlimited"))
+    max_in_flight_per_key_shown = _readable("max_in_flight_per_key", zero=_("unlimited"))
     dlq_max_age_ms_shown = _readable("dlq_max_age_ms")
     dlq_max_count_shown = _readable("dlq_max_count")
     dlq_max_bytes_shown = _readable("dlq_max_bytes")
@@ -189,22 +192,36 @@ class QueueAdmin(BaseAdmin):
     def _facts_of(self, request: HttpRequest, queue: Queue) -> dict[str, Any]:
         """Return the queue's figures and its chart, of the last hour or of the last day."""
         from .charts import day_chart, hour_chart  # noqa: PLC0415
-        from .overview.queue_table import queue_row, time_rows  # noqa: PLC0415
+        from .overview.queue_table import key_rows, queue_row, time_rows  # noqa: PLC0415
         from .overview.situation import Situation  # noqa: PLC0415
 
         situation = Situation.read({queue.name}, restricted=False)
         if not situation.overviews:  # the queue has just been deleted
             return {}
         (overview,) = situation.overviews
+        try:
+            keys = Queue.objects.busiest_keys(queue.name) if overview.stats.limits.keys else []
+        except QueueNotFound:
+            return {}
         is_day = request.GET.get("chart") == "day"
         return {
             "row": queue_row(overview, situation, self._urls(request)),
             "times": time_rows(overview),
+            "keys": key_rows(
+                overview, keys, self._urls(request), named=self._may_view_keys(request)
+            ),
             "is_day": is_day,
             "chart": day_chart(overview) if is_day else hour_chart(overview),
             "can_pause": self.has_pause_permission(request, queue),
             "deletions": self._deletions(request, queue),
         }
+
+    def _may_view_keys(self, request: HttpRequest) -> bool:
+        """Return whether the user may see every message as it is stored, and so every key."""
+        other = self.admin_of(Message)
+        if other is None or has_masks():
+            return False
+        return bool(other.may_view_every_row(request) and other.has_view_body_permission(request))
 
     def _deletions(self, request: HttpRequest, queue: Queue) -> list[tuple[Action, str]]:
         """Return the actions that delete messages of the queue, with the URLs of their lists."""
@@ -253,6 +270,10 @@ class QueueAdmin(BaseAdmin):
     def rate_shown(self, queue: Queue) -> str:
         return str(queue.rate or _("unlimited"))
 
+    @admin.display(description=_("Rate per key"))
+    def rate_per_key_shown(self, queue: Queue) -> str:
+        return str(queue.rate_per_key or _("unlimited"))
+
     def save_model(self, request: HttpRequest, obj: Queue, form: BaseForm, change: bool) -> None:
         config = {field.name: getattr(obj, field.name) for field in fields(QueueConfig)}
         Queue.objects.declare(obj.name, QueueConfig(**config))
@@ -260,7 +281,8 @@ class QueueAdmin(BaseAdmin):
     reported_errors = (ImproperlyConfigured, MqliteError, OperationalError)
 
     def field_of(self, error: Exception, form: BaseForm) -> str | None:
-        # The form has validated the options, except that messages may need the ordering mode.
+        # The form has validated the options, except whether the ordering mode suits the messages
+        # and the options about keys.
         return "ordering_mode" if isinstance(error, ImproperlyConfigured) else None
 
     @admin.display(description=_("configured by"))

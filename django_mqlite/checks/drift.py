@@ -233,17 +233,17 @@ def _options(config: QueueConfig) -> dict[str, str]:
     options = {
         field.name.removesuffix("_ms"): _text(field.name, getattr(config, field.name))
         for field in fields(config)
-        if field.name not in ("kind", "rate_count", "rate_period_ms")
+        if field.name != "kind" and "rate_" not in field.name
     }
-    return {**options, "rate": str(config.rate)}
+    return {**options, "rate": str(config.rate), "rate_per_key": str(config.rate_per_key)}
 
 
 def _text(name: str, value: Any) -> str:
     if name.startswith("dlq_") and value <= 0:
         return "None" if value else "'inherit'"
-    if name == "max_in_flight":
+    if name.startswith("max_in_flight"):
         return str(value or None)
-    if name == "dead_letter_on_expire":
+    if name in ("dead_letter_on_expire", "fair"):
         return str(bool(value))
     return f"{value / 1000:g} s" if name.endswith("_ms") else str(value)
 

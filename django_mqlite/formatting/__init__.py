@@ -1,13 +1,15 @@
 """Format states, times and durations for people, in the active language and time zone."""
 
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 from django.utils.timezone import localtime
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from ..limits import Bucket, QueueLimits
-from ..timing import EPOCH, moment
+from ..limits import Bucket, KeyLimits, QueueLimits
+from ..message import LAST_VISIBLE_AT
+from ..timing import EPOCH, epoch_ms, moment
 from ..types import State
 
 if TYPE_CHECKING:
@@ -37,6 +39,17 @@ def listed_state_label(message: "Message") -> str:
     if message.state == State.ACTIVE and message.blocked:
         return _("blocked")
     return state_label(message.state)
+
+
+def is_debounced(message: "Message") -> bool:
+    """Return whether the message waits for the end of a burst, so that a repeat replaces it."""
+    return bool(message.state == State.SCHEDULED and message.debounce_until and message.unique_key)
+
+
+def debounce_limit(message: "Message") -> datetime | None:
+    """Return the time until which repeats can postpone a debounced message; None for no limit."""
+    until = message.debounce_until
+    return until if until and epoch_ms(until) < LAST_VISIBLE_AT else None
 
 
 def format_duration(ms: int, *, units: int = 2) -> str:
@@ -80,6 +93,19 @@ def format_limits(limits: QueueLimits, *, now: int) -> list[str]:
     """Return a text for each limit of the queue: its use, or when there is room again."""
     texts = [format_in_flight(limits)] if limits.max_in_flight else []
     return texts if limits.bucket is None else [*texts, format_rate(limits.bucket, now=now)]
+
+
+def format_key_limits(keys: KeyLimits | None, held: int) -> list[str]:
+    """Return a text for each option about keys, and one for the messages that they hold back."""
+    if keys is None:
+        return []
+    texts = (
+        keys.max_in_flight and _("%(count)d in flight per key") % {"count": keys.max_in_flight},
+        keys.rate and _("%(rate)s per key") % {"rate": keys.rate},
+        keys.fair and _("fair"),
+        held and _("%(count)d held back by keys") % {"count": held},
+    )
+    return [text for text in texts if text]
 
 
 def format_in_flight(limits: QueueLimits) -> str:

@@ -283,6 +283,11 @@ def _depths(stats: list[QueueStats]) -> Iterator[Metric]:
         {row.queue: row.blocked for row in stats},
     )
     yield _queue_gauges(
+        "django_mqlite_queue_held_by_keys",
+        "Active messages that wait because their limit key is at its limit.",
+        {row.queue: row.held_by_keys for row in stats},
+    )
+    yield _queue_gauges(
         "django_mqlite_queue_retrying",
         "Scheduled messages that have failed before.",
         {row.queue: row.retrying for row in stats},

@@ -144,7 +144,7 @@ class MessageStatus(NamedTuple):
 
     `max_delivery_count` is the message's own limit or the queue's. The error is that of the last
     failed delivery; `has_failed` is also true for a redriven message. `has_role` is true if the
-    properties mention ROLE.
+    properties mention ROLE. `debounce_until` is 0 once the message has lost its unique key.
     """
 
     id: int
@@ -172,6 +172,21 @@ class MessageStatus(NamedTuple):
     kept_until: int
     uncounted_retries: int
     has_role: int
+    limit_key: str | None
+    turn: int | None
+    debounce_until: int
+
+
+class KeyStatus(NamedTuple):
+    """The other messages of a message's limit key that decide when it runs.
+
+    `leases` has the end of each lease by id, and `scheduled` the time of each message that waits
+    for a token. `ahead` has the ids of the active messages that come first, in their order.
+    """
+
+    leases: dict[int, int]
+    scheduled: dict[int, int]
+    ahead: list[int]
 
 
 class LastSettlement(NamedTuple):

@@ -17,11 +17,12 @@ from ..handlers import get_handlers, kind_content_types, open_queues, queues_of_
 from ..limits import UNLIMITED, QueueLimits
 from ..store import for_connection
 from ..store.rows import LastSettlement, MessageStatus
-from ..store.rules import COUNT_AHEAD_TO, RECEIPT_LIFE_MS
+from ..store.rules import RECEIPT_LIFE_MS
 from ..timing import iso
 from ..types import Explanation, State, WorkerRecord
 from ..utils.lazy_dataclass import dataclass
 from ..utils.validation import checked_id
+from .explain_keys import Reason, debounce_reason, format_ahead, key_reason
 from .slots import leases_in_slots, slots_for
 from .support.base import get_model
 from .workers import HeldLease, is_live, registered_workers
@@ -35,11 +36,14 @@ class ExplainContext:
     workers: tuple[WorkerRecord, ...]
     head: Explanation | None = None
     has_handler: bool = True
-    ahead: int = 0
+    ahead: int | None = 0
+    """The number of messages that come first; None if keys take turns, so that it is not known."""
+    key: Reason | None = None
+    """The reason why the message waits for its limit key, if it does."""
     held: tuple[HeldLease, ...] = ()
     """The live leases in the slots that workers have for the message's queue."""
     limits: QueueLimits = UNLIMITED
-    """The limits of the message's queue; counted for active messages only."""
+    """The limits of the message's queue; read only if it is active or waits for a token."""
 
     def serving(self, queue: str) -> list[WorkerRecord]:
         """Return the live workers that serve the queue."""
@@ -68,7 +72,7 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     """Explain why the message is waiting, who is handling it, or how it ended. Reads only.
 
     `id` may be any number; the explanation names it unchanged. With `quote_errors` False, it names
-    the classes of errors only.
+    the classes of errors only, and hides the limit key.
     """
     stored_id = checked_id(id)
     store = for_connection(connection)
@@ -105,15 +109,16 @@ def _read_context(
     context = ExplainContext(now=timing.now_ms(), workers=workers)
     if message.blocked:
         return replace(context, head=_explain_head(connection, message, quote_errors))
-    if message.state != State.ACTIVE:
+    waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
+    if message.state != State.ACTIVE and not waits_for_token:
         return context
     store = for_connection(connection)
-    limits = store.limits.limits_of([message.queue], now=context.now)
-    context = replace(
-        context,
-        ahead=store.explain.count_ahead(message),
-        limits=limits.get(message.queue, UNLIMITED),
-    )
+    limits = store.limits.limits_of([message.queue], now=context.now).get(message.queue, UNLIMITED)
+    ahead = None if limits.keys else store.explain.count_ahead(message)
+    context = replace(context, ahead=ahead, limits=limits)
+    if limits.keys and message.limit_key is not None:
+        key = key_reason(connection, message, limits.keys, now=context.now, quote_key=quote_errors)
+        context = replace(context, key=key)
     serving = context.serving(message.queue)
     if not serving:
         return replace(context, has_handler=_has_handler(connection.alias, message))
@@ -173,6 +178,8 @@ def _active(message: MessageStatus, context: ExplainContext) -> Explanation:
         return _explanation(message, "paused", _("its queue %(queue)s is paused"))
     if context.limits.room == 0:
         return _at_limit(message, context)
+    if context.key and context.key.code != "key_turn":
+        return _held_by_key(message, context, context.key)
     if not context.serving(message.queue):
         return _unserved(message, context)
     return _claimable(message, context)
@@ -200,20 +207,24 @@ def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
         message,
         code,
         text,
-        {"limit": limit, "before": _ahead(context)},
+        {"limit": limit, "before": format_ahead(context.ahead or 0)},
         **limits.facts,
         ahead=context.ahead,
         workers=workers,
     )
 
 
-def _ahead(context: ExplainContext) -> str:
-    """Return the number of messages that come first, with a plus sign if there are more."""
-    return f"{context.ahead}{'+' if context.ahead >= COUNT_AHEAD_TO else ''}"
+def _held_by_key(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
+    workers = len(context.serving(message.queue))
+    text = reason.text + ("" if workers else _("; no live worker serves the queue"))
+    words = reason.words | reaper_text(context)
+    return _explanation(message, reason.code, text, words, **reason.facts, workers=workers)
 
 
 def _scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.visible_at > context.now:
+        if context.key:
+            return _held_by_key(message, context, context.key)
         return _not_due(message, context.now)
     if message.blocked:
         return _behind_head(message, context)
@@ -265,6 +276,8 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     slots = slots_for(message.queue, serving)
     if 0 < slots <= len(context.held):
         return _waiting_for_slot(message, context, slots)
+    if context.key:
+        return _held_by_key(message, context, context.key)
     text = ngettext(
         "can be claimed after %(before)s other messages; %(workers)d worker with %(slots)d slots "
         "serves its queue",
@@ -272,11 +285,13 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
         "serve its queue",
         len(serving),
     )
+    if context.ahead is None:
+        text = _("can be claimed in its turn; the keys of queue %(queue)s take turns")
     return _explanation(
         message,
         "claimable",
         text,
-        {"before": _ahead(context)},
+        {"before": format_ahead(context.ahead or 0)},
         ahead=context.ahead,
         workers=len(serving),
         slots=slots,
@@ -352,6 +367,9 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
         )
     elif message.has_failed:
         code, text = "redrive_paced", _("was redriven at a limited rate and is due at %(due)s")
+    elif message.debounce_until:
+        code, text, words, facts = debounce_reason(message, now)
+        return _explanation(message, code, text, words, **facts)
     else:
         code, text = "not_due", _("is not due before %(due)s")
     return _explanation(message, code, text, words, visible_at=iso(message.visible_at))

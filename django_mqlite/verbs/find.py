@@ -96,7 +96,8 @@ class FindVerbs(Verbs[M]):
         """Return the next messages of `queue` in claim order, without a lease.
 
         Claimable messages come first, then those that are blocked by another message of their
-        group. Raises QueueNotFound.
+        group. If keys take turns, the order is by priority and age, and claims may differ from it.
+        Raises QueueNotFound.
         """
         queue = checked_text(queue, "queue")
         limit = checked_integer(limit, "limit")
@@ -145,7 +146,7 @@ class FindVerbs(Verbs[M]):
 
         The cost does not depend on the number of messages. The message may have been deleted. With
         `quote_errors` False, the classes of errors are named but not their texts, which can quote
-        the body.
+        the body, and the limit key is hidden.
         """
         number = sequence_number(self.connection, id)
         if number is None:

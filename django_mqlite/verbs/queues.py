@@ -15,9 +15,17 @@ from ..handlers import queues_of_kinds
 from ..limits import QueueLimits, Rate
 from ..store import for_connection
 from ..transactions import write_transaction
-from ..types import BlockingHead, OrderingMode, QueueConfig, QueueOverview, QueueStats, WorkerRecord
+from ..types import (
+    BlockingHead,
+    KeyStats,
+    OrderingMode,
+    QueueConfig,
+    QueueOverview,
+    QueueStats,
+    WorkerRecord,
+)
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import checked_name, checked_text
+from ..utils.validation import checked_integer, checked_name, checked_text
 from .support.base import M, Verbs, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
@@ -183,6 +191,20 @@ class QueueVerbs(Verbs[M]):
         return limits[name]
 
     alimits = async_twin(limits)
+
+    @verb
+    def busiest_keys(self, name: str, *, limit: int = 10) -> list[KeyStats]:
+        """Return the queue's limit keys with the most messages; in a fair queue, groups too.
+
+        A message counts as waiting if it is active, is scheduled for its key's next token, or is
+        behind another of its group. The cost grows with the number of these messages. The list is
+        empty unless the queue is fair or has a limit per key. Raises QueueNotFound.
+        """
+        name, limit = checked_text(name, "name"), checked_integer(limit, "limit")
+        keys = self.limits(name).keys
+        return self._store.key_usage.busiest(name, groups=keys.fair, limit=limit) if keys else []
+
+    abusiest_keys = async_twin(busiest_keys)
 
     @verb
     def stats(self) -> list[QueueStats]:

@@ -6,8 +6,15 @@ from typing import NamedTuple
 from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext
 
-from ...formatting import format_duration, format_precise_duration, state_label
-from ...types import DeliveryTimes, QueueOverview, State
+from ...formatting import (
+    format_duration,
+    format_key_limits,
+    format_precise_duration,
+    printable,
+    state_label,
+)
+from ...limits import KeyLimits
+from ...types import DeliveryTimes, KeyStats, QueueOverview, State
 from ...utils.lazy_dataclass import dataclass
 from ...verbs.find import BLOCKED, RETRYING
 from ...verbs.health import LATE, STUCK, UNSERVED
@@ -139,7 +146,28 @@ def limits_of(overview: QueueOverview) -> list[str]:
             gettext("%(rate)s, %(tokens)s left")
             % {"rate": limits.bucket.rate, "tokens": grouped(limits.bucket.tokens)}
         )
-    return texts
+    return texts + format_key_limits(limits.keys, overview.stats.held_by_keys)
+
+
+def key_rows(
+    overview: QueueOverview, keys: Iterable[KeyStats], urls: Urls, *, named: bool
+) -> list[tuple[str, str, str]]:
+    """Return each key, or "hidden", with its waiting messages and its leases."""
+    queue, limits = overview.stats.queue, overview.stats.limits.keys or KeyLimits()
+    rows = []
+    for key in keys:
+        name = printable(key.key) if named else gettext("hidden")
+        if key.is_group:
+            name = gettext("group %(group)s") % {"group": name}
+            name = _linked(name, urls.of_messages(queue=queue, group=key.key) if named else "")
+        in_flight = grouped(key.in_flight)
+        if limit := 1 if key.is_group else limits.max_in_flight:
+            in_flight = gettext("%(count)s of %(limit)s") % {
+                "count": in_flight,
+                "limit": grouped(limit),
+            }
+        rows.append((name, grouped(key.waiting), in_flight))
+    return rows
 
 
 def figures_of(overview: QueueOverview, situation: Situation, urls: Urls) -> list[Figure]:

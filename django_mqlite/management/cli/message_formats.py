@@ -4,7 +4,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from django_mqlite.formatting import listed_state_label, short_error
+from django_mqlite.formatting import is_debounced, listed_state_label, short_error
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
 from django_mqlite.models import Message
@@ -24,7 +24,7 @@ FIRST_KEYS = (
 SUMMARY = (
     "id", "queue", "state", "priority", "blocked", "group_id", "subject", "message_id",
     "correlation_id", "delivery_count", "enqueued_at", "visible_at", "locked_until", "finished_at",
-    "dead_letter_reason", "error_class",
+    "dead_letter_reason", "error_class", "limit_key", "unique_key", "debounce_until",
 )  # fmt: skip
 """The columns that a list reads; none of them can be long."""
 ERROR_TIMES = ("started_at", "failed_at")
@@ -104,11 +104,13 @@ COLUMNS: dict[str, Value] = {
     "age": lambda message: age(message.enqueued_at),
     "dead for": lambda message: age(message.finished_at),
     "due": lambda message: age(message.visible_at) if message.state == State.SCHEDULED else None,
+    "debounced": lambda message: is_debounced(message) or None,
     "tries": lambda message: message.delivery_count,
 }
 TEXTS: dict[str, Value] = {
     "queue": lambda message: message.queue,
     "group": lambda message: shortened(message.group_id),
+    "limit key": lambda message: shortened(message.limit_key),
     "subject": lambda message: shortened(message.subject),
     "error": lambda message: shortened(_cause(message, None, message.error_class)),
     "last error": _full_cause,

@@ -12,7 +12,8 @@ from .output import Output, shortened
 from .table import text_column
 
 LIST_COLUMNS = (
-    "id", "queue", "state", "age", "due", "tries", "group", "subject", "error",
+    "id", "queue", "state", "age", "due", "debounced", "tries", "group", "limit key", "subject",
+    "error",
 )  # fmt: skip
 
 
@@ -100,7 +101,17 @@ def _errors_by_class(options: Options, output: Output) -> None:
     )
 
 
-PEEK_COLUMNS = ("id", "priority", "age", "tries", "blocked", "group", "subject", "body")
+PEEK_COLUMNS = (
+    "id",
+    "priority",
+    "age",
+    "tries",
+    "blocked",
+    "group",
+    "limit key",
+    "subject",
+    "body",
+)
 DEAD_COLUMNS = ("id", "dead for", "tries", "group", "subject", "last error")
 
 

@@ -26,13 +26,16 @@ from .output import (
 QUEUE_COLUMNS = {
     "queue": "name", "kind": "kind", "order": "ordering_mode", "lease": "lock_duration_ms",
     "deliveries": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
+    "in flight per key": "max_in_flight_per_key", "rate per key": "rate_per_key", "fair": "fair",
     "paused": "paused",
 }  # fmt: skip
-CONFIGURATION = [field.name for field in fields(QueueConfig) if not field.name.startswith("rate_")]
+CONFIGURATION = [field.name for field in fields(QueueConfig) if "rate_" not in field.name]
+RATES = ("rate", "rate_per_key")
 ZERO = {
     "default_ttl_ms": "unlimited", "dedup_window_ms": "off", "retain_completed_ms": "none",
     "dlq_max_age_ms": "from the settings", "dlq_max_count": "from the settings",
     "dlq_max_bytes": "from the settings", "max_in_flight": "unlimited",
+    "max_in_flight_per_key": "unlimited",
 }  # fmt: skip
 """The meaning of 0 for an option, unless it is the number."""
 
@@ -68,14 +71,15 @@ def _queues(options: Options, output: Output) -> None:
 
 def _configuration(queue: Queue) -> dict[str, Any]:
     configuration = {name: getattr(queue, name) for name in (*CONFIGURATION, "paused")}
-    return {**configuration, "rate": None if queue.rate is None else str(queue.rate)}
+    rates = {name: getattr(queue, name) for name in RATES}
+    return configuration | {name: rate and str(rate) for name, rate in rates.items()}
 
 
 def _value(queue: Queue, name: str) -> object:
     match name:
         case "paused":
             return Marked(queue.paused or None, WARNING)
-        case "max_in_flight" | "rate":
+        case "max_in_flight" | "rate" | "max_in_flight_per_key" | "rate_per_key" | "fair":
             return getattr(queue, name) or None
         case _:
             return _shown(queue, name)
@@ -87,7 +91,7 @@ def _label(name: str) -> str:
 
 def _shown(queue: Queue, name: str) -> str:
     value = getattr(queue, name)
-    if name == "rate":
+    if name in RATES:
         return str(value or "unlimited")
     if name.startswith("dlq_") and value < 0:
         return "unlimited"

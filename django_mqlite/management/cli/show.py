@@ -11,7 +11,13 @@ from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.extensions import extensions_of
-from django_mqlite.formatting import format_progress, printable, state_label
+from django_mqlite.formatting import (
+    debounce_limit,
+    format_progress,
+    is_debounced,
+    printable,
+    state_label,
+)
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
 from django_mqlite.types import Explanation, ScheduleStatus, State
@@ -87,9 +93,9 @@ def _explained(id: int, explanation: Explanation) -> str:
 def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
     yield _explained(message.pk, explanation)
     for name in shown_fields(View.TEXT):
-        value = getattr(message, name)
+        value = _fact(name, message)
         if value not in (None, ""):
-            yield f"  {_fact_label(name, message)}: {cell(_fact_text(name, value))}"
+            yield f"  {_fact_label(name, message)}: {cell(value)}"
     if isinstance(message.properties, dict):
         for name, value in message.properties.items():
             yield f"  property {cell(name)}: {cell(value)}"
@@ -102,12 +108,15 @@ def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
         yield from _failure(error)
 
 
-def _fact_text(name: str, value: object) -> object:
+def _fact(name: str, message: Message) -> object:
+    value = getattr(message, name)
     match name:
         case "state":
             return state_label(str(value))
         case "progress":
             return format_progress(value)
+        case "debounce_until":
+            return (debounce_limit(message) or "no limit") if is_debounced(message) else None
         case _:
             return value
 

@@ -3,13 +3,16 @@
 from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from dataclasses import asdict
 from typing import Any
 
 from django_mqlite import timing
-from django_mqlite.formatting import format_duration, format_limits
+from django_mqlite.exceptions import QueueNotFound
+from django_mqlite.formatting import format_duration, format_key_limits, format_limits
 from django_mqlite.models import Queue
 from django_mqlite.timing import iso
-from django_mqlite.types import DeliveryTimes, QueueOverview, State
+from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
 from django_mqlite.verbs.health import LATE, STUCK, UNSERVED, health_of
 
 from .arguments import Options, Subcommand, interval
@@ -20,6 +23,10 @@ COLUMNS: tuple[Column | str, ...] = (
     "queue", "active", "blocked", "locked", "scheduled", "retrying", "deferred", "completed",
     "dead-lettered", "oldest due", Column("workers", is_kept=True), "busy", "done/h", "failed/h",
     "wait", "run", text_column("note"),
+)  # fmt: skip
+KEY_COLUMNS = (
+    "queue", text_column("busiest keys"), text_column("busiest groups"),
+    Column("waiting", is_kept=True), Column("in flight", is_kept=True), "limit",
 )  # fmt: skip
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
 
@@ -34,12 +41,16 @@ def _stats(options: Options, output: Output) -> None:
 
     def show() -> None:
         queues = manager.overview()
-        document = {"queues": [_queue_document(queue) for queue in queues]}
+        keys = [_busiest_keys(queue, manager.database) for queue in queues]
+        document = {"queues": list(map(_queue_document, queues, keys))}
         if output.as_json and options["watch"]:
             output.line(document, "")
         else:
             rows = list(_rows(queues, manager.database))
             output.answer_table(document, COLUMNS, rows, empty=NO_QUEUES, parts=4)
+            if any(keys) and not output.as_json:
+                output.line(None, "")
+                output.answer_table(None, KEY_COLUMNS, _key_rows(queues, keys), empty="")
 
     def refresh() -> None:
         if output.stdout.isatty() and not output.as_json:
@@ -53,7 +64,30 @@ def _stats(options: Options, output: Output) -> None:
         repeat(refresh, every=options["watch"])
 
 
-def _queue_document(queue: QueueOverview) -> dict[str, Any]:
+def _busiest_keys(queue: QueueOverview, using: str) -> list[KeyStats]:
+    with suppress(QueueNotFound):  # it has just been deleted
+        if queue.stats.limits.keys:
+            return Queue.objects.db_manager(using).busiest_keys(queue.stats.queue)
+    return []
+
+
+def _key_rows(
+    queues: Sequence[QueueOverview], keys: Sequence[list[KeyStats]]
+) -> Iterator[list[object]]:
+    for queue, busiest in zip(queues, keys, strict=True):
+        limit = queue.stats.limits.facts["max_in_flight_per_key"]
+        for key in busiest:
+            names = (None, key.key) if key.is_group else (key.key, None)
+            yield [
+                queue.stats.queue,
+                *names,
+                key.waiting,
+                key.in_flight,
+                1 if key.is_group else limit,
+            ]
+
+
+def _queue_document(queue: QueueOverview, keys: list[KeyStats]) -> dict[str, Any]:
     return {
         "queue": queue.stats.queue,
         "paused": queue.stats.paused,
@@ -71,6 +105,8 @@ def _queue_document(queue: QueueOverview) -> dict[str, Any]:
         "limits": queue.stats.limits.facts,
         "wait": _seconds(queue.wait),
         "run": _seconds(queue.run),
+        "held_by_keys": queue.stats.held_by_keys,
+        "busiest_keys": list(map(asdict, keys)),
     }
 
 
@@ -126,7 +162,9 @@ def _note(queue: QueueOverview) -> str | None:
     notes = ["paused"] if queue.stats.paused else []
     if queue.head:
         notes.append(f"blocked by #{queue.head.id}")
-    return ", ".join([*notes, *format_limits(queue.stats.limits, now=timing.now_ms())]) or None
+    notes += format_limits(queue.stats.limits, now=timing.now_ms())
+    notes += format_key_limits(queue.stats.limits.keys, queue.stats.held_by_keys)
+    return ", ".join(notes) or None
 
 
 # fmt: off

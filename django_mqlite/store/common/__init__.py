@@ -20,6 +20,7 @@ from .enqueue import Enqueue
 from .exchanges import Exchanges
 from .explain import Explain
 from .find import Find
+from .key_usage import KeyUsage
 from .keys import Keys
 from .leases import Leases
 from .limits import Limits
@@ -53,6 +54,7 @@ class Store(Protocol):
     exchanges: Exchanges | None
     explain: Explain
     find: Find
+    key_usage: KeyUsage
     keys: Keys
     leases: Leases
     limits: Limits

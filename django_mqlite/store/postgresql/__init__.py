@@ -9,7 +9,7 @@ Many poolers reject prepared statements, so the most frequent operations call th
 migration 0005, whose plans the server keeps.
 """
 
-from ..common import Store, keys
+from ..common import Store, key_usage, keys
 from ..statement import Connection
 from .activate import Activate
 from .base import PostgreSQL
@@ -39,6 +39,10 @@ from .turns import Turns
 from .workers import Workers
 
 
+class KeyUsage(PostgreSQL, key_usage.KeyUsage):
+    """The use of limit keys, whose statements are the same on both databases."""
+
+
 class Keys(PostgreSQL, keys.Keys):
     """The access keys, whose statements are the same on both databases."""
 
@@ -57,6 +61,7 @@ class PostgreSQLStore(Store):
         self.exchanges = Exchanges(self)
         self.explain = Explain(self)
         self.find = Find(self)
+        self.key_usage = KeyUsage(self)
         self.keys = Keys(self)
         self.leases = Leases(self)
         self.limits = Limits(self)

@@ -5,7 +5,7 @@ Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated st
 planner would otherwise walk a partial index for each id.
 """
 
-from ..common import Store, keys
+from ..common import Store, key_usage, keys
 from ..statement import Connection
 from .activate import Activate
 from .base import SQLite
@@ -34,6 +34,10 @@ from .turns import Turns
 from .workers import Workers
 
 
+class KeyUsage(SQLite, key_usage.KeyUsage):
+    """The use of limit keys, whose statements are the same on both databases."""
+
+
 class Keys(SQLite, keys.Keys):
     """The access keys, whose statements are the same on both databases."""
 
@@ -52,6 +56,7 @@ class SQLiteStore(Store):
         self.exchanges = None
         self.explain = Explain(self)
         self.find = Find(self)
+        self.key_usage = KeyUsage(self)
         self.keys = Keys(self)
         self.leases = Leases(self)
         self.limits = Limits(self)

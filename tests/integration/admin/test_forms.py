@@ -27,6 +27,7 @@ OPTIONS = {
     "dlq_max_bytes": "1000",
     "max_in_flight": "3",
     "rate": "100/min",
+    "max_in_flight_per_key": "0",
 }
 PLACED = "subject == 'placed'"
 ADD = reverse("admin:django_mqlite_subscription_add")

@@ -13,7 +13,7 @@ from .pages import page_of, text_of
 
 def test_each_column_is_listed_or_deliberately_left_out():
     columns = {field.name for field in Message._meta.get_fields() if field.concrete}
-    left_out = {"id", "line", "lock_token", "locked_at", "max_delivery_count"}
+    left_out = {"id", "line", "lock_token", "locked_at", "max_delivery_count", "turn"}
 
     assert sorted(field.name for field in SHOWN_FIELDS) == sorted(columns - left_out)
 
@@ -40,7 +40,7 @@ def test_json_of_show_keeps_the_order_of_its_keys(queue):
         "id", "queue", "state", "priority", "blocked", "delivery_count", "interruptions",
         "uncounted_retries", "enqueued_at", "visible_at", "expires_at", "finished_at", "message_id",
         "unique_key", "correlation_id", "reply_to", "group_id", "subject", "content_type",
-        "properties", "data", "body_base64", "errors", "dead_letter_reason",
-        "dead_letter_description", "error_class", "max_delivery_count", "locked_by", "locked_until",
-        "progress", "result", "why",
+        "properties", "data", "body_base64", "errors", "limit_key", "dead_letter_reason",
+        "dead_letter_description", "error_class", "max_delivery_count",
+        "debounce_until", "locked_by", "locked_until", "progress", "result", "why",
     ]  # fmt: skip
