@@ -22,8 +22,28 @@ OF_KEY = f"{IN_QUEUE} AND {M_KEY} = 'key:' || %(key)s"
 ACTIVE, LOCKED = "m.state || '' = 'active'", "m.state || '' = 'locked'"
 FIRST = "ORDER BY m.turn, m.priority DESC, m.id LIMIT %(limit)s"
 
+# One part reads mqlite_messages_key, and the other mqlite_messages_waiting.
+BUSIEST = f"""
+        SELECT key, sum(waiting), sum(in_flight)
+          FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE NOT {LOCKED}) AS waiting,
+                       count(*) FILTER (WHERE {LOCKED}) AS in_flight
+                  FROM {IN_QUEUE} AND {M_KEY} >= %(lowest)s
+                   AND ({ACTIVE} OR {LOCKED} OR m.turn < 0)
+                 GROUP BY {M_KEY}
+                 UNION ALL
+                SELECT 'group:' || line, count(*), 0 FROM mqlite_messages
+                 WHERE queue = %(queue)s AND {{blocked}} AND line > '' AND %(groups)s
+                 GROUP BY line) AS counted
+         GROUP BY key
+         ORDER BY sum(waiting + in_flight) DESC, key
+         LIMIT %(limit)s
+    """
+"""The text of KeyUsage.BUSIEST; `blocked` is the condition as the database's index has it."""
+
 
 class KeyUsage(Subject, Protocol):
+    BUSIEST: Statement
+
     # Four ranges of mqlite_messages_key.
     FIRST_OF_KEY: Statement = Statement(f"""
         SELECT id, state, turn, priority, locked_until FROM {OF_KEY} AND {LOCKED}
@@ -55,23 +75,6 @@ class KeyUsage(Subject, Protocol):
             scheduled={id: at for id, state, _, _, at in rows if state == "scheduled"},
             ahead=[rank[-1] for rank in ranks if rank < own][:COUNT_AHEAD_TO],
         )
-
-    # Each part reads one index: mqlite_messages_key, and mqlite_messages_waiting.
-    BUSIEST: Statement = Statement(f"""
-        SELECT key, sum(waiting), sum(in_flight)
-          FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE NOT {LOCKED}) AS waiting,
-                       count(*) FILTER (WHERE {LOCKED}) AS in_flight
-                  FROM {IN_QUEUE} AND {M_KEY} >= %(lowest)s
-                   AND ({ACTIVE} OR {LOCKED} OR m.turn < 0)
-                 GROUP BY {M_KEY}
-                 UNION ALL
-                SELECT 'group:' || line, count(*), 0 FROM mqlite_messages
-                 WHERE queue = %(queue)s AND blocked = true AND line > '' AND %(groups)s
-                 GROUP BY line) AS counted
-         GROUP BY key
-         ORDER BY sum(waiting + in_flight) DESC, key
-         LIMIT %(limit)s
-    """)
 
     def busiest(self, queue: str, *, groups: bool, limit: int) -> list[KeyStats]:
         """Return the limit keys, and optionally the groups, with the most messages."""

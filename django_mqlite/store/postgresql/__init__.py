@@ -9,7 +9,7 @@ Many poolers reject prepared statements, so the most frequent operations call th
 migration 0005, whose plans the server keeps.
 """
 
-from ..common import Store, key_usage, keys
+from ..common import Store, keys
 from ..statement import Connection
 from .activate import Activate
 from .base import PostgreSQL
@@ -23,6 +23,7 @@ from .enqueue import Enqueue
 from .exchanges import Exchanges
 from .explain import Explain
 from .find import Find
+from .key_usage import KeyUsage
 from .leases import Leases
 from .limits import Limits
 from .lines import Lines
@@ -37,10 +38,6 @@ from .sweeps import Sweeps
 from .topics import Topics
 from .turns import Turns
 from .workers import Workers
-
-
-class KeyUsage(PostgreSQL, key_usage.KeyUsage):
-    """The use of limit keys, whose statements are the same on both databases."""
 
 
 class Keys(PostgreSQL, keys.Keys):

@@ -5,7 +5,7 @@ Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated st
 planner would otherwise walk a partial index for each id.
 """
 
-from ..common import Store, key_usage, keys
+from ..common import Store, keys
 from ..statement import Connection
 from .activate import Activate
 from .base import SQLite
@@ -18,6 +18,7 @@ from .duplicates import Duplicates
 from .enqueue import Enqueue
 from .explain import Explain
 from .find import Find
+from .key_usage import KeyUsage
 from .leases import Leases
 from .limits import Limits
 from .lines import Lines
@@ -32,10 +33,6 @@ from .sweeps import Sweeps
 from .topics import Topics
 from .turns import Turns
 from .workers import Workers
-
-
-class KeyUsage(SQLite, key_usage.KeyUsage):
-    """The use of limit keys, whose statements are the same on both databases."""
 
 
 class Keys(SQLite, keys.Keys):
