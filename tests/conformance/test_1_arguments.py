@@ -90,6 +90,7 @@ CALLS = {
     "Queue.objects.create_or_configure": {"name": "jobs"},
     "Queue.objects.named": {"name": "jobs"},
     "Queue.objects.limits": {"name": "jobs"},
+    "Queue.objects.busiest_keys": {"name": "jobs"},
     "Queue.objects.delete_queue": {"name": "jobs"},
     "Queue.objects.stats": {},
     "Queue.objects.stats_of": {"name": "jobs"},

@@ -100,6 +100,7 @@ OTHER_VERBS = [
     (Queue, "sync", ()),
     (Queue, "named", ("jobs",)),
     (Queue, "limits", ("jobs",)),
+    (Queue, "busiest_keys", ("jobs",)),
     (Queue, "stats", ()),
     (Queue, "stats_of", ("jobs",)),
     (Queue, "overview", ()),
