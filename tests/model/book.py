@@ -2,21 +2,26 @@
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from copy import deepcopy
-from dataclasses import dataclass, field
+from copy import copy
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Any
 
 from django_mqlite.types import Lease
-from tests.model.values import New, Options, Record
+from tests.model.values import Key, New, Options, Record
 
 UNFINISHED = {"active", "scheduled", "locked", "deferred"}
 TABLES = (
     "queues", "messages", "heads", "receipts", "attempts", "seen", "ended", "last_id", "buckets",
+    "key_buckets", "delivery_times", "rate_changed_at", "waits",
 )  # fmt: skip
 """The attributes that a rollback restores."""
+
+
+def in_claim_order(records: Iterable[Record]) -> list[Record]:
+    return sorted(records, key=lambda m: (-m.priority, m.id))
 
 
 @dataclass(kw_only=True)
@@ -38,11 +43,29 @@ class Book:
     buckets: dict[str, tuple[Fraction, int]] = field(default_factory=dict)
     tokens: set[str] = field(default_factory=set)
     saves: list[dict[str, Any]] = field(default_factory=list)
+    key_buckets: dict[Key, tuple[Fraction, int]] = field(default_factory=dict)
+    delivery_times: dict[Key, list[int]] = field(default_factory=dict)
+    rate_changed_at: dict[str, int] = field(default_factory=dict)
+    waits: dict[Key, tuple[list, Counter[Key]]] = field(default_factory=dict)
+    last_ready: int = 0
+    set_back: int = 0
+    chosen: list[int] = field(default_factory=list)
+    """The ids that the real queue has just claimed, where the rules leave it a choice."""
+    reached: Counter[str] = field(default_factory=Counter)
+    """How often each situation has occurred that a random run could miss."""
+
+    @property
+    def elapsed(self) -> int:
+        """The time on a clock that is never set back."""
+        return self.now + self.set_back
 
     # Rules 1.1 and 3.7: transactions of the caller
 
     def begin(self) -> None:
-        self.saves.append(deepcopy({name: getattr(self, name) for name in TABLES}))
+        saved = {name: copy(getattr(self, name)) for name in TABLES}
+        for name in ("queues", "messages"):  # the values of the other tables never change
+            saved[name] = {key: copy(value) for key, value in saved[name].items()}
+        self.saves.append(saved)
 
     def commit(self) -> None:
         self.saves.pop()
@@ -78,7 +101,16 @@ class Book:
     def wait(self, record: Record, delay: int) -> None:
         record.state = "scheduled" if delay else "active"
         record.visible_at = self.now + delay
-        record.token = None
+        record.token, record.awaits_token = None, False
+        self.last_ready = record.ready_since = self.last_ready + 1
+
+    def make_due(self, record: Record) -> None:
+        """Activate a scheduled message. After a wait for a token, it keeps its place."""
+        if not record.awaits_token:
+            self.wait(record, 0)
+        record.state = "active"
+        if record.debounced_until:
+            record.new = replace(record.new, unique=None)
 
     def finish(self, record: Record, state: str) -> None:
         record.state, record.token, record.finished_at = state, None, self.now
@@ -176,6 +208,15 @@ class Book:
         return 0 < record.expires_at <= self.now
 
     # Reads
+
+    def claimable(self, queue: str) -> list[Record]:
+        return in_claim_order(self.eligible(queue, "active"))
+
+    def eligible(self, queue: str, state: str) -> list[Record]:
+        if self.queues[queue].paused:
+            return []
+        found = [m for m in self.of(queue) if m.state == state]
+        return [m for m in found if self.is_head(m) and not self.over(m)]
 
     def counts(self, queue: str) -> Counter[str]:
         return Counter(m.state for m in self.of(queue))

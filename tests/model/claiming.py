@@ -44,12 +44,14 @@ class Claiming(Sending):
 
     @rule(queue=any_queue, limit=limits, lock=locks, attempt=attempts)
     def claim(self, queue: str, limit: int, lock: int | None, attempt: str | None) -> None:
-        self.world.claim(
+        claimed = self.world.claim(
             lambda: Message.objects.claim(
                 queue, limit=limit, lock_duration=seconds(lock), attempt_id=attempt
             ),
             lambda tokens: self.model.claim(queue, limit, lock, attempt, tokens),
         )
+        if claimed == [] and attempt is None:
+            assert queue not in Message.objects.claimable(), "a worker would claim without a pause"
         self.end_all()
 
     @rule(priorities=st.lists(st.integers(-1, 2), min_size=2, max_size=4), leased=st.booleans())
@@ -117,10 +119,11 @@ class Claiming(Sending):
         self.both(
             lambda: [
                 (m.pk, m.delivery_count, m.lease)
-                for m in Message.objects.claim_and_delete(queue, limit=limit)
+                for m in self.world.chosen(Message.objects.claim_and_delete(queue, limit=limit))
             ],
             lambda: [(m.id, m.deliveries, None) for m in self.model.claim_and_delete(queue, limit)],
         )
+        self.world.follow_token_waits()
 
     @rule(queue=queues, max_in_flight=in_flights, rate=rates)
     def change_limits(self, queue: str, max_in_flight: int, rate: tuple[int, int] | None) -> None:

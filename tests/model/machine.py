@@ -1,5 +1,6 @@
 """The base of the state machine: queues with random options in the file and in the model."""
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from typing import Any
@@ -22,7 +23,10 @@ WANTS = {
 }
 IN_SECONDS = {"lock_duration", "backoff_base", "backoff_max", "default_ttl", "dedup_window",
               "retain_completed", "dlq_max_age"}  # fmt: skip
-OPTIONAL = {"dlq_max_age", "dlq_max_count", "dlq_max_bytes", "max_in_flight", "rate"}
+OPTIONAL = {"dlq_max_age", "dlq_max_count", "dlq_max_bytes", "max_in_flight", "rate",
+            "max_in_flight_per_key", "rate_per_key"}  # fmt: skip
+
+all_options = st.tuples(*[options] * len([*MODES, *SUBSCRIPTIONS]))
 
 
 def rate_option(rate: tuple[int, int] | None) -> tuple[int, float] | None:
@@ -45,13 +49,13 @@ def queue_options(options: Options) -> dict[str, Any]:
 class Machine(RuleBasedStateMachine):
     """Starts each example with empty tables, compares after each step, and cleans up."""
 
-    def __init__(self, clock: FakeClock) -> None:
+    def __init__(self, clock: FakeClock, reached: Counter[str]) -> None:
         super().__init__()
         empty_tables()
         clock.ms = START_MS
         self.clock = clock
         self.steps = 0
-        self.world = World(clock, Reference(queues={}))
+        self.world = World(clock, Reference(queues={}, reached=reached))
 
     @property
     def model(self) -> Reference:
@@ -60,7 +64,7 @@ class Machine(RuleBasedStateMachine):
     def both(self, real: Any, expected: Any) -> Any:
         return self.world.both(real, expected)
 
-    @initialize(drawn=st.tuples(*[options] * len([*MODES, *SUBSCRIPTIONS])))
+    @initialize(drawn=all_options)
     def create(self, drawn: Sequence[Options]) -> None:
         own, subscribed = drawn[: len(MODES)], drawn[len(MODES) :]
         for (name, mode), drawn_options in zip(MODES.items(), own, strict=True):
@@ -85,6 +89,7 @@ class Machine(RuleBasedStateMachine):
     @rule()
     def step_back_an_hour(self) -> None:
         self.clock.ms -= 3_600_000
+        self.model.set_back += 3_600_000
 
     def teardown(self) -> None:
         self.end_all()

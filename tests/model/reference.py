@@ -1,15 +1,18 @@
 """A reference model of docs/conformance.md over plain dicts, without SQL.
 
 The comments name the rules. The caller sets `now` and passes what is random in the real queue:
-lock tokens, and the delays of a backoff.
+lock tokens, the delays of a backoff, and the choices that turns.py judges.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+import math
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 from django_mqlite import (
     DuplicateConflict,
     GroupRequired,
+    LimitKeyRefused,
     LockLost,
     PriorityRefused,
     QueueNotFound,
@@ -17,7 +20,8 @@ from django_mqlite import (
     TransactionRefused,
 )
 from django_mqlite.types import Lease
-from tests.model.book import UNFINISHED, Book
+from tests.model.book import UNFINISHED, in_claim_order
+from tests.model.turns import Turns
 from tests.model.values import New, Options, Record
 
 HALF_AN_HOUR = 30 * 60_000
@@ -26,11 +30,7 @@ MAX_UNCOUNTED = 2
 """The limit of rule 18.3 in the model test, which replaces that of the store."""
 
 
-def in_claim_order(records: Iterable[Record]) -> list[Record]:
-    return sorted(records, key=lambda m: (-m.priority, m.id))
-
-
-class Reference(Book):
+class Reference(Turns):
     """The effect, the result and the errors of every verb."""
 
     def require_queue(self, queue: str) -> Options:
@@ -41,15 +41,14 @@ class Reference(Book):
     # Rules 1, 5 and 9: enqueue and publish; each answers the id and whether it was there before
 
     def enqueue(self, queue: str, new: New) -> tuple[int, bool]:
+        self.check_values(queue, new)
         self.check(queue, new)
         return self.store(queue, new)
 
     def enqueue_many(self, queue: str, news: Sequence[New]) -> list:
         for new in news:
             self.check_values(queue, new)
-        for new in news:
-            self.check(queue, new)
-        self.require_queue(queue)
+        self.check(queue, *news)
         return [self.store_or_conflict(queue, new) for new in news]
 
     def publish(self, topic: str, new: New) -> dict[str, tuple[int, bool]]:
@@ -65,14 +64,21 @@ class Reference(Book):
             raise PriorityRefused(queue)
         if new.ttl == 0:
             raise ValueError("ttl")
+        if new.group and new.limit_key:
+            raise ValueError("limit_key")
+        if new.debounce and (new.unique is None or new.delay is not None):
+            raise ValueError("debounce")
+        if new.debounce_max and (new.debounce or math.inf) > new.debounce_max:
+            raise ValueError("debounce_max")
 
-    def check(self, queue: str, new: New) -> None:
-        self.check_values(queue, new)
-        mode = self.require_queue(queue).ordering_mode
-        if mode == "group_fifo" and new.group is None:
+    def check(self, queue: str, *news: New) -> None:
+        options = self.require_queue(queue)
+        if options.ordering_mode == "group_fifo" and any(new.group is None for new in news):
             raise GroupRequired(queue)
-        if mode == "strict_fifo" and new.priority:
+        if options.ordering_mode == "strict_fifo" and any(new.priority for new in news):
             raise PriorityRefused(queue)
+        if not options.takes_turns and any(new.limit_key for new in news):
+            raise LimitKeyRefused(queue)
 
     def store_or_conflict(self, queue: str, new: New) -> Any:
         try:
@@ -83,6 +89,8 @@ class Reference(Book):
     def store(self, queue: str, new: New) -> tuple[int, bool]:
         key = (queue, "body", new.body) if new.message_id is None else (queue, "id", new.message_id)
         window = self.queues[queue].dedup_window
+        if new.debounce and new.message_id is None:
+            window = 0  # or the last of the bodies A, B, A would be lost
         if window and key in self.seen:
             body, original, forgotten_at = self.seen[key]
             if forgotten_at > self.now and body == new.body:
@@ -90,16 +98,39 @@ class Reference(Book):
             if forgotten_at > self.now:
                 raise DuplicateConflict(queue, new.message_id, original)
         holder = self.holder(queue, new.unique)
-        if holder is not None and not (self.over(holder) and holder.state != "locked"):
-            return holder.id, True
-        if holder is not None:
+        if holder is not None and self.over(holder) and holder.state != "locked":
             self.expire(holder)
-        record = self.add(queue, new, delay=new.delay or 0)
-        ttls = [ttl for ttl in (new.ttl, self.queues[queue].default_ttl) if ttl]
-        record.expires_at = record.visible_at + min(ttls) if ttls else 0
+            holder = None
+        if holder is not None and not new.debounce:
+            return holder.id, True
+        record = holder if holder and self.debounce(holder, new) else self.store_new(queue, new)
         if window:
             self.seen[key] = new.body, record.id, self.now + window
-        return record.id, False
+        return record.id, record is holder
+
+    def store_new(self, queue: str, new: New) -> Record:
+        record = self.add(queue, new, delay=new.debounce or new.delay or 0)
+        ttls = [ttl for ttl in (new.ttl, self.queues[queue].default_ttl) if ttl]
+        record.expires_at = record.visible_at + min(ttls) if ttls else 0
+        if new.debounce:
+            record.debounced_until = self.now + (new.debounce_max or math.inf)
+        return record
+
+    def debounce(self, holder: Record, new: New) -> bool:
+        """Replace a debounced message that is not due yet; any other holder gives up its key."""
+        is_waiting = holder.state == "scheduled" and holder.visible_at > self.now
+        is_debounced = holder.debounced_until and not holder.handled
+        if not (is_waiting and is_debounced and holder.new.group == new.group):
+            holder.new = replace(holder.new, unique=None)
+            return False
+        self.reached["body replaced"] += holder.new.body != new.body
+        due = int(min(self.now + (new.debounce or 0), holder.debounced_until))
+        self.reached["debounce_max reached"] += due == holder.debounced_until
+        if holder.expires_at:
+            holder.expires_at += due - holder.visible_at
+        holder.new = replace(new, message_id=holder.new.message_id)
+        holder.priority, holder.visible_at = new.priority, due
+        return True
 
     # Rule 13: unique keys
 
@@ -120,14 +151,15 @@ class Reference(Book):
 
     # Rules 2 and 4.5: claim
 
-    def claimable(self, queue: str) -> list[Record]:
-        return in_claim_order(self.eligible(queue, "active"))
-
-    def eligible(self, queue: str, state: str) -> list[Record]:
-        if self.queues[queue].paused:
-            return []
-        found = [m for m in self.of(queue) if m.state == state]
-        return [m for m in found if self.is_head(m) and not self.over(m)]
+    def next_of(self, queue: str, most: int) -> Iterator[Record]:
+        """Yield the messages of a claim; the caller locks or deletes each before the next."""
+        if self.queues[queue].takes_turns:
+            yield from self.judged(queue, most)
+        else:
+            for _ in range(most):
+                if not (claimable := self.claimable(queue)):
+                    return
+                yield claimable[0]
 
     def claim(
         self, queue: str, limit: int, lock: int | None, attempt: str | None, tokens: Sequence[str]
@@ -137,7 +169,7 @@ class Reference(Book):
         leases, forgotten_at = self.attempts.get((queue, attempt or ""), ([], 0))
         if forgotten_at > self.now:
             return [self.messages[lease.id] for lease in leases if self.held(lease)]
-        taken = self.lock(self.claimable(queue)[: min(limit, self.room(queue))], lock, tokens)
+        taken = self.lock(self.next_of(queue, min(limit, self.room(queue))), lock, tokens)
         self.take(queue, len(taken))
         if attempt and taken:
             leases = [record.lease for record in taken]
@@ -151,7 +183,10 @@ class Reference(Book):
         self.require_queue(queue)
         eligible = {m.id: m for m in self.eligible(queue, "deferred")}
         wanted = [eligible[id] for id in dict.fromkeys(ids) if id in eligible]
-        taken = self.lock(in_claim_order(wanted[: self.room(queue)]), lock, tokens)
+        if self.queues[queue].takes_turns:
+            taken = self.lock(self.judged_deferred(wanted, self.room(queue)), lock, tokens)
+        else:
+            taken = self.lock(in_claim_order(wanted[: self.room(queue)]), lock, tokens)
         self.take(queue, len(taken))
         for record in taken:
             record.ignored_limit |= record.deliveries > self.bound(record)
@@ -160,10 +195,7 @@ class Reference(Book):
     def claim_and_delete(self, queue: str, limit: int) -> list[Record]:
         self.require_queue(queue)
         taken: list[Record] = []
-        most = min(limit, self.room(queue))
-        # The next message of a line is claimable when the one before it is deleted.
-        while len(taken) < most and (claimable := self.claimable(queue)):
-            record = claimable[0]
+        for record in self.next_of(queue, min(limit, self.room(queue))):
             record.deliveries += 1
             self.take(queue, 1)
             self.delete(record, "claimed and deleted")
@@ -177,16 +209,17 @@ class Reference(Book):
             raise TransactionRefused
 
     def lock(
-        self, records: Sequence[Record], lock: int | None, tokens: Sequence[str]
+        self, records: Iterable[Record], lock: int | None, tokens: Sequence[str]
     ) -> list[Record]:
         assert len(set(tokens) - self.tokens) == len(tokens), "a token was used before"
         self.tokens.update(tokens)
-        missing = [f"missing token {n}" for n in range(len(tokens), len(records))]
-        for record, token in zip(records, [*tokens, *missing], strict=False):
-            record.state, record.token = "locked", token
+        locked, unused = [], iter(tokens)
+        for record in records:
+            record.state, record.token = "locked", next(unused, "missing token")
             record.locked_until = self.now + (lock or self.queues[record.queue].lock_duration)
             record.deliveries, record.handled = record.deliveries + 1, True
-        return list(records)
+            locked.append(record)
+        return locked
 
     # Rules 3 and 4: settle
 
@@ -281,7 +314,7 @@ class Reference(Book):
         record = self.messages.get(id)
         if record is None or record.state != "scheduled":
             return False
-        self.wait(record, 0)
+        self.make_due(record)
         return True
 
     def release(self, id: int, token: str | None) -> bool:
@@ -377,7 +410,7 @@ class Reference(Book):
             if record.state == "locked" and record.locked_until <= self.now:
                 self.give_back(record, 0)
             if record.state == "scheduled" and record.visible_at <= self.now:
-                record.state = "active"
+                self.make_due(record)
             if record.state in UNFINISHED - {"locked"} and self.over(record):
                 self.expire(record)
             retained = self.queues[record.queue].retain_completed

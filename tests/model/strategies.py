@@ -1,5 +1,7 @@
 """The values that the model test draws: few, so that they coincide."""
 
+from dataclasses import replace
+
 from hypothesis import strategies as st
 
 from tests.model.values import New, Options
@@ -75,3 +77,57 @@ selections = st.tuples(
 earlies = st.sampled_from([0, 0, 1])
 """Milliseconds before the moment at which something ends."""
 moments = st.sampled_from(["at once", "lease over", "claimed again", "forgotten"])
+
+keyed_queues = st.sampled_from(["loose", "loose", "loose", "news-all"])
+key_options = st.sampled_from(
+    [
+        (2, (3, 7_000), False),
+        (1, None, False),
+        (2, None, False),
+        (3, None, True),
+        (0, None, True),
+        (0, (1, 20_000), False),
+        (1, (2, 1_000), True),
+    ]
+)
+any_options = st.one_of(key_options, key_options, st.just((0, None, False)))
+limit_keys = st.sampled_from(["k", "k", "l", "a", None])
+"""The key "a" is also the name of a group."""
+priorities = st.sampled_from([0] * 4 + [5, -1])
+ttls = st.sampled_from([None] * 4 + [10_000, 90_000])
+
+backlogs = st.lists(
+    st.one_of(
+        st.builds(New, limit_key=limit_keys),
+        st.builds(New, limit_key=limit_keys, priority=priorities, ttl=ttls),
+        st.builds(New, group=st.sampled_from("ab")),
+    ),
+    min_size=2,
+    max_size=3,
+)
+debounced = st.builds(
+    New,
+    body=st.sampled_from([b"a", b"bb", b"ccc"]),
+    unique=st.just("u"),
+    debounce=st.sampled_from([5_000, 1_000]),
+    debounce_max=st.sampled_from([5_000, 8_000, None]),
+    limit_key=st.sampled_from([None, None, "k", "l"]),
+    priority=priorities,
+    ttl=ttls,
+    message_id=st.sampled_from([None, None, None, "m1", "m2"]),
+)
+bursts = st.lists(
+    st.tuples(debounced, st.sampled_from([999, 4_000, 0, 1_000])), min_size=3, max_size=4
+)
+"""Debounced messages, each with the milliseconds before it."""
+keyed_news = st.one_of(
+    st.builds(New, body=bodies, limit_key=limit_keys, priority=priorities),
+    debounced,
+    st.builds(
+        replace,
+        news,
+        limit_key=limit_keys,
+        debounce=st.sampled_from([None, None, 5_000]),
+        debounce_max=st.sampled_from([None, None, None, 1_000, 8_000]),
+    ),
+)

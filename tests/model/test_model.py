@@ -10,6 +10,7 @@ from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 
 from django_mqlite.models import DeadLetter, Queue
 from tests.model.dead_letters import DeadLetters
+from tests.model.keys import Keys
 from tests.model.reference import MAX_UNCOUNTED
 from tests.model.sizes import sizes
 from tests.model.strategies import lengths, places, queues
@@ -17,6 +18,18 @@ from tests.support.workers import IS_POSTGRESQL
 
 SHORT, LONG = (10, 30) if IS_POSTGRESQL else (60, 200)
 """Examples of 50 steps each: as many as fit into 15 seconds, and into a minute."""
+
+SHORT_WITH_KEYS = 4 if IS_POSTGRESQL else 10
+
+SITUATIONS = {
+    "saturated key",
+    "token wait",
+    "key passed over",
+    "options changed with a backlog",
+    "body replaced",
+    "debounce_max reached",
+}
+"""Even the simplest example reaches each of these."""
 
 
 class QueueMachine(DeadLetters):
@@ -57,18 +70,38 @@ class QueueMachine(DeadLetters):
         self.world.end(commit=commit)
 
 
-@pytest.mark.rule("6.4")
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.parametrize("examples", sizes(SHORT, LONG))
-def test_queue_behaves_like_the_model(clock, caplog, monkeypatch, examples):
+class KeysMachine(Keys, QueueMachine):
+    """The same in queues that are fair or have limits per key."""
+
+
+@pytest.fixture
+def run(transactional_db, clock, caplog, monkeypatch):
+    """Return a function that runs a machine and returns the situations that it has reached."""
     monkeypatch.setattr("django_mqlite.store.common.settle.MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every dead letter is logged
     if connection.vendor == "sqlite":
         with connection.cursor() as cursor:
             cursor.execute("PRAGMA synchronous=OFF")  # power loss is no part of the model
-    try:
+
+    def run(machine: type[QueueMachine], examples: int) -> Counter[str]:
+        reached: Counter[str] = Counter()
         run_state_machine_as_test(
-            lambda: QueueMachine(clock), settings=settings(max_examples=examples)
+            lambda: machine(clock, reached), settings=settings(max_examples=examples)
         )
-    finally:
-        connection.close()
+        return +reached
+
+    yield run
+    connection.close()
+
+
+@pytest.mark.rule("6.4")
+@pytest.mark.parametrize("examples", sizes(SHORT, LONG))
+def test_queue_behaves_like_the_model(run, examples):
+    run(QueueMachine, examples)
+
+
+@pytest.mark.parametrize("examples", sizes(SHORT_WITH_KEYS, LONG))
+def test_keys_and_debouncing_behave_like_the_model(run, examples):
+    reached = run(KeysMachine, examples)
+
+    assert set(reached) == SITUATIONS, reached

@@ -4,8 +4,12 @@ Times are epoch milliseconds, lengths milliseconds; 0 is "none".
 """
 
 from dataclasses import dataclass, fields
+from typing import NamedTuple
 
 from django_mqlite.types import Lease
+
+Rate = tuple[int, int]
+"""Deliveries, and milliseconds."""
 
 
 class Terse:
@@ -34,8 +38,15 @@ class Options(Terse):
     dlq_max_count: int = 0
     dlq_max_bytes: int = 0
     max_in_flight: int = 0
-    rate: tuple[int, int] | None = None  # deliveries, and milliseconds
+    rate: Rate | None = None
+    max_in_flight_per_key: int = 0
+    rate_per_key: Rate | None = None
+    fair: bool = False
     paused: bool = False
+
+    @property
+    def takes_turns(self) -> bool:
+        return bool(self.max_in_flight_per_key or self.rate_per_key or self.fair)
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -51,6 +62,17 @@ class New(Terse):
     message_id: str | None = None
     subject: str | None = None
     unique: str | None = None
+    limit_key: str | None = None
+    debounce: int | None = None
+    debounce_max: int | None = None
+
+
+class Key(NamedTuple):
+    """The messages that share turns: those of a limit key, of a group, or with neither."""
+
+    queue: str
+    limit_key: str | None
+    group: str | None
 
 
 @dataclass(kw_only=True)
@@ -74,6 +96,13 @@ class Record:
     progress: float | None = None
     reason: str | None = None
     description: str | None = None
+    ready_since: int = 0  # the order in which messages became claimable
+    awaits_token: bool = False
+    debounced_until: float = 0
+
+    @property
+    def key(self) -> Key:
+        return Key(self.queue, self.new.limit_key, self.new.group)
 
     @property
     def lease(self) -> Lease:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from copy import copy
 from typing import Any
 
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
 
 from django_mqlite import LockLost, MqliteError
@@ -39,7 +40,7 @@ ROWS = """
            CASE state WHEN 'locked' THEN locked_until ELSE 0 END,
            CASE state WHEN 'scheduled' THEN visible_at ELSE 0 END,
            expires_at, finished_at, dead_letter_reason, message_id, unique_key, group_id, body,
-           uncounted_retries, CAST(progress AS TEXT), blocked
+           limit_key, uncounted_retries, CAST(progress AS TEXT), blocked
       FROM mqlite_messages ORDER BY id
 """
 
@@ -52,7 +53,7 @@ def attempt(call: Callable[[], Any]) -> Any:
     """Return what the call returns, or the class of its error."""
     try:
         return call()
-    except (MqliteError, ValueError) as error:
+    except (MqliteError, ValueError, ImproperlyConfigured) as error:
         return type(error)
 
 
@@ -81,6 +82,7 @@ def row_of(record: Record) -> tuple:
         record.new.unique,
         record.new.group,
         record.new.body,
+        record.new.limit_key,
         record.uncounted,
         record.progress,
     )
@@ -110,20 +112,34 @@ class World:
 
     def claim(
         self, real: Callable[[], list[Message]], expected: Callable[[list[str]], list[Record]]
-    ) -> None:
+    ) -> Any:
         """Check that both claim the same messages; pass the tokens of the queue to the model."""
         found: list[Message] = []
 
         def claimed() -> list[tuple]:
-            found.extend(real())
+            found.extend(self.chosen(real()))
             return [self.seen(message) for message in found]
 
         def modelled() -> list[tuple]:
             tokens = [m.lock_token for m in found if m.lock_token not in self.model.tokens]
             return [self.delivered(record) for record in expected([t for t in tokens if t])]
 
-        self.both(claimed, modelled)
+        result = self.both(claimed, modelled)
         self.held = [*self.held, *found][-REMEMBERED:]
+        self.follow_token_waits()
+        return result
+
+    def chosen(self, messages: list[Message]) -> list[Message]:
+        """Pass the result of a claim to the model."""
+        self.model.chosen = [message.pk for message in messages]
+        return messages
+
+    def follow_token_waits(self) -> None:
+        """Pass the model the messages that a claim has scheduled."""
+        if any(options.rate_per_key for options in self.model.queues.values()):
+            for id, at in Message.objects.filter(state="scheduled").values_list("pk", "visible_at"):
+                if (record := self.model.messages[id]).state == "active":
+                    self.model.await_token(record, epoch_ms(at))
 
     def seen(self, message: Message) -> tuple:
         until = epoch_ms(message.locked_until) if message.locked_until else 0
@@ -240,25 +256,20 @@ class World:
                     sorted(records.values(), key=lambda m: m.id)]  # fmt: skip
         assert rows == expected
         assert set(records) | set(self.model.ended) == set(range(1, self.model.last_id + 1))
-        queues = self.model.queues
-        claimable = {q for q in queues if self.model.claimable(q) and self.model.room(q)}
-        assert Message.objects.claimable() == claimable
+        queues = [queue for queue in self.model.queues if self.model.room(queue)]
+        at_least = {queue for queue in queues if self.model.owed(queue)}
+        at_most = {queue for queue in queues if self.model.claimable(queue)}
+        assert at_least <= Message.objects.claimable() <= at_most
 
     def compare_claimable(self) -> None:
         """Compare the claimable messages and their order: claim all of them, and roll back."""
-        queues = list(self.model.queues)
         self.model.begin()
-        expected = {
-            name: [m.id for m in self.model.claim_and_delete(name, 1_000)] for name in queues
-        }
-        self.model.rollback()
-        found = {}
         with suppress(Undo), transaction.atomic():
-            for name in queues:
-                messages = Message.objects.claim_and_delete(name, limit=1_000)
-                found[name] = [message.pk for message in messages]
+            for name in list(self.model.queues):
+                self.chosen(Message.objects.claim_and_delete(name, limit=1_000))
+                assert self.model.chosen == [m.id for m in self.model.claim_and_delete(name, 1_000)]
             raise Undo
-        assert found == expected
+        self.model.rollback()
 
     def check_invariants(self) -> None:
         """Check the invariants of the rules on the messages of the model."""
@@ -292,6 +303,9 @@ def options_of(new: New) -> dict[str, Any]:
         "message_id": new.message_id,
         "subject": new.subject,
         "unique_key": new.unique,
+        "limit_key": new.limit_key,
+        "debounce": seconds(new.debounce),
+        "debounce_max": seconds(new.debounce_max),
     }
     return {name: value for name, value in values.items() if value is not None}
 
