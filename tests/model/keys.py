@@ -44,13 +44,14 @@ class Keys(DeadLetters):
     ) -> None:
         """Start in the middle of the work, which few steps of a short run would reach."""
         super().create(drawn)
+        self.change_limits("news-all", 0, None)
         self.change_key_options("groups", (0, None, True))
         self.change_key_options("loose", keyed[0])
         self.change_key_options("news-all", (0, None, True))
         self.debounce("loose", burst, 0)
         self.enqueue_backlog("loose", backlog)
         self.claim("loose", 8, None, None)
-        self.enqueue_backlog("news-all", backlog)
+        self.enqueue_backlog("news-all", [New(limit_key="k"), *backlog])
         self.change_key_options("news-all", keyed[1])
         self.take_turns("news-all", 1, New(limit_key="newcomer"))
 
@@ -124,14 +125,19 @@ class Keys(DeadLetters):
             self.complete_all(self.world.live(queue))
             self.claim(queue, limit, None, None)
 
-    @rule(queue=keyed_queues, early=earlies)
-    def claim_at_the_next_token(self, queue: str, early: int) -> None:
-        self.claim_and_delete(queue, 8)
-        waiting = [m for m in self.model.of(queue) if m.state == "scheduled" and m.awaits_token]
-        if waiting:
-            self.clock.ms = max(self.clock.ms, min(m.visible_at for m in waiting) - early)
-            self.reap()
-            self.claim(queue, 2, None, None)
+    @rule(queue=keyed_queues, backlog=backlogs, early=earlies)
+    def claim_at_the_next_token(self, queue: str, backlog: Sequence[New], early: int) -> None:
+        """Use up the tokens, and claim when the next one is due or a millisecond before."""
+        options = self.model.queues[queue]
+        rate = options.rate_per_key or (2, 1_000)
+        self.change_key_options(queue, (options.max_in_flight_per_key, rate, options.fair))
+        self.enqueue_backlog(queue, backlog)
+        for _ in range(3):
+            self.claim_and_delete(queue, 8)
+            waiting = [m for m in self.model.of(queue) if m.state == "scheduled" and m.awaits_token]
+            if waiting:
+                self.clock.ms = max(self.clock.ms, min(m.visible_at for m in waiting) - early)
+                self.reap()
 
     @rule(queue=queues, burst=bursts, early=earlies)
     def debounce(self, queue: str, burst: Sequence[tuple[New, int]], early: int) -> None:

@@ -38,9 +38,9 @@ class Reference(Turns):
             raise QueueNotFound(queue)
         return self.queues[queue]
 
-    # Rules 1, 5 and 9: enqueue and publish; each answers the id and whether it was there before
+    # Rules 1, 5 and 9: enqueue and publish; each returns the id and the outcome
 
-    def enqueue(self, queue: str, new: New) -> tuple[int, bool]:
+    def enqueue(self, queue: str, new: New) -> tuple[int, str]:
         self.check_values(queue, new)
         self.check(queue, new)
         return self.store(queue, new)
@@ -51,7 +51,7 @@ class Reference(Turns):
         self.check(queue, *news)
         return [self.store_or_conflict(queue, new) for new in news]
 
-    def publish(self, topic: str, new: New) -> dict[str, tuple[int, bool]]:
+    def publish(self, topic: str, new: New) -> dict[str, tuple[int, str]]:
         self.check_values(topic, new)
         if topic not in self.topics:
             raise TopicNotFound(topic)
@@ -86,7 +86,7 @@ class Reference(Turns):
         except DuplicateConflict:
             return DuplicateConflict
 
-    def store(self, queue: str, new: New) -> tuple[int, bool]:
+    def store(self, queue: str, new: New) -> tuple[int, str]:
         key = (queue, "body", new.body) if new.message_id is None else (queue, "id", new.message_id)
         window = self.queues[queue].dedup_window
         if new.debounce and new.message_id is None:
@@ -94,7 +94,7 @@ class Reference(Turns):
         if window and key in self.seen:
             body, original, forgotten_at = self.seen[key]
             if forgotten_at > self.now and body == new.body:
-                return original, True
+                return original, "duplicate"
             if forgotten_at > self.now:
                 raise DuplicateConflict(queue, new.message_id, original)
         holder = self.holder(queue, new.unique)
@@ -102,11 +102,11 @@ class Reference(Turns):
             self.expire(holder)
             holder = None
         if holder is not None and not new.debounce:
-            return holder.id, True
+            return holder.id, "duplicate"
         record = holder if holder and self.debounce(holder, new) else self.store_new(queue, new)
         if window:
             self.seen[key] = new.body, record.id, self.now + window
-        return record.id, record is holder
+        return record.id, "replaced" if record is holder else "new"
 
     def store_new(self, queue: str, new: New) -> Record:
         record = self.add(queue, new, delay=new.debounce or new.delay or 0)

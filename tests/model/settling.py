@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from django.db import connection
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
@@ -63,6 +64,8 @@ class Settling(Claiming):
     @rule(queue=queues, place=places, fraction=st.sampled_from([0.25, 0.5, 1]))
     def set_progress(self, queue: str, place: int, fraction: float) -> None:
         """Set the progress under a live or a stale lease, at most once a second."""
+        if connection.vendor == "postgresql":  # it writes beside the caller's transaction
+            self.end_all()
         self.provide(queue, "locked")
         if not self.world.held:
             return

@@ -254,7 +254,10 @@ class World:
         records = self.model.messages
         expected = [(*row_of(m), m.state in UNFINISHED and not self.model.is_head(m)) for m in
                     sorted(records.values(), key=lambda m: m.id)]  # fmt: skip
-        assert rows == expected
+        assert rows == expected, (
+            f"only in the queue: {[row for row in rows if row not in expected]}, "
+            f"only in the model: {[row for row in expected if row not in rows]}"
+        )
         assert set(records) | set(self.model.ended) == set(range(1, self.model.last_id + 1))
         queues = [queue for queue in self.model.queues if self.model.room(queue)]
         at_least = {queue for queue in queues if self.model.owed(queue)}
@@ -311,5 +314,9 @@ def options_of(new: New) -> dict[str, Any]:
 
 
 def stored(messages: Sequence[Any]) -> list:
-    """Return the id of each message and whether it is a duplicate; of a conflict, its class."""
-    return [(m.pk, m.duplicate) if isinstance(m, Message) else type(m) for m in messages]
+    """Return the id and the outcome of each message; of a conflict, its class."""
+    outcomes = {(False, False): "new", (True, False): "duplicate", (True, True): "replaced"}
+    return [
+        (m.pk, outcomes[m.duplicate, m.replaced]) if isinstance(m, Message) else type(m)
+        for m in messages
+    ]
