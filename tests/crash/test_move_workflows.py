@@ -27,7 +27,8 @@ def use(settings):
 
     def use(alias):
         settings.MQLITE = {"DATABASE": alias, "QUEUES": {"default": {}}}
-        call_command("migrate", "mqlite_workflows", database=alias, verbosity=0)
+        for app in ("django_mqlite", "mqlite_workflows"):
+            call_command("migrate", app, database=alias, verbosity=0)
 
     return use
 

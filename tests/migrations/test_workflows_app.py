@@ -181,7 +181,8 @@ def test_steps_are_stored_beside_the_queue(settings, django_db_blocker, tmp_path
         engines.database("other", str(tmp_path / "other.sqlite3")) as other,
     ):
         for alias in ("queue", "other"):
-            call_command("migrate", APP, database=alias, verbosity=0)
+            for app in (APP, "django_mqlite"):
+                call_command("migrate", app, database=alias, verbosity=0)
         run = order.enqueue("a", "wait")
         send(run, "packed", 7)
 

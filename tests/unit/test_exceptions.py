@@ -62,6 +62,7 @@ SAMPLES = [
     exceptions.MessageTooLarge(5, 4),
     exceptions.GroupRequired("jobs", dead_letter=3),
     exceptions.PriorityRefused("jobs"),
+    exceptions.LimitKeyRefused("jobs"),
     exceptions.DuplicateConflict("jobs", "key", 7),
     exceptions.NameConflict("jobs", "a topic"),
     exceptions.QueueNotDeletable("jobs", "it has work"),

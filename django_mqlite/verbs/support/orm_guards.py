@@ -72,7 +72,7 @@ COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
     "MetaEntry": dict.fromkeys(("key", "value"), "change_schedule(), pause() or resume()"),
     "Queue": {
         **dict.fromkeys(QueueConfig.__annotations__, "Queue.objects.configure()"),
-        **dict.fromkeys(("rate_tokens", "rate_updated_at"), CLAIM),
+        **dict.fromkeys(("rate_tokens", "rate_updated_at", "last_turn"), CLAIM),
         "name": "Queue.objects.create_queue()",
         "kind": "Queue.objects.create_queue() or Subscription.objects.subscribe()",
         "paused": "pause() or resume() of the queue",
