@@ -264,17 +264,18 @@ MESSAGES = [
     *TRIGGERS,
 ]
 
-DROP_QUEUES = [f"ALTER TABLE mqlite_queues DROP COLUMN {name}" for name in reversed(QUEUE_COLUMNS)]
+DROP_QUEUES = [f"ALTER TABLE mqlite_queues DROP COLUMN IF EXISTS {name}" for name in QUEUE_COLUMNS]
 
 DROP_MESSAGES = [
     before.CLAIMABLE,
     before.COMPLETE_AND_CLAIM,
     f"""
-    DROP FUNCTION mqlite_next_turns, mqlite_admit, mqlite_key_change, mqlite_key_join,
+    DROP FUNCTION IF EXISTS
+                  mqlite_next_turns, mqlite_admit, mqlite_key_change, mqlite_key_join,
                   mqlite_key_room, mqlite_note_key,
                   mqlite_enqueue(TEXT, BYTEA, TEXT, {"BIGINT, " * 5}{"TEXT, " * 8}BIGINT, BOOLEAN)
     CASCADE
     """,
-    *(f"ALTER TABLE mqlite_messages DROP COLUMN {name}" for name in MESSAGE_COLUMNS),
+    *(f"ALTER TABLE mqlite_messages DROP COLUMN IF EXISTS {name}" for name in MESSAGE_COLUMNS),
     DELETE_NOTES,
 ]

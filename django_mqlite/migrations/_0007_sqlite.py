@@ -13,7 +13,8 @@ QUEUE_COLUMNS = {
 MESSAGE_COLUMNS = {
     "limit_key": "TEXT",
     "turn": "INTEGER",
-    "debounce_until": "INTEGER NOT NULL DEFAULT 0",
+    "debounce_until": """INTEGER NOT NULL DEFAULT 0
+        CHECK (debounce_until BETWEEN 0 AND 253402300799999)""",
 }
 
 KEY = "coalesce('key:' || {0}limit_key, 'group:' || {0}line, '')"

@@ -170,8 +170,10 @@ class Consumer:
                 queues = self._claim_chosen(claim=claim)
             if claim:
                 self._claim_suspect()
-            if claim and self._options.burst and not (queues or self._pool.is_busy):
+            may_end = claim and self._options.burst and not (queues or self._pool.is_busy)
+            if may_end:
                 self._sweep_extensions()
+            waits_for_keys = may_end and self._queues.waits_for_keys()
         except QueueNotFound as error:  # it was deleted after the last query
             self._queues.positions.declined.add(error.queue)
             return 0
@@ -180,7 +182,7 @@ class Consumer:
         self._database_errors.cleared()
         is_busy = self._pool.is_busy or self._settles.postponed
         has_work = queues or is_busy or self._sweeps.has_ticks_left
-        self._idle = self._queues.is_exhausted and not has_work
+        self._idle = self._queues.is_exhausted and not (has_work or waits_for_keys)
         return self._seconds_to_wait(can_claim=claim and self._free > 0)
 
     def _sweep_extensions(self) -> None:

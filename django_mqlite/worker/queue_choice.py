@@ -11,6 +11,7 @@ from ..limits import UNLIMITED, QueueLimits
 from ..models import Message
 from ..store import for_connection
 from ..verbs.positions import Positions
+from ..verbs.turns import queues_waiting_for_keys
 from .options import WorkerOptions
 from .reaper import MAX_POLL_INTERVAL
 from .standby_queues import StandbyQueues
@@ -57,6 +58,10 @@ class QueueChoice:
     def is_exhausted(self) -> bool:
         """True if no message is claimable or waits for a limit."""
         return not self.may_have_work and self.limits_open_at == math.inf
+
+    def waits_for_keys(self) -> bool:
+        """Query whether a message of a served queue waits for a slot or a token of its key."""
+        return any(q in self.standby.served for q in queues_waiting_for_keys(self._options.using))
 
     @property
     def pause(self) -> float:

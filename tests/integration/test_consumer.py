@@ -607,10 +607,19 @@ def test_limited_queue_does_not_keep_others_waiting(
 
 
 @pytest.mark.rule("17.8")
-@pytest.mark.parametrize("limit", [{"rate": "1/h"}, {"max_in_flight": 1}], ids=str)
-def test_burst_waits_for_messages_behind_a_limit(clock, make_queue, make_consumer, pool, limit):
+@pytest.mark.parametrize(
+    ("limit", "key"),
+    [
+        ({"rate": "1/h"}, None),
+        ({"max_in_flight": 1}, None),
+        ({"rate_per_key": "1/h"}, "a"),
+        ({"max_in_flight_per_key": 1}, "a"),
+    ],
+    ids=str,
+)
+def test_burst_waits_for_messages_behind_a_limit(clock, make_queue, make_consumer, limit, key):
     queue = make_queue("jobs", **limit)
-    enqueue(queue, 2)
+    enqueue(queue, 2, limit_key=key)
     Message.objects.claim("jobs")
     consumer = make_consumer(burst=True)
     poll_until_idle(consumer)

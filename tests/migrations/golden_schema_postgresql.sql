@@ -66,6 +66,7 @@ CREATE TABLE mqlite_messages (
     debounce_until bigint NOT NULL DEFAULT 0,
     CHECK (((state = 'locked'::text) = (lock_token IS NOT NULL))),
     CHECK (((NOT blocked) OR ((line IS NOT NULL) AND (state = ANY (ARRAY['active'::text, 'locked'::text, 'deferred'::text, 'scheduled'::text]))))),
+    CHECK (((debounce_until >= 0) AND (debounce_until <= '253402300799999'::bigint))),
     CHECK (((enqueued_at >= 0) AND (enqueued_at <= '253402300799999'::bigint))),
     CHECK (((expires_at >= 0) AND (expires_at <= '253402300799999'::bigint))),
     CHECK (((finished_at >= 0) AND (finished_at <= '253402300799999'::bigint))),

@@ -90,8 +90,15 @@ class Turns(PostgreSQL, common.Turns):
                                   FOR NO KEY UPDATE SKIP LOCKED))
     """)
 
-    # Served by mqlite_messages_locked (queue, locked_until).
+    # Served by mqlite_messages_locked (queue, locked_until). A message that was redriven while the
+    # queue had no such option gets a turn, so that its lease counts.
     NOTE_KEYS_IN_FLIGHT = Statement(f"""
+        WITH counted AS (
+            UPDATE mqlite_messages SET turn = 0
+             WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                    WHERE queue = %(queue)s AND state = 'locked'
+                                      AND limit_key IS NOT NULL AND turn IS NULL
+                                      FOR NO KEY UPDATE SKIP LOCKED)))
         SELECT mqlite_note_key(queue, {KEY.format("")}) FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
