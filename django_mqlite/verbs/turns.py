@@ -30,7 +30,7 @@ class TurnTaker:
         self.is_cut_short = False
         """True if another transaction may find the messages that take_next() has not reached."""
         self._connection = connection
-        self._turns = for_connection(connection).turns
+        self._store = for_connection(connection)
         self._queue = queue
         self._limits = limits
         self._now = now
@@ -47,9 +47,9 @@ class TurnTaker:
         rows: list[MessageRow] = []
         per_key, empty_rounds, may_adopt = 1, 0, True
         while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:
-            may_adopt = may_adopt and self._turns.adopt(self._queue)
+            may_adopt = may_adopt and self._store.turns.adopt(self._queue)
             spare = len(self._skipped) + 2**empty_rounds - 1
-            notes, admitted = self._turns.next_turns(
+            notes, admitted = self._store.turns.next_turns(
                 self._queue, now=self._now, limit=left + spare, per_key=per_key
             )
             if notes >= NOTES_PER_PASS:  # the remaining notes may admit a higher priority
@@ -64,13 +64,13 @@ class TurnTaker:
             rows += taken
             empty_rounds += not taken
             per_key = max(1, (limit - len(rows)) // len(candidates))  # few keys need few rounds
-        self._turns.admit(self._queue)
+        self._store.turns.admit(self._queue)
         self.is_cut_short = len(rows) < limit and not self._skipped
         return rows
 
     def take_deferred(self, take: TakeChosen, ids: Sequence[int], limit: int) -> list[MessageRow]:
         """Take up to `limit` of the deferred messages, as far as the limits of their keys allow."""
-        candidates = self._turns.deferred_candidates(self._queue, ids, now=self._now)
+        candidates = self._store.turns.deferred_candidates(self._queue, ids, now=self._now)
         return in_claim_order(self._take_allowed(take, candidates, limit)[0])
 
     def _take_allowed(
@@ -78,20 +78,20 @@ class TurnTaker:
     ) -> tuple[list[MessageRow], dict[int, int]]:
         """Return the rows taken, and for each refused id the time of its token, or 0."""
         keys = {c.limit_key for c in candidates if c.limit_key is not None}
-        rate = self._limits.rate
-        buckets = self._turns.buckets(self._queue, keys, rate, self._now) if rate and keys else {}
+        turns, rate = self._store.turns, self._limits.rate
+        buckets = turns.buckets(self._queue, keys, rate, self._now) if rate and keys else {}
         chosen, refused = choose(candidates, self._limits, buckets, limit)
         rows = take(chosen, now=self._now) if chosen else []
         if buckets:
             used = Counter(row.limit_key for row in rows)
             charged = {key: bucket.take(used[key]) for key, bucket in buckets.items()}
-            self._turns.write_buckets(self._queue, charged)
+            turns.write_buckets(self._queue, charged)
         by_id = {row.id: row for row in rows}
         self._skipped.update(id for id in chosen if id not in by_id)
         return [by_id[id] for id in chosen if id in by_id], refused
 
     def _withdraw(self, times: dict[int, int]) -> None:
-        self._turns.withdraw(times)
+        self._store.turns.withdraw(times)
         if any(times.values()):
             ring_after_commit(self._connection)  # a reaper has to activate them
 

@@ -115,7 +115,9 @@ def test_backlog_from_before_the_option_keeps_its_order_and_fills_a_claim(queue)
     Queue.objects.configure("jobs", fair=True)
     enqueue("jobs", None, limit_key="new")
 
-    assert claim_ids("jobs", 300) == list(range(1, 252))
+    claimed = Message.objects.claim("jobs", limit=300, max_bytes=2**40)
+
+    assert [message.pk for message in claimed] == list(range(1, 252))
 
 
 @pytest.mark.rule("27.7")

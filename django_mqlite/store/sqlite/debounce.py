@@ -4,8 +4,8 @@ from ..common import debounce as common
 from ..statement import Statement
 from .base import MESSAGE_COLUMNS, SQLite
 
+REPLACE = common.REPLACE.format(properties="%(properties)s", least="min", columns=MESSAGE_COLUMNS)
+
 
 class Debounce(SQLite, common.Debounce):
-    REPLACE = Statement(
-        common.REPLACE.format(properties="%(properties)s", least="min", columns=MESSAGE_COLUMNS)
-    )
+    REPLACE = Statement(REPLACE)

@@ -43,6 +43,8 @@ ROOM = f"""max(0, min(
 RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
 """The messages as arrays that sort in the order of admission."""
 
+E_IS_ADMITTED = IS_ADMITTED.replace("m.", "e.")
+
 IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_OPEN}"
 
 
@@ -97,7 +99,7 @@ class Turns(SQLite, common.Turns):
     CANDIDATES = Statement(f"""
         SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
           FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
-         WHERE e.queue = %(queue)s AND {IS_ADMITTED.replace("m.", "e.")}
+         WHERE e.queue = %(queue)s AND {E_IS_ADMITTED}
            AND (e.expires_at = 0 OR e.expires_at > %(now)s)
          ORDER BY e.priority DESC, e.turn, e.id
          LIMIT %(limit)s
