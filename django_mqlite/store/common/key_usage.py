@@ -92,42 +92,49 @@ class KeyUsage(Subject, Protocol):
             for key, waiting, in_flight in rows
         ]
 
-    # For each key: its active messages, since when a worker could have claimed one, and the total
-    # of the messages that no worker could claim. A message that was scheduled for a token is due
-    # since then, and the others of its key wait for it.
+    # For each key: its active messages, and since when the oldest could be claimed. A message
+    # that was scheduled for a token is due since then, and the others of its key wait for it. The
+    # last two columns are totals: of the messages that cannot be claimed, and of all.
     DUE_BY_KEY: Statement = Statement(f"""
-        SELECT key, active, due_since, sum(active) FILTER (WHERE due_since IS NULL) OVER ()
+        SELECT key, active, (SELECT visible_at FROM mqlite_messages WHERE id = next) AS due_since,
+               sum(active) FILTER (WHERE next IS NULL) OVER (), sum(active) OVER ()
           FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE {ACTIVE}) AS active,
                        CASE WHEN {M_KEY} >= 'key:' AND %(max_in_flight)s BETWEEN 1
                                  AND count(*) FILTER (WHERE {LOCKED} AND m.locked_until > %(now)s)
                             THEN NULL
                             WHEN min(m.turn) < 0
-                            THEN min(m.visible_at) FILTER (WHERE {ACTIVE} AND m.turn < 0)
-                            ELSE min(m.visible_at) FILTER (WHERE {ACTIVE}) END AS due_since
-                  FROM {IN_QUEUE} AND ({ACTIVE} OR {LOCKED} OR m.turn = -m.visible_at)
-                 GROUP BY {M_KEY}
-                 UNION ALL
-                SELECT '', 0, min(visible_at) FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false
-                   AND turn IS NULL) AS keys
+                            THEN min(m.id) FILTER (WHERE {ACTIVE} AND m.turn < 0)
+                            ELSE min(m.id) FILTER (WHERE {ACTIVE}) END AS next
+                  FROM {IN_QUEUE}
+                   AND ({ACTIVE} OR {LOCKED} OR (m.turn < 0 AND m.turn = -m.visible_at))
+                 GROUP BY {M_KEY}) AS keys
          ORDER BY due_since NULLS LAST
          LIMIT {OLDEST_KEYS}
     """)
 
-    def backlog(self, queue: str, limits: KeyLimits, *, now: int) -> tuple[int, int | None]:
-        """Return the number of active messages that their keys hold back, and a time or None.
+    DUE_WITHOUT_TURN: Statement = Statement("""
+        SELECT min(visible_at) FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
+    """)
 
-        The time is that at which the oldest of the other active messages became due.
+    def backlog(
+        self, queue: str, limits: KeyLimits, *, active: int, now: int
+    ) -> tuple[int, int | None]:
+        """Return how many messages their keys hold back, and since when another one is due.
+
+        `active` is the number of active messages that no group blocks.
         """
         rows = self.DUE_BY_KEY.all(
             self.connection, queue=queue, max_in_flight=limits.max_in_flight, now=now
         )
-        held = int(rows[0][-1] or 0)
+        held, with_turn = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
         keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
         buckets = self.store.turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
         empty = {f"key:{key}" for key, bucket in buckets.items() if not bucket.tokens}
-        for key, active, due_since, _ in rows:
-            if due_since is None or key not in empty:
-                break
-            held += active
-        return held, due_since
+        held += sum(count for key, count, since, *_ in rows if since is not None and key in empty)
+        times = [since for key, _, since, *_ in rows if key not in empty]
+        if len(rows) == OLDEST_KEYS:  # the keys that were not read are due since then at most
+            times.append(rows[-1][2])
+        if with_turn < active:
+            times.append(self.DUE_WITHOUT_TURN.integer(self.connection, queue=queue))
+        return held, min((at for at in times if at is not None), default=None)

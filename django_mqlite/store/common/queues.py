@@ -155,7 +155,9 @@ def _queue_stats(store: "Store", row: tuple[Any, ...], *, now: int) -> QueueStat
     scheduled, retrying = json.loads(scheduled_json)
     limits, held_by_keys = queue_limits(limit_columns, now=now), 0
     if claimable and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
-        held_by_keys, active_since = store.key_usage.backlog(name, limits.keys, now=now)
+        held_by_keys, active_since = store.key_usage.backlog(
+            name, limits.keys, active=claimable, now=now
+        )
     due_since = (active_since, scheduled_since, leased_since)
     return QueueStats(
         queue=name,

@@ -5,7 +5,8 @@ import re
 import pytest
 
 from django_mqlite import enqueue, enqueue_many
-from django_mqlite.models import Queue
+from django_mqlite.admin import MessageAdmin
+from django_mqlite.models import Message, Queue
 from django_mqlite.verbs.workers import register
 from tests.support.verbs import activate, claim_ids, record
 
@@ -91,3 +92,9 @@ def test_form_sets_the_options_and_refuses_contradictions(make_staff, queue):
     queue.refresh_from_db()
     assert (queue.max_in_flight_per_key, str(queue.rate_per_key), queue.fair) == (2, "5/s", True)
     assert 'name="rate_per_key" value="5/s"' in text_of(editor.get(JOBS))
+
+
+def test_keys_are_hidden_from_a_user_who_sees_only_some_messages(viewer, held, monkeypatch):
+    monkeypatch.setattr(MessageAdmin, "get_queryset", lambda *_: Message.objects.filter(pk=0))
+
+    assert texts(busiest(text_of(viewer.get(JOBS)))) == "hidden 2 1 of 1 group hidden 1 1 of 1"
