@@ -1,5 +1,6 @@
 """The main loop of a worker: settles finished deliveries and claims messages for free threads."""
 
+import math
 import time
 from collections.abc import Callable, Sequence
 
@@ -219,8 +220,8 @@ class Consumer:
             queues = queues or (self._claimable_queues() if claim else [])
         if self._settles.ready or queues:
             self._settle_and_claim(queues, limit=self._free)
-        if queues and self._queues.may_schedule:
-            self._sweeps.run_soon()
+        if queues and self._queues.key_period < math.inf:  # the claim may have scheduled a message
+            self._sweeps.run_soon(within=self._queues.key_period / 2)
         return queues
 
     def _seconds_to_wait(self, *, can_claim: bool) -> float:

@@ -34,8 +34,8 @@ class QueueChoice:
         self.may_have_work = True
         self.limits_open_at = math.inf
         """The monotonic time at which queues that have reached a limit are checked again."""
-        self.may_schedule = False
-        """True if a claim may schedule a message for its key's next token."""
+        self.key_period = math.inf
+        """The shortest period of a rate per key among the claimable queues, in seconds."""
         self.standby = StandbyQueues(options)
         self.positions = Positions()
         self._options = options
@@ -128,7 +128,8 @@ class QueueChoice:
         }
         queues = [queue for queue, wait in waits.items() if wait <= 0]
         self.may_have_work = bool(queues)
-        self.may_schedule = any((keys := limits[queue].keys) and keys.rate for queue in queues)
+        rates = [keys.rate for queue in queues if (keys := limits[queue].keys) and keys.rate]
+        self.key_period = min((rate.period_ms / 1_000 for rate in rates), default=math.inf)
         self._empty_claims = self._empty_claims if queues else 0
         self._wait_for_limits([wait for wait in waits.values() if wait > 0])
         return queues

@@ -48,9 +48,9 @@ class SweepTimer:
         """True while the reaper works through the batches of due schedules."""
         return self.reaper is not None and self.reaper.is_dispatching
 
-    def run_soon(self, *, has_backlog: bool = False) -> None:
+    def run_soon(self, *, has_backlog: bool = False, within: float = math.inf) -> None:
         """Bring the next sweep forward, because a commit may have added an earlier event."""
-        seconds = REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT
+        seconds = min(within, REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT)
         self.due_at = min(self.due_at, max(time.monotonic() + seconds, self._not_before))
 
     def run(self) -> None:

@@ -14,7 +14,7 @@ from django_mqlite.doorbell import postgresql, sqlite
 from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
 from django_mqlite.worker import consumer as consumer_module
 from django_mqlite.worker import pending_settles, queue_choice, sweep_timer
 from django_mqlite.worker.consumer import Consumer
@@ -665,3 +665,54 @@ def test_waiting_suspect_is_given_back_before_another_starts(make_consumer, pool
     make_consumer().poll()
 
     assert states_at_start[0] == ["locked", "scheduled"]
+
+
+each_key_limit = pytest.mark.parametrize(
+    "limit", [{"max_in_flight_per_key": 1}, {"rate_per_key": "1/h"}]
+)
+
+
+@each_key_limit
+def test_worker_only_reads_while_every_key_is_at_its_limit(clock, make_queue, make_consumer, limit):
+    enqueue(make_queue("jobs", **limit), 5, limit_key="k")
+    Message.objects.claim("jobs")
+    consumer = make_consumer(reaper=True)
+    poll_until_idle(consumer)
+
+    with CaptureQueriesContext(connection) as captured:
+        for _ in range(10):
+            clock.advance(seconds := consumer.poll())
+            assert seconds > 0
+
+    assert writes_of(captured) == []
+
+
+@each_key_limit
+@pytest.mark.parametrize("delay", [0, 60], ids=["paused", "delayed"])
+def test_burst_does_not_wait_for_a_key_that_holds_nothing_back(
+    clock, make_queue, make_consumer, limit, delay
+):
+    enqueue(queue := make_queue("jobs", **limit), 2, limit_key="k", delay=delay)
+    Message.objects.claim("jobs", limit=2)
+    Queue.objects.set_paused(queue, not delay)
+    consumer = make_consumer(burst=True)
+
+    poll_until_idle(consumer)
+
+    assert consumer._done
+
+
+@pytest.mark.parametrize("period_ms", [20, 500])
+def test_worker_claims_at_each_token_of_a_key(clock, make_queue, make_consumer, pool, period_ms):
+    enqueue(make_queue("jobs", rate_per_key=f"1/{period_ms}ms"), 4, limit_key="k")
+    consumer, start, times = make_consumer(reaper=True), clock.now_ms(), []
+
+    while len(times) < 4:
+        seconds = poll_until_idle(consumer)
+        if pool.running:
+            times.append(clock.now_ms() - start)
+            pool.end(pool.running[0])
+        else:
+            clock.advance(max(seconds, 0.001))
+
+    assert times == pytest.approx([period_ms * number for number in range(4)], abs=3)
