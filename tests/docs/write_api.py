@@ -78,7 +78,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "DeadLetterManager": """peek count_by_error redrive redrive_queue redrive_with purge
             purge_queue""",
         "QueueManager": """create_queue configure create_or_configure delete_queue sync named limits
-            stats stats_of overview""",
+            busiest_keys stats stats_of overview""",
         "SubscriptionManager": "subscribe unsubscribe",
         "ScheduleManager": """
             create_schedule change_schedule delete_schedule statuses status pause resume run_now
@@ -103,6 +103,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "BulkCount": "",
         "ErrorCount": "",
         "QueueStats": "",
+        "KeyStats": "",
         "QueueOverview": "completed failed",
         "BlockingHead": "",
         "PeriodTally": "",

@@ -95,6 +95,16 @@ EXPECTED = {
         "INTEGER PRIMARY KEY (rowid>?)",
     },
     "explain.NEWEST_ID": set(),
+    "key_usage.FIRST_OF_KEY": {
+        "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>? AND turn<?)",
+        "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>?)",
+    },
+    "key_usage.BUSIEST": {
+        "INDEX mqlite_messages_key (queue=? AND <expr>>?)",
+        "INDEX mqlite_messages_waiting (queue=? AND line>?)",
+    },
+    "key_usage.DUE_BY_KEY": {BY_ID, "INDEX mqlite_messages_key (queue=?)"},
+    "key_usage.DUE_WITHOUT_TURN": {HEADS},
     "find.IDS_BY_STATE": EACH_STATE,
     "find.DEAD_LETTER_IDS": {"INDEX mqlite_messages_died (finished_at>?)"},
     "find.RETRYING_IDS": {"INDEX mqlite_messages_scheduled (queue=?)"},
