@@ -202,7 +202,7 @@ class QueueLimits:
             "next_token_at": None if bucket is None or bucket.tokens else iso(bucket.next_token_at),
             "max_in_flight_per_key": keys.max_in_flight or None,
             "rate_per_key": None if keys.rate is None else str(keys.rate),
-            "fair": keys.fair,
+            "fair": keys.fair or None,
         }
 
     @property

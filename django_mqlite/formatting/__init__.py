@@ -1,5 +1,6 @@
 """Format states, times and durations for people, in the active language and time zone."""
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -95,15 +96,18 @@ def format_limits(limits: QueueLimits, *, now: int) -> list[str]:
     return texts if limits.bucket is None else [*texts, format_rate(limits.bucket, now=now)]
 
 
-def format_key_limits(keys: KeyLimits | None, held: int) -> list[str]:
+def format_key_limits(
+    keys: KeyLimits | None, held: int, number: Callable[[int], str] = str
+) -> list[str]:
     """Return a text for each option about keys, and one for the messages that they hold back."""
     if keys is None:
         return []
+    maximum = keys.max_in_flight
     texts = (
-        keys.max_in_flight and _("%(count)d in flight per key") % {"count": keys.max_in_flight},
+        maximum and _("up to %(count)s in flight per key") % {"count": number(maximum)},
         keys.rate and _("%(rate)s per key") % {"rate": keys.rate},
         keys.fair and _("fair"),
-        held and _("%(count)d held back by keys") % {"count": held},
+        held and _("%(count)s held back by keys") % {"count": number(held)},
     )
     return [text for text in texts if text]
 

@@ -146,7 +146,7 @@ def limits_of(overview: QueueOverview) -> list[str]:
             gettext("%(rate)s, %(tokens)s left")
             % {"rate": limits.bucket.rate, "tokens": grouped(limits.bucket.tokens)}
         )
-    return texts + format_key_limits(limits.keys, overview.stats.held_by_keys)
+    return texts + format_key_limits(limits.keys, overview.stats.held_by_keys, grouped)
 
 
 def key_rows(

@@ -37,9 +37,9 @@ def test_stats_have_stable_keys_in_json(queue, start_worker):
             "due_since": "2026-01-01T00:00:00+00:00", "workers": 1, "slots": 1, "busy": 0,
             "completed_last_hour": 0, "failed_last_hour": 0, "dead_letters_last_hour": 0,
             "limits": dict.fromkeys(
-                ("max_in_flight", "in_flight", "rate", "tokens", "next_token_at")
+                ("max_in_flight", "in_flight", "rate", "tokens", "next_token_at", *NO_KEY_OPTIONS)
             ),
-            "wait": None, "run": None,
+            "wait": None, "run": None, "held_by_keys": 0, "busiest_keys": [],
         }
     ]  # fmt: skip
 
@@ -53,6 +53,7 @@ def test_stats_and_queues_show_the_limits_of_a_queue(queue, make_queue):
 
     assert mails["limits"] == {
         "max_in_flight": 3, "in_flight": 1, "rate": "100/min", "tokens": 99, "next_token_at": None,
+        **NO_KEY_OPTIONS,
     }  # fmt: skip
     assert mqlite("stats").rstrip().endswith("1 of 3 in flight, rate 100/min: 99 of 100 tokens")
     assert mqlite("queues").splitlines()[2].split()[-2:] == ["3", "100/min"]
@@ -111,6 +112,7 @@ def test_queue_shows_its_limits_and_their_use(clock, make_queue):
     assert (document["max_in_flight"], document["rate"]) == (2, "3/min")
     assert document["limits"] == {
         "max_in_flight": 2, "in_flight": 2, "rate": "3/min", "tokens": 1, "next_token_at": None,
+        **NO_KEY_OPTIONS,
     }  # fmt: skip
 
 
