@@ -47,7 +47,7 @@ def test_overview_shows_the_options_and_raises_no_alarm(viewer, held, clock):
 
     assert facts(page) == ["Nothing is wrong: no due message waits for long."]
     assert status(page, "jobs")[1].endswith(
-        "1 in flight per key · 9/s per key · fair · 2 held back by keys"
+        "up to 1 in flight per key · 9/s per key · fair · 2 held back by keys"
     )
 
 

@@ -28,7 +28,7 @@ def held(make_queue, clock):
 def test_stats_lists_the_busiest_keys(held):
     text, (document,) = mqlite("stats"), answer("stats")["queues"]
 
-    assert "2 in flight per key, 10/s per key, fair, 3 held back by keys" in text
+    assert "up to 2 in flight per key, 10/s per key, fair, 3 held back by keys" in text
     assert [line.split() for line in text.splitlines()[-2:]] == [
         ["jobs", ESCAPED, "-", "3", "2", "2"],
         ["jobs", "-", "g", "1", "1", "1"],

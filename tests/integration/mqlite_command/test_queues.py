@@ -9,6 +9,8 @@ from tests.support.verbs import dead_letter
 
 from .calls import SLEEP, Terminal, answer, mqlite
 
+NO_KEY_OPTIONS = dict.fromkeys(("max_in_flight_per_key", "rate_per_key", "fair"))
+
 
 def test_stats_are_an_aligned_table_in_pipes_and_on_terminals(queue, make_queue):
     make_queue("a-long-name").pause()

@@ -61,6 +61,7 @@ def test_list_has_stable_keys_in_json_and_reads_no_body(queue):
     }
     other = {"state": "scheduled", "priority": 0, "delivery_count": 0, "dead_letter_reason": None}
     other |= {"error_class": None, "blocked": False}
+    other |= dict.fromkeys(("limit_key", "unique_key", "debounce_until"))
     assert document == {
         "messages": [{"id": message.pk, "queue": "jobs", **columns, **times, **other}],
         "next": None,
