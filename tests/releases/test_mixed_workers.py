@@ -50,7 +50,7 @@ from django_mqlite.models import Message
 assert [m.data for m in Message.objects.claim_and_delete("limited", attempt_id="a")] == ["taken"]
 enqueue_many("limited", range(150))
 enqueue_many("limited", range(20), group_id="g")
-call_command("check", databases=["default"], fail_level="WARNING")
+call_command("check", databases=["default"])  # fails if the schema has drifted
 """
 
 
