@@ -66,9 +66,21 @@ _CONVERTERS: dict[str, Callable[[Any], Any]] = {
 _EMPTY_ROW = MessageRow(id=0, queue="", state="")
 _EMPTY_VALUES = _EMPTY_ROW._asdict() | dict.fromkeys(_TIMES) | {"blocked": False}
 
+FEW_ROWS = 3
+
+
+def _values_of_row(row: MessageRow) -> dict[str, Any]:
+    values = _EMPTY_VALUES.copy()  # faster than _asdict(), which has to grow its dict
+    values.update(zip(row._fields, row, strict=True))
+    for name, convert in _CONVERTERS.items():
+        values[name] = convert(values[name])
+    return values
+
 
 def _python_values(rows: Sequence[MessageRow]) -> list[dict[str, Any]]:
-    """Convert the rows column by column, because most columns are empty in all of them."""
+    """Convert the rows; many of them column by column, because most columns are empty in all."""
+    if len(rows) <= FEW_ROWS:
+        return list(map(_values_of_row, rows))
     converted = [_EMPTY_VALUES.copy() for _ in rows]
     columns = zip(*rows, strict=True)
     for name, empty, column in zip(MessageRow._fields, _EMPTY_ROW, columns, strict=False):
