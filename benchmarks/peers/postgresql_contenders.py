@@ -45,6 +45,8 @@ class Contender:
     measurement: str = "basics"
     backlog: int = 700
     """The minimum number of jobs to drain, enough for about two seconds."""
+    limit: int = 0
+    """The most jobs of one key that may run together; 0 for no limit."""
 
     def version(self) -> str:
         """Return the package's version; for Django, also that of Python."""
@@ -146,6 +148,7 @@ class Servers:
             contender.class_name,
             contender.concurrency,
             contender.backlog,
+            contender.limit,
         )
         return self.run(contender.name, [ENVIRONMENT.python, "-m", "measure", *map(str, arguments)])
 

@@ -1,7 +1,7 @@
 """Measure one contender on an empty database, and print its figures as JSON.
 
-The arguments are the measurement, the contender's class as `module.Class`, its concurrency, and
-its backlog. libpq's environment variables name the database. A contender has:
+The arguments are the measurement, the contender's class as `module.Class`, its concurrency, its
+backlog, and its limit per key. libpq's environment variables name the database. A contender has:
 
 - `worker`: the module and the arguments of its worker;
 - `enqueue(count)`, which commits each job, and `fill(count)`, which may commit all at once;
@@ -9,17 +9,18 @@ its backlog. libpq's environment variables name the database. A contender has:
 """
 
 import json
+import os
 import pkgutil
 import random
 import statistics
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
 
 import psycopg
-from starts import read_starts
+from starts import read_peak, read_starts
 
 ENQUEUE_SECONDS = 0.8
 DRAIN_SECONDS = 3.0
@@ -38,17 +39,19 @@ def wait_until(condition):
 
 
 @contextmanager
-def running_worker(contender):
+def running_worker(contender, processes=1):
     with psycopg.connect(autocommit=True) as connection:
         connection.execute("VACUUM ANALYZE")
         connection.execute("CHECKPOINT")
     command = [sys.executable, "-m", *contender.worker.split()]
     # The caller of this script kills the worker's children. They must not inherit its pipes.
-    with TemporaryFile("w+") as log, subprocess.Popen(command, stdout=log, stderr=log) as worker:
+    with TemporaryFile("w+") as log, ExitStack() as stack:
+        for _ in range(processes):
+            worker = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
+            stack.callback(worker.kill)
         try:
             yield
         finally:
-            worker.kill()
             log.seek(0)
             sys.stderr.write(log.read())
 
@@ -140,9 +143,22 @@ def blocked(contender, backlog):
         return {"jobs/s": drain_rate(contender, unfinished, ready)}
 
 
-def main(measurement, class_name, concurrency, backlog):
+def keyed(contender, backlog):
+    """Run the jobs of 400 keys in two workers, behind the backlog of another key."""
+    keys, each = 400, 10
+    if backlog:
+        contender.fill_key("saturated", backlog)
+    for key in range(keys):
+        contender.fill_key(str(key), each)
+    with running_worker(contender, processes=2):
+        rate = drain_rate(contender, backlog + keys * each, keys * each)
+    return {"jobs/s": rate, "peak": read_peak()}
+
+
+def main(measurement, class_name, concurrency, backlog, limit):
+    os.environ["PEER_LIMIT"] = limit
     contender = pkgutil.resolve_name(class_name)(int(concurrency))
-    measurements = {f.__name__: f for f in (enqueues, throughput, basics, large, blocked)}
+    measurements = {f.__name__: f for f in (enqueues, throughput, basics, large, blocked, keyed)}
     print(json.dumps(measurements[measurement](contender, int(backlog))))
 
 

@@ -5,6 +5,7 @@ from datetime import timedelta
 from importlib import import_module
 
 import django
+from django.conf import settings
 from django.core.management import call_command
 from django.db import connection, transaction
 from starts import BODY
@@ -38,7 +39,8 @@ class Project:
         )
         django.setup()
         call_command("migrate", run_syncdb=True, verbosity=0)
-        self.noop = import_module("peer_app.tasks").noop
+        tasks = import_module("peer_app.tasks")
+        self.noop, self.keyed = tasks.noop, tasks.keyed
 
     def enqueue(self, count):
         for _ in range(count):
@@ -91,6 +93,11 @@ class Tasks(Project):
 
         self.noop.enqueue_many([Draft(BODY)] * count)
 
+    def fill_key(self, key, count):
+        from django_mqlite.task_backend import Draft
+
+        self.keyed.enqueue_many([Draft(key)] * count)
+
     def enqueue_blocked(self):
         """Enqueue a job that is not due, and one of the same group that waits for it."""
         self.noop.using(group_id="group", run_after=timedelta(days=1)).enqueue(BODY)
@@ -118,9 +125,17 @@ class Procrastinate(Project):
     tables = ("procrastinate_jobs",)
     unfinished = "status <> 'succeeded'"
 
+    def __init__(self, concurrency):
+        super().__init__(concurrency)
+        if settings.LIMIT:  # the end of a lock wakes no worker, and the default is 5 s
+            self.worker += " --fetch-job-polling-interval=0.01"
+
     def enqueue(self, count):
         for _ in range(count):
             self.noop.defer(body=BODY)
+
+    def fill_key(self, key, count):
+        self.keyed.configure(lock=key).batch_defer(*[{"key": key}] * count)
 
     def enqueue_blocked(self):
         self.noop.configure(lock="group", schedule_in={"days": 1}).defer(body=BODY)
@@ -141,3 +156,6 @@ class DjQueue(Project):
     command = "dj_queue"
     tables = ("dj_queue_jobs", "dj_queue_ready_executions")
     unfinished = "finished_at IS NULL"
+
+    def fill_key(self, key, count):
+        self.keyed.get_backend().enqueue_all([(self.keyed, (key,), {})] * count)

@@ -3,6 +3,7 @@
 import os
 
 APP = os.environ["PEER_APP"]
+LIMIT = int(os.environ["PEER_LIMIT"])
 
 DATABASES = {
     "default": {
@@ -14,7 +15,7 @@ DATABASES = {
 INSTALLED_APPS = [APP, "peer_app"] if APP else ["peer_app"]
 SECRET_KEY = "not a secret"
 TASKS = {"default": {"BACKEND": os.environ["PEER_BACKEND"], "QUEUES": []}}
-MQLITE = {"QUEUES": {"default": {}, "noop": {}}}
+MQLITE = {"QUEUES": {"default": {"max_in_flight_per_key": LIMIT}, "noop": {}}}
 if APP == "dj_queue":
     DATABASE_ROUTERS = ["dj_queue.routers.DjQueueRouter"]
     WORKER = {"threads": int(os.environ["PEER_CONCURRENCY"]), "polling_interval": 0.01}

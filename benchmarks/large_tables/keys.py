@@ -1,0 +1,79 @@
+"""What do a claim and its completion cost with a limit per key, or in a fair queue?
+
+The queues alternate, and a new message replaces each claimed one, so the backlogs stay the same.
+The last column is the position of a new key's message behind ten keys with 1,000 messages each.
+"""
+
+import statistics
+from functools import partial
+from itertools import count
+
+from benchmarks.measure import Row, timed
+from benchmarks.verbs.limits import claim_and_complete
+from benchmarks.workers.worker import analyze
+from django_mqlite import Draft, enqueue, enqueue_many
+from django_mqlite.models import Message, Queue
+
+LIMIT = 3
+LIMITED = {"max_in_flight_per_key": LIMIT}
+OPTIONS = {"no option": {}, f"{LIMIT} per key": LIMITED, "fair": {"fair": True}}
+ONE_KEY = {"100 of one key, µs": (1, 100), "100,000 of one key, µs": (1, 100_000)}
+BACKLOGS = ONE_KEY | {"100,000 keys, µs": (100_000, 1)}
+"""The columns, with the number of keys and of each key's messages."""
+
+BODY = b"x" * 256
+SAMPLES = 300
+
+_queue_numbers = count()
+
+
+def run() -> list[Row]:
+    rows = [
+        {
+            "name": name,
+            **costs({column: filled(options, *size) for column, size in BACKLOGS.items()}, "0"),
+            "newcomer's position": newcomers_position(filled(options, 10, 1_000)),
+        }
+        for name, options in OPTIONS.items()
+    ]
+    saturated = {column: filled(LIMITED, *size) for column, size in ONE_KEY.items()}
+    for queue in saturated.values():
+        Message.objects.claim(queue.name, limit=LIMIT, lock_duration=3_600)
+    behind = {"name": f"{LIMIT} per key, behind a saturated key", **costs(saturated, "other")}
+    return [*rows, dict.fromkeys(rows[0], "–") | behind]
+
+
+def filled(options: dict[str, object], keys: int, each: int) -> Queue:
+    """Return a new queue with the messages of one key after those of the other."""
+    queue = Queue.objects.create_queue(f"keys-{next(_queue_numbers)}", **options)
+    names = (key_in(queue, str(key)) for key in range(keys) for _ in range(each))
+    enqueue_many(queue.name, [Draft(BODY, limit_key=name) for name in names])
+    return queue
+
+
+def key_in(queue: Queue, key: str) -> str | None:
+    """Return the key, or None if the queue refuses keys."""
+    return key if queue.fair or queue.max_in_flight_per_key else None
+
+
+def costs(queues: dict[str, Queue], key: str) -> dict[str, int]:
+    """Return the median microseconds in each queue, after an enqueue with the key."""
+    analyze()
+    samples: dict[str, list[float]] = {column: [] for column in queues}
+    for _ in range(SAMPLES):
+        for column, queue in queues.items():
+            enqueue(queue.name, BODY, limit_key=key_in(queue, key))
+            samples[column].append(timed(partial(claim_and_complete, queue.name, 1))[0])
+    return {column: round(statistics.median(values)) for column, values in samples.items()}
+
+
+def newcomers_position(queue: Queue) -> int:
+    """Claim and complete 8 messages at a time until a new key's message is delivered."""
+    newcomer = enqueue(queue.name, BODY, limit_key=key_in(queue, "newcomer"))
+    delivered: list[int] = []
+    while claimed := Message.objects.claim(queue.name, limit=8):
+        Message.objects.complete_many(claimed)
+        delivered += [message.pk for message in claimed]
+        if newcomer in claimed:
+            break
+    return delivered.index(newcomer.pk) + 1
