@@ -27,9 +27,7 @@ CLAIM = bare(claim.Claim.CLAIM)
 COMPLETE = bare(settle.Settle.COMPLETE)
 WRITE_RECEIPTS = bare(settle.Settle.WRITE_RECEIPTS)
 
-NO_OPTIONS = dict.fromkeys(
-    ("message_id", "correlation_id", "reply_to", "group_id", "subject", "properties", "unique_key")
-)
+BINARY = "application/octet-stream"
 
 BareLease = tuple[int, str, str]
 """Id, token and queue."""
@@ -56,30 +54,14 @@ class Floor:
         self._driver.execute("COMMIT")
 
     def enqueue(self, queue: str, body: bytes) -> None:
-        now = now_ms()
-        values = {
-            **NO_OPTIONS,
-            "queue": queue,
-            "now": now,
-            "visible_from": now,
-            "deduplicated": False,
-            "ttl_ms": 0,
-            "priority": 0,
-            "max_delivery_count": 0,
-            "content_type": "application/octet-stream",
-            "body": body,
-        }
+        values = enqueue._values(NewMessage(queue, body, BINARY), now_ms())  # noqa: SLF001
         self._driver.execute(ENQUEUE, values).fetchall()
 
     def enqueue_many(self, queue: str, bodies: list[bytes]) -> None:
-        now, start, drafts = now_ms(), 1, []
-        for body in bodies:
-            new = NewMessage(queue=queue, body=body, content_type="application/octet-stream")
-            drafts.append(enqueue._encoded(new, start, now))  # noqa: SLF001 - the same encoding
-            start += len(body)
-        values = {"queue": queue, "now": now, "drafts": json.dumps(drafts)}
+        messages = [NewMessage(queue, body, BINARY) for body in bodies]
+        values = enqueue._batch_values(messages, now_ms())  # noqa: SLF001
         with self._transaction():
-            self._driver.execute(ENQUEUE_MANY, {**values, "bodies": b"".join(bodies)}).fetchall()
+            self._driver.execute(ENQUEUE_MANY, values).fetchall()
 
     def claim(self, queue: str, limit: int) -> list[BareLease]:
         values = {

@@ -27,6 +27,7 @@ class Enqueue(Subject, Protocol):
         Call check_rules() first, and do not pass messages whose unique key is in use.
         """
 
+    @abstractmethod
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False
     ) -> Stored | None:
@@ -34,10 +35,6 @@ class Enqueue(Subject, Protocol):
 
         `deduplicated` is True if the deduplication window has been checked.
         """
-        params = message._asdict()
-        params.update(now=now, deduplicated=deduplicated, visible_from=message.visible_from(now))
-        rows = self.ENQUEUE.rows(self.connection, params)
-        return Stored(*rows[0]) if rows else None
 
     def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> SenderRules:
         """Return the queue's rules. Its ordering and its window cannot change before the commit.

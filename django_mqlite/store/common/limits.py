@@ -8,18 +8,20 @@ from ...limits import Bucket, KeyLimits, QueueLimits, Rate
 from ..statement import Statement
 from .subject import Subject
 
+OPTION_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
+           max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""
+
 # Live leases are counted, so an expired one makes room before the reaper has seen it. They are
 # served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', and not read at all
 # in a queue without max_in_flight.
-LIMIT_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
+LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
            CASE WHEN max_in_flight > 0
                 THEN (SELECT count(*) FROM mqlite_messages
                        WHERE queue = name AND state = 'locked' AND locked_until > %(now)s)
                 ELSE 0 END,
            CASE WHEN max_in_flight > 0
                 THEN (SELECT min(locked_until) FROM mqlite_messages
-                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END,
-           max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""
+                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END"""
 """The columns that queue_limits() reads, for a statement on mqlite_queues."""
 
 
@@ -52,7 +54,7 @@ class Limits(Subject, Protocol):
 
 def queue_limits(columns: Iterable[Any], *, now: int) -> QueueLimits:
     """Return the values of LIMIT_COLUMNS as limits, with the bucket refilled to `now`."""
-    max_in_flight, count, period_ms, tokens, updated_at, in_flight, first_expiry, *per_key = columns
+    max_in_flight, count, period_ms, tokens, updated_at, *per_key, in_flight, first_expiry = columns
     bucket = None
     if count > 0 and period_ms > 0:  # other programs may have written anything
         rate = Rate(count=count, period_ms=period_ms)

@@ -83,13 +83,17 @@ class Enqueue(PostgreSQL, common.Enqueue):
         Call check_rules() first, and do not pass messages whose unique key is in use: holders()
         locks the keys.
         """
+        columns = {name: [getattr(message, name) for message in messages] for name in DRAFT_COLUMNS}
+        for values in columns.values():
+            if values.count(None) == len(values):
+                values.clear()  # unnest() pads a short array with NULL
         rows = self.ENQUEUE_MANY.all(
             self.connection,
             queue=messages[0].queue,
             now=now,
             visible_at=[message.visible_from(now) for message in messages],
             ttl=[message.ttl_ms for message in messages],
-            **{name: [getattr(message, name) for message in messages] for name in DRAFT_COLUMNS},
+            **columns,
         )
         return sorted(Stored(*row) for row in rows)
 

@@ -4,17 +4,20 @@ from dataclasses import replace
 
 from ...limits import UNLIMITED, QueueLimits
 from ..common import limits as common
-from ..common.limits import LIMIT_COLUMNS
+from ..common.limits import LIMIT_COLUMNS, OPTION_COLUMNS, queue_limits
 from ..rules import IS_LIMITED
 from ..statement import Statement
 from .base import PostgreSQL
-from .transactions import sample_time
 
-# NO KEY, because storing a message locks the key of its queue.
+# NO KEY, because storing a message locks the key of its queue. After a wait, the inner query has
+# the newest row, and the outer one reads the time. The snapshot is too old to count the leases.
 LIMITED_QUEUE = f"""
-    SELECT 1 FROM mqlite_queues
-     WHERE name = %(queue)s AND {IS_LIMITED}
-       FOR NO KEY UPDATE"""
+    SELECT mqlite_now(), *, 0, NULL
+      FROM (SELECT {OPTION_COLUMNS}
+              FROM mqlite_queues
+             WHERE name = %(queue)s AND {IS_LIMITED}
+               FOR NO KEY UPDATE {{}}) AS locked
+"""
 
 
 class Limits(PostgreSQL, common.Limits):
@@ -24,9 +27,9 @@ class Limits(PostgreSQL, common.Limits):
          WHERE name = ANY (%(queues)s::text[])
     """)
 
-    LOCK_LIMITS = Statement(f"{LIMITED_QUEUE}")
+    LOCK_LIMITS = Statement(LIMITED_QUEUE.format(""))
 
-    LOCK_FREE_LIMITS = Statement(f"{LIMITED_QUEUE} SKIP LOCKED")
+    LOCK_FREE_LIMITS = Statement(LIMITED_QUEUE.format("SKIP LOCKED"))
 
     # An expired lease whose row is in use may be one that is renewed at this moment: the renewal
     # began in time and is not committed. The other rows are locked, so their leases cannot be
@@ -47,13 +50,14 @@ class Limits(PostgreSQL, common.Limits):
         after the wait. Without `wait`, a row that is in use gives no limits, and so nothing to
         claim within.
         """
-        if (self.LOCK_LIMITS if wait else self.LOCK_FREE_LIMITS).one(
+        row = (self.LOCK_LIMITS if wait else self.LOCK_FREE_LIMITS).one(
             self.connection, queue=queue
-        ) is None:
+        )
+        if row is None:
             return UNLIMITED if self.store.queues.queue_exists(queue) else None
-        now = max(now, sample_time(self.connection))
-        limits = self.limits_of([queue], now=now).get(queue)
-        if limits is None or limits.max_in_flight == 0:
+        now = max(now, row[0])
+        limits = queue_limits(row[1:], now=now)
+        if limits.max_in_flight == 0:
             return limits
         return replace(
             limits, in_flight=self.COUNT_HELD.value(self.connection, queue=queue, now=now)

@@ -8,14 +8,18 @@ from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS, UNFINISHED
+from ..rules import NEW_TURN, TAKES_TURNS, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import SQLite
 
+TEXT_VALUES = ", ".join(f"nullif(%({name})s, 0)" for name in TEXT_OPTIONS)
+"""The text options as parameters. A missing one is 0, because the driver is slow to bind None."""
+
 TEXTS_OF_DRAFT = ", ".join(
-    f"json_extract(value, '$[{index}]') AS {name}" for index, name in enumerate(TEXT_OPTIONS, 8)
+    f"iif(%(has_{name})s, json_extract(value, '$[{index}]'), NULL) AS {name}"
+    for index, name in enumerate(TEXT_OPTIONS, 8)
 )
-"""The text options at the end of an array that _encoded() has made."""
+"""The text options at the end of an array that _encoded() has made. Unused ones are not read."""
 
 _texts_of = attrgetter(*TEXT_OPTIONS)
 
@@ -31,8 +35,8 @@ class Enqueue(SQLite, common.Enqueue):
         SELECT name,
                CASE WHEN %(visible_from)s > %(now)s THEN 'scheduled' ELSE 'active' END,
                %(priority)s,
-               CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END,
-               ordering_mode = 'strict_fifo' OR %(group_id)s IS NOT NULL,
+               CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE nullif(%(group_id)s, 0) END,
+               ordering_mode = 'strict_fifo' OR %(group_id)s <> 0,
                %(visible_from)s, %(now)s,
                CASE WHEN %(ttl_ms)s = 0 AND default_ttl_ms = 0 THEN 0
                     WHEN %(ttl_ms)s = 0 THEN %(visible_from)s + default_ttl_ms
@@ -43,14 +47,21 @@ class Enqueue(SQLite, common.Enqueue):
           FROM mqlite_queues
          WHERE name = %(queue)s
            AND (dedup_window_ms = 0 OR %(deduplicated)s)
-           AND (ordering_mode <> 'group_fifo' OR %(group_id)s IS NOT NULL)
+           AND (ordering_mode <> 'group_fifo' OR %(group_id)s <> 0)
            AND (ordering_mode <> 'strict_fifo' OR %(priority)s = 0)
-           AND (%(limit_key)s IS NULL OR {TAKES_TURNS})
-           AND (%(unique_key)s IS NULL OR NOT EXISTS (
+           AND (%(limit_key)s = 0 OR {TAKES_TURNS})
+           AND (%(unique_key)s = 0 OR NOT EXISTS (
                    SELECT 1 FROM mqlite_messages
                     WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND {UNFINISHED}))
         RETURNING id, state, line, enqueued_at, expires_at
     """)
+
+    def enqueue(
+        self, message: NewMessage, *, now: int, deduplicated: bool = False
+    ) -> Stored | None:
+        params = _values(message, now, deduplicated=deduplicated)
+        rows = self.ENQUEUE.rows(self.connection, params)
+        return Stored(*rows[0]) if rows else None
 
     # Stores a whole batch. The bodies are passed as one BLOB with offsets, because JSON cannot
     # contain arbitrary bytes. ORDER BY assigns the ids in the order of the batch. substr() of an
@@ -91,23 +102,37 @@ class Enqueue(SQLite, common.Enqueue):
     """)
 
     def enqueue_many(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
-        drafts, start = [], 1
-        for message in messages:
-            drafts.append(_encoded(message, start, now))
-            start += len(message.body)
-        rows = self.ENQUEUE_MANY.all(
-            self.connection,
-            queue=messages[0].queue,
-            now=now,
-            drafts=json.dumps(drafts),
-            bodies=b"".join(message.body for message in messages),
-        )
+        rows = self.ENQUEUE_MANY.rows(self.connection, _batch_values(messages, now))
         return sorted(Stored(*row) for row in rows)
 
     QUEUE_RULES = Statement(f"""
         SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
          WHERE name = %(queue)s
     """)
+
+
+def _values(message: NewMessage, now: int, *, deduplicated: bool = False) -> dict[str, object]:
+    values = message._asdict()
+    for name in TEXT_OPTIONS:
+        if values[name] is None:
+            values[name] = 0
+    values.update(now=now, deduplicated=int(deduplicated), visible_from=message.visible_from(now))
+    return values
+
+
+def _batch_values(messages: Sequence[NewMessage], now: int) -> dict[str, object]:
+    drafts, start = [], 1
+    for message in messages:
+        drafts.append(_encoded(message, start, now))
+        start += len(message.body)
+    texts = zip(TEXT_OPTIONS, zip(*map(_texts_of, messages), strict=True), strict=True)
+    return {
+        "queue": messages[0].queue,
+        "now": now,
+        "drafts": json.dumps(drafts),
+        "bodies": b"".join(message.body for message in messages),
+        **{f"has_{name}": int(column.count(None) < len(column)) for name, column in texts},
+    }
 
 
 def _encoded(message: NewMessage, start: int, now: int) -> tuple[object, ...]:

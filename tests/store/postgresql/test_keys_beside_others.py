@@ -7,6 +7,7 @@ from django_mqlite import enqueue
 from django_mqlite.message import new_message
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
+from django_mqlite.store.common.limits import queue_limits
 from tests.support.engines import Running, execute
 from tests.support.waiting import wait_until
 
@@ -158,6 +159,23 @@ def test_claims_of_a_limited_queue_count_each_other(transactional_db, first, sec
     assert second.end() == []
 
 
+def test_claim_reads_the_bucket_and_the_time_after_its_wait(transactional_db, first, second):
+    Queue.objects.create_queue("jobs", rate="5/h")
+    first.begin()
+    limits = for_connection(first.connection).limits
+    limits.write_bucket("jobs", limits.limits_for_claim("jobs", now=0).bucket.take(3))
+    second.begin()
+    second.start(lambda other: for_connection(other).limits.limits_for_claim("jobs", now=0))
+    second.wait_for_lock()
+    released_at = now_ms()
+
+    first.commit()
+
+    after_wait = second.end()
+    assert after_wait.room == 2
+    assert after_wait.at >= released_at
+
+
 @pytest.mark.rule("17.2")
 def test_lease_that_is_being_renewed_counts_towards_the_limit(transactional_db, first):
     """The renewal began before the lease expired, and commits after it."""
@@ -186,14 +204,13 @@ def test_renewal_that_commits_during_a_claim_counts_towards_the_limit(
     first.begin()
     for_connection(first.connection).leases.renew([held.lease], now=now_ms(), lock_duration=600_000)
     limits = for_connection(connection).limits
-    limits_of = limits.limits_of
 
     def read_and_commit(*args, **kwargs):
-        before = limits_of(*args, **kwargs)
+        before = queue_limits(*args, **kwargs)
         first.commit()
         return before
 
-    monkeypatch.setattr(limits, "limits_of", read_and_commit)
+    monkeypatch.setattr("django_mqlite.store.postgresql.limits.queue_limits", read_and_commit)
 
     assert limits.limits_for_claim("jobs", now=now_ms() + 61_000).room == 0
 
