@@ -48,12 +48,15 @@ OF_KEY = f"""mqlite_messages AS m
 
 WAITING = f"{OF_KEY} AND m.state || '' = 'active' AND m.turn = 0"
 
-# Two ranges, because `turn <> 0` would read the waiting messages between them.
+# Two ranges, because `turn <> 0` would read the waiting messages between them. With a plain 0, the
+# planner could use mqlite_messages_admitted, and read the admitted messages of all keys.
 ADMITTED = f"""SELECT m.id, m.priority, m.turn FROM {OF_KEY}
-               AND m.state || '' = 'active' AND m.turn < 0
+               AND m.state || '' = 'active' AND m.turn < (SELECT 0)
              UNION ALL
             SELECT m.id, m.priority, m.turn FROM {OF_KEY}
-               AND m.state || '' = 'active' AND m.turn > 0"""
+               AND m.state || '' = 'active' AND m.turn > (SELECT 0)"""
+
+IS_NOTE = "d.queue = queue AND d.key >= 'turn:' AND d.key < 'turn;'"
 
 # Each transaction has its own note, so it never waits for another one.
 NOTE_KEY = """
@@ -100,7 +103,8 @@ $$
 """
 
 # A sender changes only its own row. Concurrent senders may admit too many messages, which the next
-# claim corrects: it counts the leases under the lock of the queue.
+# claim corrects: it counts the leases under the lock of the queue. At a higher isolation level, a
+# sender would take an old turn, or fail because another one has read the same key.
 KEY_JOIN = f"""
 CREATE OR REPLACE FUNCTION mqlite_key_join() RETURNS trigger LANGUAGE plpgsql
 {PINNED} AS $$
@@ -112,7 +116,9 @@ BEGIN
     IF NEW.turn <> 0 OR NEW.state <> 'active' OR NEW.blocked THEN
         RETURN NEW;
     END IF;
-    IF NOT EXISTS (SELECT FROM {WAITING})
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        PERFORM mqlite_note_key(queue, key);
+    ELSIF NOT EXISTS (SELECT FROM {WAITING})
        AND (SELECT count(*) FROM ({ADMITTED}) AS admitted) < mqlite_key_room(queue, key, 1) THEN
         NEW.turn := (SELECT last_turn FROM mqlite_queues WHERE name = queue);
     ELSE
@@ -141,7 +147,7 @@ CREATE OR REPLACE FUNCTION mqlite_admit(queue TEXT, at_least BIGINT, batch BIGIN
 LANGUAGE plpgsql {PINNED} AS $$
 #variable_conflict use_variable
 DECLARE
-    notes TEXT[];
+    notes TID[];
     keys TEXT[];
     key TEXT;
     done BIGINT;
@@ -155,15 +161,15 @@ BEGIN
     IF NOT FOUND THEN
         RETURN 0;
     END IF;
-    SELECT array_agg(note.key), array_agg(DISTINCT note.data_sha256), count(*)
+    SELECT array_agg(note.ctid), array_agg(DISTINCT note.data_sha256), count(*)
       INTO notes, keys, done
-      FROM (SELECT d.key, d.data_sha256 FROM mqlite_dedup AS d
-             WHERE d.queue = queue AND d.key >= 'turn:' AND d.key < 'turn;'
+      FROM (SELECT d.ctid, d.data_sha256 FROM mqlite_dedup AS d
+             WHERE {IS_NOTE}
              ORDER BY d.key LIMIT batch) AS note;
     IF done = 0 THEN
         RETURN 0;
     END IF;
-    DELETE FROM mqlite_dedup AS d WHERE d.queue = queue AND d.key = ANY (notes);
+    DELETE FROM mqlite_dedup WHERE ctid = ANY (notes);
     UPDATE mqlite_queues SET last_turn = next_turn WHERE name = queue;
     FOREACH key IN ARRAY keys LOOP
         room := mqlite_key_room(queue, key, at_least);
@@ -191,6 +197,11 @@ END
 $$
 """
 
+NEXT_ADMITTED = """SELECT m.id, m.priority, m.limit_key FROM mqlite_messages AS m
+             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > now)
+             ORDER BY m.priority DESC, m.turn, m.id"""
+
 # Returns the result of mqlite_admit(), and the admitted messages in claim order as JSON.
 NEXT_TURNS = f"""
 CREATE OR REPLACE FUNCTION mqlite_next_turns(
@@ -204,11 +215,39 @@ BEGIN
                SELECT count(*) FROM {OF_KEY.replace("= key", "= 'key:' || next.limit_key")}
                   AND m.state || '' = 'locked'))), '[]')
       INTO candidates
-      FROM (SELECT m.id, m.priority, m.limit_key FROM mqlite_messages AS m
-             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
-               AND (m.expires_at = 0 OR m.expires_at > now)
-             ORDER BY m.priority DESC, m.turn, m.id LIMIT wanted
-               FOR NO KEY UPDATE SKIP LOCKED) AS next;
+      FROM ({NEXT_ADMITTED} LIMIT wanted FOR NO KEY UPDATE SKIP LOCKED) AS next;
+END
+$$
+"""
+
+TO_ADOPT = """SELECT id FROM (SELECT m.id, m.turn FROM mqlite_messages AS m
+                              WHERE m.queue = queue AND m.state = 'active' AND NOT m.blocked
+                              ORDER BY m.priority DESC, m.id LIMIT 100) AS front
+              WHERE turn IS NULL"""
+
+# Setting `state` fires the trigger that notes the key.
+ADOPT = f"""
+CREATE OR REPLACE FUNCTION mqlite_adopt(queue TEXT) RETURNS BOOLEAN LANGUAGE plpgsql
+{PINNED} AS $$
+#variable_conflict use_variable
+BEGIN
+    UPDATE mqlite_messages SET turn = 0, state = state
+     WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                            WHERE id = ANY (ARRAY({TO_ADOPT})) AND turn IS NULL
+                              FOR NO KEY UPDATE SKIP LOCKED));
+    RETURN FOUND;
+END
+$$
+"""
+
+MAY_HAVE_TURN = f"""
+CREATE OR REPLACE FUNCTION mqlite_may_have_turn(queue TEXT, now BIGINT) RETURNS BOOLEAN
+LANGUAGE plpgsql {PINNED} AS $$
+#variable_conflict use_variable
+BEGIN
+    RETURN EXISTS ({NEXT_ADMITTED})
+        OR EXISTS (SELECT FROM mqlite_dedup AS d WHERE {IS_NOTE})
+        OR EXISTS ({TO_ADOPT});
 END
 $$
 """
@@ -259,7 +298,7 @@ QUEUES = _add_columns("mqlite_queues", QUEUE_COLUMNS)
 MESSAGES = [
     *_add_columns("mqlite_messages", MESSAGE_COLUMNS),
     *INDEXES,
-    *(NOTE_KEY, KEY_ROOM, KEY_JOIN, KEY_CHANGE, ADMIT, NEXT_TURNS),
+    *(NOTE_KEY, KEY_ROOM, KEY_JOIN, KEY_CHANGE, ADMIT, NEXT_TURNS, ADOPT, MAY_HAVE_TURN),
     *(ENQUEUE, CLAIMABLE, COMPLETE_AND_CLAIM),
     *TRIGGERS,
 ]
@@ -272,7 +311,7 @@ DROP_MESSAGES = [
     f"""
     DROP FUNCTION IF EXISTS
                   mqlite_next_turns, mqlite_admit, mqlite_key_change, mqlite_key_join,
-                  mqlite_key_room, mqlite_note_key,
+                  mqlite_key_room, mqlite_note_key, mqlite_adopt, mqlite_may_have_turn,
                   mqlite_enqueue(TEXT, BYTEA, TEXT, {"BIGINT, " * 5}{"TEXT, " * 8}BIGINT, BOOLEAN)
     CASCADE
     """,

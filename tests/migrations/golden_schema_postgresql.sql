@@ -250,7 +250,7 @@ CREATE OR REPLACE FUNCTION public.mqlite_admit(queue text, at_least bigint, batc
 AS $function$
 #variable_conflict use_variable
 DECLARE
-    notes TEXT[];
+    notes TID[];
     keys TEXT[];
     key TEXT;
     done BIGINT;
@@ -264,15 +264,15 @@ BEGIN
     IF NOT FOUND THEN
         RETURN 0;
     END IF;
-    SELECT array_agg(note.key), array_agg(DISTINCT note.data_sha256), count(*)
+    SELECT array_agg(note.ctid), array_agg(DISTINCT note.data_sha256), count(*)
       INTO notes, keys, done
-      FROM (SELECT d.key, d.data_sha256 FROM mqlite_dedup AS d
+      FROM (SELECT d.ctid, d.data_sha256 FROM mqlite_dedup AS d
              WHERE d.queue = queue AND d.key >= 'turn:' AND d.key < 'turn;'
              ORDER BY d.key LIMIT batch) AS note;
     IF done = 0 THEN
         RETURN 0;
     END IF;
-    DELETE FROM mqlite_dedup AS d WHERE d.queue = queue AND d.key = ANY (notes);
+    DELETE FROM mqlite_dedup WHERE ctid = ANY (notes);
     UPDATE mqlite_queues SET last_turn = next_turn WHERE name = queue;
     FOREACH key IN ARRAY keys LOOP
         room := mqlite_key_room(queue, key, at_least);
@@ -283,12 +283,12 @@ BEGIN
                       FROM (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
-               AND m.state || '' = 'active' AND m.turn < 0
+               AND m.state || '' = 'active' AND m.turn < (SELECT 0)
              UNION ALL
             SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
-               AND m.state || '' = 'active' AND m.turn > 0
+               AND m.state || '' = 'active' AND m.turn > (SELECT 0)
                              UNION ALL
                            (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
@@ -306,6 +306,28 @@ BEGIN
         END IF;
     END LOOP;
     RETURN done;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_adopt(queue text)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    UPDATE mqlite_messages SET turn = 0, state = state
+     WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                            WHERE id = ANY (ARRAY(SELECT id FROM (SELECT m.id, m.turn FROM mqlite_messages AS m
+                              WHERE m.queue = queue AND m.state = 'active' AND NOT m.blocked
+                              ORDER BY m.priority DESC, m.id LIMIT 100) AS front
+              WHERE turn IS NULL)) AND turn IS NULL
+                              FOR NO KEY UPDATE SKIP LOCKED));
+    RETURN FOUND;
 END
 $function$;
 
@@ -669,18 +691,20 @@ BEGIN
     IF NEW.turn <> 0 OR NEW.state <> 'active' OR NEW.blocked THEN
         RETURN NEW;
     END IF;
-    IF NOT EXISTS (SELECT FROM mqlite_messages AS m
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        PERFORM mqlite_note_key(queue, key);
+    ELSIF NOT EXISTS (SELECT FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'active' AND m.turn = 0)
        AND (SELECT count(*) FROM (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
-               AND m.state || '' = 'active' AND m.turn < 0
+               AND m.state || '' = 'active' AND m.turn < (SELECT 0)
              UNION ALL
             SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
-               AND m.state || '' = 'active' AND m.turn > 0) AS admitted) < mqlite_key_room(queue, key, 1) THEN
+               AND m.state || '' = 'active' AND m.turn > (SELECT 0)) AS admitted) < mqlite_key_room(queue, key, 1) THEN
         NEW.turn := (SELECT last_turn FROM mqlite_queues WHERE name = queue);
     ELSE
         PERFORM mqlite_note_key(queue, key);
@@ -919,6 +943,29 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_may_have_turn(queue text, now bigint)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    RETURN EXISTS (SELECT m.id, m.priority, m.limit_key FROM mqlite_messages AS m
+             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > now)
+             ORDER BY m.priority DESC, m.turn, m.id)
+        OR EXISTS (SELECT FROM mqlite_dedup AS d WHERE d.queue = queue AND d.key >= 'turn:' AND d.key < 'turn;')
+        OR EXISTS (SELECT id FROM (SELECT m.id, m.turn FROM mqlite_messages AS m
+                              WHERE m.queue = queue AND m.state = 'active' AND NOT m.blocked
+                              ORDER BY m.priority DESC, m.id LIMIT 100) AS front
+              WHERE turn IS NULL);
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_next_turns(queue text, at_least bigint, batch bigint, wanted bigint, now bigint, OUT done bigint, OUT candidates text)
  RETURNS record
  LANGUAGE plpgsql
@@ -940,8 +987,7 @@ BEGIN
       FROM (SELECT m.id, m.priority, m.limit_key FROM mqlite_messages AS m
              WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
                AND (m.expires_at = 0 OR m.expires_at > now)
-             ORDER BY m.priority DESC, m.turn, m.id LIMIT wanted
-               FOR NO KEY UPDATE SKIP LOCKED) AS next;
+             ORDER BY m.priority DESC, m.turn, m.id LIMIT wanted FOR NO KEY UPDATE SKIP LOCKED) AS next;
 END
 $function$;
 

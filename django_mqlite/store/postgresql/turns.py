@@ -3,7 +3,7 @@
 import json
 
 from ..common import turns as common
-from ..common.turns import FRONT, KEY, LEASES_OF_KEY, NOTES_PER_PASS
+from ..common.turns import KEY, LEASES_OF_KEY, NOTES_PER_PASS
 from ..rows import Candidate
 from ..statement import Statement
 from .base import M_COLUMNS, PostgreSQL
@@ -37,13 +37,9 @@ class Turns(PostgreSQL, common.Turns):
         )
         return notes, list(map(Candidate._make, json.loads(candidates)))
 
-    # Setting `state` fires the trigger that notes the key.
-    ADOPT = Statement(f"""
-        UPDATE mqlite_messages SET turn = 0, state = state
-         WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
-                                WHERE id = ANY (ARRAY({FRONT})) AND turn IS NULL
-                                  FOR NO KEY UPDATE SKIP LOCKED))
-    """)
+    ADOPT = Statement("SELECT WHERE mqlite_adopt(%(queue)s)")
+
+    MAY_HAVE_TURN = Statement("SELECT mqlite_may_have_turn(%(queue)s, %(now)s)")
 
     DEFERRED_CANDIDATES = Statement(f"""
         SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
@@ -103,9 +99,13 @@ class Turns(PostgreSQL, common.Turns):
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 
+    # With `key = ANY (…)`, the planner may read all rows of the queue.
     BUCKETS = Statement("""
-        SELECT key, data_sha256 FROM mqlite_dedup
-         WHERE queue = %(queue)s AND key = ANY (%(names)s::text[]) AND expires_at + 0 > %(now)s
+        SELECT name, d.data_sha256
+          FROM unnest(%(names)s::text[]) AS name
+         CROSS JOIN LATERAL (SELECT data_sha256, expires_at FROM mqlite_dedup
+                              WHERE queue = %(queue)s AND key = name OFFSET 0) AS d
+         WHERE d.expires_at > %(now)s
     """)
 
     WRITE_BUCKETS = Statement("""
