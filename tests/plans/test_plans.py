@@ -1,4 +1,4 @@
-"""Every statement's query plan is pinned, without statistics and with those of eight databases.
+"""Every statement's query plan is pinned, without statistics and with those of ten databases.
 
 A plan that depends on the last ANALYZE may one day scan a million rows under the write lock.
 """
@@ -42,6 +42,10 @@ DEAD_AT = "INDEX mqlite_messages_dead (queue=? AND finished_at=? AND id<?)"
 DEAD_BETWEEN = "INDEX mqlite_messages_dead (queue=? AND finished_at>? AND finished_at<?)"
 KEPT_LONG_ENOUGH = "INDEX mqlite_messages_kept (kept_until<?)"
 UNIQUE_KEY = "INDEX mqlite_messages_unique_key (queue=? AND unique_key=?)"
+ADMITTED = "INDEX mqlite_messages_admitted (queue=?)"
+OF_KEY = "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND {})"
+KEY_IN_STATE = OF_KEY.format("turn>?")
+KEY_BELOW_TURN = OF_KEY.format("turn>? AND turn<?")
 EACH_STATE = {
     f"INDEX mqlite_messages_{state} (queue=?)"
     for state in ("active", "locked", "scheduled", "deferred", "dead", "completed")
@@ -202,6 +206,28 @@ EXPECTED = {
     "queues.EMPTY_QUEUE": EACH_STATE | {BY_ID},
     "queues.HAS_WORK": EACH_STATE - {"INDEX mqlite_messages_completed (queue=?)"},
     "references.REFERRING_COLUMNS": set(),
+    "debounce.BEGIN": {BY_ID},
+    "debounce.FREE_KEY": {BY_ID},
+    "debounce.REPLACE": {BY_ID},
+    "key_usage.BUSIEST": {
+        "INDEX mqlite_messages_key (queue=? AND <expr>>?)",
+        "INDEX mqlite_messages_waiting (queue=? AND line>?)",
+    },
+    "key_usage.DUE_BY_KEY": {HEADS, "INDEX mqlite_messages_key (queue=?)"},
+    "key_usage.FIRST_OF_KEY": {KEY_IN_STATE, KEY_BELOW_TURN},
+    "turns.ADOPT": {BY_ID, HEADS},
+    "turns.CANDIDATES": {ADMITTED, KEY_IN_STATE},
+    "turns.DEFERRED_CANDIDATES": {BY_ID, KEY_IN_STATE},
+    "turns.DELETE_CHOSEN": {BY_ID},
+    "turns.FIRST_OF_KEYS": {OF_KEY.format(f"turn{operator}?") for operator in "<=>"},
+    "turns.LOCK_CHOSEN": {BY_ID},
+    "turns.MAY_HAVE_TURN": {ADMITTED, BY_ID, HEADS},
+    "turns.NOTE_KEYS_IN_FLIGHT": {"INDEX mqlite_messages_locked (queue=?)"},
+    "turns.RELEASE_SCHEDULED": {"INDEX mqlite_messages_scheduled (queue=?)"},
+    "turns.SWITCH_TURNS": {BY_ID},
+    "turns.TAKE_NOTES": {KEY_IN_STATE, KEY_BELOW_TURN},
+    "turns.WAITING_QUEUES": {HEADS, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
+    "turns.WITHDRAW": {BY_ID},
 }
 
 
@@ -269,6 +295,20 @@ def test_statement_accesses_messages_by_its_index(databases, name):
     assert in_each(databases, other) == {}
 
 
+@pytest.mark.parametrize(
+    "name", [name for name, table in READS if table == "mqlite_dedup" and name.startswith("turns.")]
+)
+def test_notes_and_buckets_are_found_by_their_key(databases, name):
+    """The queue alone would also match its deduplication keys."""
+    sql = STATEMENTS[name].sql
+    allowed = {"PRIMARY KEY (queue=? AND key=?)", "PRIMARY KEY (queue=? AND key>? AND key<?)"}
+
+    def other(connection):
+        return accesses(plan_of(connection, sql), sql, "mqlite_dedup") - allowed
+
+    assert in_each(databases, other) == {}
+
+
 def test_every_statement_on_messages_has_an_expected_plan():
     assert set(EXPECTED) == set(ON_MESSAGES)
 
@@ -277,7 +317,7 @@ def test_every_statement_on_messages_has_an_expected_plan():
 @pytest.mark.parametrize(
     "name",
     [
-        *(name for name in STATEMENTS if name.startswith("claim.")),
+        *(name for name in STATEMENTS if name.startswith(("claim.", "turns."))),
         *(
             name
             for name in STATEMENTS
@@ -311,13 +351,21 @@ def triggers():
 
 
 TRIGGERS = triggers()
+KEY_TRIGGERS = [name for name in TRIGGERS if name.startswith("mqlite_key_")]
 
 
 def test_triggers_are_found():
-    assert len(TRIGGERS) >= 5
+    assert len(TRIGGERS) >= 8
+    assert len(KEY_TRIGGERS) == 3
 
 
-@pytest.mark.parametrize("name", TRIGGERS)
+@pytest.mark.parametrize("name", KEY_TRIGGERS)
+def test_trigger_notes_its_key_without_reading_messages(databases, name):
+    assert not any(reads(TRIGGERS[name], table) for table in LARGE_TABLES)
+    assert "SCAN" not in str(plan_of(databases["many queues"], TRIGGERS[name]))
+
+
+@pytest.mark.parametrize("name", [name for name in TRIGGERS if name not in KEY_TRIGGERS])
 def test_trigger_accesses_its_line_by_index(databases, name):
     sql = TRIGGERS[name]
     allowed = {

@@ -22,7 +22,16 @@ POPULATIONS = {
     "set aside": (3, 5_000, (1, 1, 96, 1, 1, 0)),
     "waiting for their time": (3, 5_000, (1, 1, 1, 96, 1, 0)),
     "many queues": (1_000, 5_000, (1, 1, 1, 1, 1, 1)),
+    "one waiting key": (1, 2_000, (96, 1, 1, 1, 1, 0)),
+    "many admitted keys": (1, 2_000, (90, 5, 0, 5, 0, 0)),
 }
+
+TURNS = {
+    "mixed": "limit_key = iif(line IS NULL, id % 50, NULL), turn = nullif(id % 3, 2)",
+    "one waiting key": "limit_key = iif(line IS NULL, 'key', NULL), turn = id < 4",
+    "many admitted keys": "limit_key = iif(line IS NULL, id, NULL), turn = id",
+}
+"""The columns of the populations that take turns."""
 
 
 def empty_database() -> sqlite3.Connection:
@@ -56,6 +65,8 @@ def analyzed_database(population: str) -> sqlite3.Connection:
             for number in range(messages)
         ],
     )
+    if population in TURNS:
+        connection.execute(f"UPDATE mqlite_messages SET {TURNS[population]}")
     records = [
         {"queue": f"q{number % queues}", "number": number, "at": NOW + number}
         for number in range(messages)
