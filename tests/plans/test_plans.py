@@ -209,12 +209,6 @@ EXPECTED = {
     "debounce.BEGIN": {BY_ID},
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
-    "key_usage.BUSIEST": {
-        "INDEX mqlite_messages_key (queue=? AND <expr>>?)",
-        "INDEX mqlite_messages_waiting (queue=? AND line>?)",
-    },
-    "key_usage.DUE_BY_KEY": {HEADS, "INDEX mqlite_messages_key (queue=?)"},
-    "key_usage.FIRST_OF_KEY": {KEY_IN_STATE, KEY_BELOW_TURN},
     "turns.ADOPT": {BY_ID, HEADS},
     "turns.CANDIDATES": {ADMITTED, KEY_IN_STATE},
     "turns.DEFERRED_CANDIDATES": {BY_ID, KEY_IN_STATE},

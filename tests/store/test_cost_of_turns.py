@@ -51,7 +51,7 @@ def work_behind(queue: str, keys: list[str]) -> dict[str, int]:
         "claim": lambda: held.extend(messages.claim(queue, limit=2)),
         "idle check": messages.claimable,
         "claim at the limit": lambda: messages.claim(queue),
-        "completion": lambda: held[0].complete(),
+        "completion": lambda: messages.complete_many(held[:1]),
         "claim of the successor": lambda: messages.claim(queue),
         "enqueue": lambda: enqueue(queue, None, limit_key="0"),
         "enqueue of a new key": lambda: enqueue(queue, None, limit_key="new"),
