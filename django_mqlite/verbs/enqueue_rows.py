@@ -94,6 +94,7 @@ def _replace_or_store(
     """
     debounce = for_connection(connection).debounce
     for holder in _holders(connection, [message], now=now).values():
+        debounce.lock_line(message)
         is_same_group = holder.group_id == message.group_id
         if is_same_group and (replaced := debounce.replace(holder.id, message, now=now)):
             return replaced

@@ -99,7 +99,7 @@ class QueueVerbs(Verbs[M]):
 
     acreate_or_configure = async_twin(create_or_configure)
 
-    @verb(deletes=True)
+    @verb(retries=True, deletes=True)
     def delete_queue(self, name: str, *, everything: bool = False) -> bool:
         """Delete a queue and its completed messages; return False if it does not exist.
 

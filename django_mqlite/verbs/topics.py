@@ -69,7 +69,7 @@ class TopicVerbs(Verbs[M]):
 
     asubscribe = async_twin(subscribe)
 
-    @verb
+    @verb(retries=True)
     def unsubscribe(self, subscription: str) -> bool:
         """Delete the subscription and its queue with all messages; return False if neither exists.
 

@@ -26,6 +26,10 @@ REPLACE = """
 class Debounce(Subject, Protocol):
     REPLACE: Statement
 
+    def lock_line(self, message: NewMessage) -> None:
+        """Do nothing: only PostgreSQL has locks of lines."""
+        return
+
     def replace(self, id: int, message: NewMessage, *, now: int) -> MessageRow | None:
         """Give the message the contents of a repeat; return None if it is no longer debounced.
 

@@ -25,7 +25,10 @@ NOTED_KEY = "substr(mqlite_dedup.key, 6)"
 
 OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
                  WHERE m.queue = %(queue)s AND {KEY.format("m.")} = {{}} AND {IN_KEY_INDEX}"""
-OF_NOTED_KEY, OF_GIVEN_KEY = OF_KEY.format(NOTED_KEY), OF_KEY.format("given.value")
+OF_NOTED_KEY = OF_KEY.format(NOTED_KEY)
+
+# For statements that compare `turn`. The planner might take IS NOT NULL as their range instead.
+OF_GIVEN_KEY = OF_KEY.format("given.value").replace("m.turn IS NOT NULL AND ", "")
 
 # The number of messages that a key may have admitted. With a rate it is one, because each of them
 # would be scheduled again for every token.
