@@ -24,14 +24,9 @@ COMPLETIONS = f"""{HAS_GIVEN_LEASE}
            AND {RETENTION}"""
 """The live leases of a batch; a statement continues it with a condition on their retention."""
 
-# The statement still sees the rows as they were before its own write, with their tokens.
-WITH_RECEIPTS = """
-        RETURNING m.id)
-    INSERT INTO mqlite_settlement_receipts (message, lock_token, queue, verb, arguments, expires_at)
-    SELECT id, lock_token, queue, 'complete', '', %(expires_at)s
-      FROM mqlite_messages WHERE id = ANY (ARRAY(SELECT id FROM done))
-    RETURNING queue, message, lock_token
-    """
+INSERT_RECEIPTS = """INSERT INTO mqlite_settlement_receipts
+               (message, lock_token, queue, verb, arguments, expires_at)
+        SELECT id, lock_token, queue, 'complete', '', %(expires_at)s"""
 
 
 class Settle(PostgreSQL, common.Settle):
@@ -74,16 +69,24 @@ class Settle(PostgreSQL, common.Settle):
     COMPLETE = Statement(f"""
         WITH done AS (
             DELETE FROM mqlite_messages AS m
-             WHERE {COMPLETIONS} = 0{WITH_RECEIPTS}
+             WHERE {COMPLETIONS} = 0
+            RETURNING m.id, m.lock_token, m.queue)
+        {INSERT_RECEIPTS} FROM done
+        RETURNING queue, message, lock_token
     """)
 
+    # The statement still sees the rows as they were before its own write, with their tokens.
     RETAIN = Statement(f"""
         WITH done AS (
             UPDATE mqlite_messages AS m
                SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + {RETENTION},
                    result = (%(results)s::text[])[{PLACE}]::json,
                    lock_token = NULL, locked_until = 0
-             WHERE {COMPLETIONS} > 0{WITH_RECEIPTS}
+             WHERE {COMPLETIONS} > 0
+            RETURNING m.id)
+        {INSERT_RECEIPTS}
+          FROM mqlite_messages WHERE id = ANY (ARRAY(SELECT id FROM done))
+        RETURNING queue, message, lock_token
     """)
 
     def complete(
