@@ -1,4 +1,4 @@
-"""Limit keys, fair queues and debouncing, in queues that start with a backlog."""
+"""Rule 27: limit keys, fair queues and debouncing, in queues that start with a backlog."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -7,7 +7,8 @@ from django.core.exceptions import ImproperlyConfigured
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from django_mqlite.models import Queue
+from django_mqlite.models import Message, Queue
+from django_mqlite.verbs.explain_keys import MAX_NAMED
 from tests.model.dead_letters import DeadLetters
 from tests.model.machine import all_options, rate_option
 from tests.model.strategies import (
@@ -50,7 +51,8 @@ class Keys(DeadLetters):
         self.change_key_options("news-all", (0, None, True))
         self.debounce("loose", burst, 0)
         self.enqueue_backlog("loose", backlog)
-        self.claim("loose", 8, None, None)
+        self.defer_and_claim_again("loose")
+        self.change_a_reached_limit("loose", 1)
         self.enqueue_backlog("news-all", [New(limit_key="k"), *backlog])
         self.change_key_options("news-all", keyed[1])
         self.take_turns("news-all", 1, New(limit_key="newcomer"))
@@ -113,9 +115,41 @@ class Keys(DeadLetters):
         """Take every slot, and then end leases in different ways."""
         self.claim(queue, 8, None, None)
         for request in settled:
+            self.explain_keys(queue)
             if live := self.world.live(queue):
                 self.world.settle(live[0], request)
             self.claim(queue, limit, None, None)
+
+    @rule(queue=keyed_queues)
+    def explain_keys(self, queue: str) -> None:
+        """Check `why` for the last message of each key, unless the whole queue is at a limit."""
+        if not self.model.room(queue):
+            return
+        for key, record in {m.key: m for m in self.model.claimable(queue)}.items():
+            explanation = Message.objects.explain(record.id)
+            if self.model.is_saturated(key):
+                assert explanation.code == "max_in_flight_per_key"
+                self.model.reached["holders named"] += 1
+            if explanation.code == "max_in_flight_per_key":
+                holders = {m.id for m in self.model.holders(key)}
+                named = explanation.facts["holders"]
+                assert explanation.facts["limit_key"] == key.limit_key
+                assert set(named) <= holders
+                assert len(named) == min(len(holders), MAX_NAMED)
+
+    @rule(queue=keyed_queues)
+    def defer_and_claim_again(self, queue: str) -> None:
+        """Defer a message, give its slot to another one, and claim it by its id."""
+        self.saturate(queue, 1, [("defer",)])
+        self.claim_deferred(queue, [0, 1], None, False)
+
+    @rule(queue=keyed_queues, by=st.sampled_from([1, -1]))
+    def change_a_reached_limit(self, queue: str, by: int) -> None:
+        self.claim(queue, 8, None, None)
+        options = self.model.queues[queue]
+        limit = max(1, options.max_in_flight_per_key + by)
+        self.change_key_options(queue, (limit, options.rate_per_key, options.fair))
+        self.claim(queue, 8, None, None)
 
     @rule(queue=keyed_queues, limit=st.sampled_from([1, 1, 2]), newcomer=keyed_news)
     def take_turns(self, queue: str, limit: int, newcomer: New) -> None:

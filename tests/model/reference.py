@@ -117,7 +117,7 @@ class Reference(Turns):
         return record
 
     def debounce(self, holder: Record, new: New) -> bool:
-        """Replace a debounced message that is not due yet; any other holder gives up its key."""
+        """Rule 27.10: replace a debounced message that is not due; other holders lose the key."""
         is_waiting = holder.state == "scheduled" and holder.visible_at > self.now
         is_debounced = holder.debounced_until and not holder.handled
         if not (is_waiting and is_debounced and holder.new.group == new.group):

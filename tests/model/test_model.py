@@ -19,10 +19,11 @@ from tests.support.workers import IS_POSTGRESQL
 SHORT, LONG = (10, 30) if IS_POSTGRESQL else (60, 200)
 """Examples of 50 steps each: as many as fit into 15 seconds, and into a minute."""
 
-SHORT_WITH_KEYS = 4 if IS_POSTGRESQL else 10
+SHORT_WITH_KEYS, LONG_WITH_KEYS = (3, 30) if IS_POSTGRESQL else (10, 150)
 
 SITUATIONS = {
     "saturated key",
+    "holders named",
     "token wait",
     "key passed over",
     "options changed with a backlog",
@@ -100,7 +101,17 @@ def test_queue_behaves_like_the_model(run, examples):
     run(QueueMachine, examples)
 
 
-@pytest.mark.parametrize("examples", sizes(SHORT_WITH_KEYS, LONG))
+@pytest.mark.rule("27.1")
+@pytest.mark.rule("27.2")
+@pytest.mark.rule("27.3")
+@pytest.mark.rule("27.4")
+@pytest.mark.rule("27.5")
+@pytest.mark.rule("27.7")
+@pytest.mark.rule("27.8")
+@pytest.mark.rule("27.9")
+@pytest.mark.rule("27.10")
+@pytest.mark.rule("27.11")
+@pytest.mark.parametrize("examples", sizes(SHORT_WITH_KEYS, LONG_WITH_KEYS))
 def test_keys_and_debouncing_behave_like_the_model(run, examples):
     reached = run(KeysMachine, examples)
 

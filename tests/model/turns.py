@@ -1,4 +1,4 @@
-"""The rules of limit keys and fair queues, as properties of the deliveries.
+"""Rule 27: limit keys and fair queues, as properties of the deliveries.
 
 Such a queue has no single right order. The model therefore judges the messages that the real queue
 has chosen, by what a key may have at most, and what it is owed.
@@ -31,7 +31,7 @@ class Turns(Book):
     def is_saturated(self, key: Key) -> bool:
         return 0 < self.limits(key)[0] <= len(self.holders(key))
 
-    # The upper bounds
+    # Rules 27.1 and 27.8: the upper bounds
 
     def check_limits(self, key: Key) -> None:
         """Check that one more delivery exceeds neither the limit, nor the rate in any span."""
@@ -45,7 +45,7 @@ class Turns(Book):
                 allowed = count + Fraction((self.elapsed - start) * count, period)
                 assert deliveries <= allowed, f"{key} exceeds its rate"
 
-    # The lower bounds
+    # Rules 27.2, 27.3 and 27.8: the lower bounds
 
     def least_tokens(self, key: Key, rate: Rate) -> tuple[Fraction, int]:
         """Return the tokens that the key has at least, and the time from which they grow."""
@@ -76,7 +76,7 @@ class Turns(Book):
         keys = {key for key in keys if self.has_room(key) and not self.awaits_reaper(key)}
         return [m for m in ready if m.key in keys]
 
-    # Claims
+    # Rules 27.4 and 27.5: claims
 
     def judged(self, queue: str, most: int) -> Iterator[Record]:
         """Yield the messages that the queue has chosen; the caller locks or deletes each."""
@@ -161,7 +161,7 @@ class Turns(Book):
         record.state, record.visible_at, record.awaits_token = "scheduled", until, True
         self.reached["token wait"] += 1
 
-    # Options
+    # Rule 27.7: options
 
     def limit_keys(self, queue: str, limit: int, rate: Rate | None, fair: bool) -> None:
         """Change the options. No lease ends, and no message waits for the earlier limits."""
