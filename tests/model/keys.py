@@ -17,12 +17,12 @@ from tests.model.strategies import (
     backlogs,
     bursts,
     earlies,
-    key_options,
     keyed_news,
     keyed_queues,
     limits,
     queues,
     requests,
+    two_key_options,
 )
 from tests.model.values import New, Options, Rate
 
@@ -33,9 +33,7 @@ KeyOptions = tuple[int, Rate | None, bool]
 class Keys(DeadLetters):
     """Send with limit keys and debouncing, change the options, and work off the backlogs."""
 
-    @initialize(
-        drawn=all_options, keyed=st.tuples(key_options, key_options), backlog=backlogs, burst=bursts
-    )
+    @initialize(drawn=all_options, keyed=two_key_options, backlog=backlogs, burst=bursts)
     def create(  # type: ignore[override]
         self,
         drawn: Sequence[Options],
@@ -112,12 +110,14 @@ class Keys(DeadLetters):
 
     @rule(queue=keyed_queues, limit=limits, settled=st.lists(requests, min_size=1, max_size=3))
     def saturate(self, queue: str, limit: int, settled: Sequence[tuple]) -> None:
-        """Take every slot, and then end leases in different ways."""
+        """Take every slot, end leases in different ways, and let a new message try to be first."""
         self.claim(queue, 8, None, None)
         for request in settled:
             self.explain_keys(queue)
             if live := self.world.live(queue):
-                self.world.settle(live[0], request)
+                message = next((m for m in live if m.limit_key), live[0])
+                self.world.settle(message, request)
+                self.enqueue(queue, New(body=b"late", limit_key=message.limit_key))
             self.claim(queue, limit, None, None)
 
     @rule(queue=keyed_queues)

@@ -79,17 +79,18 @@ earlies = st.sampled_from([0, 0, 1])
 moments = st.sampled_from(["at once", "lease over", "claimed again", "forgotten"])
 
 keyed_queues = st.sampled_from(["loose", "loose", "loose", "news-all"])
-key_options = st.sampled_from(
-    [
-        (2, (3, 7_000), False),
-        (1, None, False),
-        (2, None, False),
-        (3, None, True),
-        (0, None, True),
-        (0, (1, 20_000), False),
-        (1, (2, 1_000), True),
-    ]
+KEY_OPTIONS = (
+    (2, None, False),
+    (1, None, False),
+    (3, None, True),
+    (0, None, True),
+    (0, (1, 20_000), False),
+    (1, (2, 1_000), True),
+    (2, (3, 7_000), False),
 )
+key_options = st.sampled_from(KEY_OPTIONS)
+two_key_options = st.tuples(key_options, st.sampled_from(KEY_OPTIONS[::-1]))
+"""Even the simplest pair has a queue with a rate and one without."""
 any_options = st.one_of(key_options, key_options, st.just((0, None, False)))
 limit_keys = st.sampled_from(["k", "k", "l", "a", None])
 """The key "a" is also the name of a group."""

@@ -19,7 +19,7 @@ from tests.support.workers import IS_POSTGRESQL
 SHORT, LONG = (10, 30) if IS_POSTGRESQL else (60, 200)
 """Examples of 50 steps each: as many as fit into 15 seconds, and into a minute."""
 
-SHORT_WITH_KEYS, LONG_WITH_KEYS = (3, 30) if IS_POSTGRESQL else (10, 150)
+SHORT_WITH_KEYS, LONG_WITH_KEYS = (3, 30) if IS_POSTGRESQL else (8, 120)
 
 SITUATIONS = {
     "saturated key",
