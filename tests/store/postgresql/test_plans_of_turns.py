@@ -133,10 +133,12 @@ def test_functions_are_never_compiled(jobs):
             connection,
             """LOAD 'auto_explain'; SET auto_explain.log_min_duration = 0;
                SET auto_explain.log_nested_statements = on; SET auto_explain.log_level = notice;
-               SET jit = on""",
+               SET auto_explain.log_settings = on; SET jit = on""",
         )
 
         use_functions()
 
-    assert any("Sort" in plan and "row_number" in plan for plan in plans)
+    pinned = [plan for plan in plans if "enable_sort = 'off'" in plan]
+    assert any("Sort Key" in plan for plan in pinned)
+    assert [plan for plan in pinned if "jit = 'off'" not in plan] == []  # for servers without JIT
     assert [plan for plan in plans if "JIT:" in plan] == []
