@@ -71,7 +71,7 @@ def drain_ids():
 
 @pytest.mark.parametrize("verb", [store, store_in_bulk])
 def test_open_enqueue_delays_no_sender_claim_or_completion_of_its_key(other, verb):
-    uncommitted = other.inside(verb)
+    uncommitted = other.inside(lambda: verb(3))
 
     committed = store(2) + store_in_bulk()
 
