@@ -185,3 +185,10 @@ def test_sqlmigrate_shows_eight_tables(capsys):
     out = capsys.readouterr().out
     assert out.count("CREATE TABLE mqlite_") == 8
     assert "BEGIN;" in out
+
+
+@COMMITTED
+def test_sqlmigrate_shows_columns_that_exist_already(capsys):
+    call_command("sqlmigrate", "django_mqlite", "0007")
+
+    assert capsys.readouterr().out.count("ALTER TABLE mqlite_messages ADD COLUMN") == 3
