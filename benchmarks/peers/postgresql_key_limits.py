@@ -3,9 +3,10 @@
 Two workers of 4 threads run tasks that sleep for 5 ms, so 1,600 jobs/s is the maximum. Each key has
 ten tasks in a row. A lock of procrastinate allows only one at a time, but also keeps their order.
 The peak is the most tasks of one key that ran together, by the times that the tasks recorded.
-A cell has the median and the spread of the rounds.
+A cell has the median and the spread of MQLITE_BENCHMARK_ROUNDS rounds, by default one.
 """
 
+import os
 from dataclasses import replace
 from itertools import product
 
@@ -13,7 +14,7 @@ from benchmarks.measure import Row
 from benchmarks.peers.postgresql_contenders import running_servers, select
 from benchmarks.peers.postgresql_peers import cell
 
-ROUNDS = 2
+ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "1"))
 LIMITS = {"tasks": (1, 3), "dj-queue": (1, 3), "procrastinate": (1,)}
 BACKLOGS = {"jobs/s": 0, "jobs/s behind 10,000 of one key": 10_000}
 

@@ -16,6 +16,7 @@ import django_mqlite
 from benchmarks.__main__ import prepare
 
 BODY = b"x" * 256
+START = "start and stop a worker"
 
 
 def repeat(operation: Callable[[], object], times: int) -> None:
@@ -36,6 +37,7 @@ def operations(count: int) -> dict[str, Callable[[], object]]:
             call_command("runworker", "--burst", "--no-reaper", "--threads=1", f"--queues={queue}")
 
     return {
+        START: partial(work, "noop"),
         "enqueue a message": partial(repeat, partial(enqueue, "noop", BODY), count),
         "a worker of 1 thread": partial(work, "noop"),
         "enqueue a task": partial(repeat, nothing.enqueue, count),
@@ -64,7 +66,7 @@ def main(count: int) -> None:
         os.getloadavg()
         operation()
         os.getloadavg()
-        print(count, name)
+        print(1 if name == START else count, name)
 
 
 if __name__ == "__main__":

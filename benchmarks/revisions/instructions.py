@@ -1,8 +1,9 @@
 """How many instructions does a message take at MQLITE_BENCHMARK_BEFORE, now, and with workflows?
 
 Valgrind counts the processor's instructions, those of SQLite included, which shows differences that
-are too small for `revisions`. A worker's counts vary by about 1%, and the others by less. They
-leave out the kernel and the reaper. The last column is the cost of `django_mqlite.workflows`.
+are too small for `revisions`. A worker's counts vary by about 1% on a quiet machine, and the
+others by less. They leave out the kernel and the reaper, and the worker's start has its own row.
+The last column is the cost of `django_mqlite.workflows`.
 """
 
 import os
@@ -16,6 +17,7 @@ from tempfile import TemporaryDirectory
 
 from benchmarks.measure import Row
 from benchmarks.processes import ROOT
+from benchmarks.revisions.counted_process import START
 from benchmarks.revisions.revisions import BEFORE, checkout
 
 # The process calls getloadavg() before and after each operation, so every second dump is its cost.
@@ -54,5 +56,7 @@ def count(root: Path, workflows: str) -> dict[str, float]:
         for number, line in enumerate(lines, start=1):
             messages, _, name = line.partition(" ")
             dump = output.with_suffix(f".{2 * number}").read_text(encoding="utf-8")
-            counts[name] = int(re.search(r"^totals: (\d+)", dump, re.MULTILINE)[1]) / int(messages)
+            total = int(re.search(r"^totals: (\d+)", dump, re.MULTILINE)[1])
+            start = counts[START] if name.startswith("a worker") else 0
+            counts[name] = (total - start) / int(messages)
         return counts

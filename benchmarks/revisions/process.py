@@ -48,6 +48,10 @@ def operations() -> dict[str, Callable[[], float]]:
         starts, commits = measure_worker(25)
         return (statistics.median(starts) - statistics.median(commits)) * 1e3
 
+    def reconnect_and_enqueue() -> None:
+        connection.close()
+        enqueue_one()
+
     on_sqlite = {
         "a worker of 8 threads, NORMAL": lambda: 1e6 / drain(1, 8, "NORMAL")[0],
         "commit to handler start, beyond a bare commit": latency,
@@ -59,6 +63,7 @@ def operations() -> dict[str, Callable[[], float]]:
         **(on_sqlite if connection.vendor == "sqlite" else {}),
         "enqueue a message": partial(mean_us, enqueue_one, 300),
         "enqueue a message, processor time": partial(mean_us, enqueue_one, 300, time.process_time),
+        "enqueue a message on a new connection": partial(mean_us, reconnect_and_enqueue, 50),
         "enqueue a task": partial(mean_us, nothing.enqueue, 200),
         "enqueue tasks by 64": lambda: (
             mean_us(partial(nothing.enqueue_many, [Draft()] * 64), 10) / 64
