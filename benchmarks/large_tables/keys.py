@@ -17,6 +17,7 @@ from django_mqlite.models import Message, Queue
 LIMIT = 3
 LIMITED = {"max_in_flight_per_key": LIMIT}
 OPTIONS = {"no option": {}, f"{LIMIT} per key": LIMITED, "fair": {"fair": True}}
+SATURATED = f"{LIMIT} per key, behind a saturated key"
 ONE_KEY = {"100 of one key, µs": (1, 100), "100,000 of one key, µs": (1, 100_000)}
 BACKLOGS = ONE_KEY | {"100,000 keys, µs": (100_000, 1)}
 """The columns, with the number of keys and of each key's messages."""
@@ -28,23 +29,34 @@ _queue_numbers = count()
 
 
 def run() -> list[Row]:
-    rows = [
+    queues = {
+        (name, column): filled(options, *size)
+        for name, options in OPTIONS.items()
+        for column, size in BACKLOGS.items()
+    }
+    for column, size in ONE_KEY.items():
+        queue = queues[SATURATED, column] = filled(LIMITED, *size)
+        Message.objects.claim(queue.name, limit=LIMIT, lock_duration=3_600)
+    analyze()
+    samples: dict[tuple[str, str], list[float]] = {cell: [] for cell in queues}
+    for _ in range(SAMPLES):
+        for (name, column), queue in queues.items():
+            enqueue(queue.name, BODY, limit_key=key_in(queue, "1" if name == SATURATED else "0"))
+            samples[name, column].append(timed(partial(claim_and_complete, queue.name, 1))[0])
+    costs = {cell: round(statistics.median(values)) for cell, values in samples.items()}
+    positions = {name: newcomers_position(filled(OPTIONS[name], 10, 1_000)) for name in OPTIONS}
+    return [
         {
             "name": name,
-            **costs({column: filled(options, *size) for column, size in BACKLOGS.items()}, "0"),
-            "newcomer's position": newcomers_position(filled(options, 10, 1_000)),
+            **{column: costs.get((name, column), "–") for column in BACKLOGS},
+            "newcomer's position": positions.get(name, "–"),
         }
-        for name, options in OPTIONS.items()
+        for name in (*OPTIONS, SATURATED)
     ]
-    saturated = {column: filled(LIMITED, *size) for column, size in ONE_KEY.items()}
-    for queue in saturated.values():
-        Message.objects.claim(queue.name, limit=LIMIT, lock_duration=3_600)
-    behind = {"name": f"{LIMIT} per key, behind a saturated key", **costs(saturated, "other")}
-    return [*rows, dict.fromkeys(rows[0], "–") | behind]
 
 
 def filled(options: dict[str, object], keys: int, each: int) -> Queue:
-    """Return a new queue with the messages of one key after those of the other."""
+    """Return a new queue with the messages of each key in a row."""
     queue = Queue.objects.create_queue(f"keys-{next(_queue_numbers)}", **options)
     names = (key_in(queue, str(key)) for key in range(keys) for _ in range(each))
     enqueue_many(queue.name, [Draft(BODY, limit_key=name) for name in names])
@@ -54,17 +66,6 @@ def filled(options: dict[str, object], keys: int, each: int) -> Queue:
 def key_in(queue: Queue, key: str) -> str | None:
     """Return the key, or None if the queue refuses keys."""
     return key if queue.fair or queue.max_in_flight_per_key else None
-
-
-def costs(queues: dict[str, Queue], key: str) -> dict[str, int]:
-    """Return the median microseconds in each queue, after an enqueue with the key."""
-    analyze()
-    samples: dict[str, list[float]] = {column: [] for column in queues}
-    for _ in range(SAMPLES):
-        for column, queue in queues.items():
-            enqueue(queue.name, BODY, limit_key=key_in(queue, key))
-            samples[column].append(timed(partial(claim_and_complete, queue.name, 1))[0])
-    return {column: round(statistics.median(values)) for column, values in samples.items()}
 
 
 def newcomers_position(queue: Queue) -> int:
