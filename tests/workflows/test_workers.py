@@ -10,7 +10,7 @@ from tests.support import workers
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
 
-from .worker_flows import compensate, order, refuse, tree, two_steps
+from .worker_flows import compensate, order, refuse, tree, two_steps, with_key
 
 
 @pytest.fixture(autouse=True)
@@ -120,3 +120,18 @@ def test_run_starts_no_step_after_its_timeout(database, shared_clock):
     steps = (database.beside / "steps").read_text().splitlines()
     # The timeout may cancel the query that records the first step, which then runs again.
     assert [step for step in steps if step != "first"] == ["second in attempt 2"]
+
+
+def test_freed_slot_wakes_a_worker_for_a_run_and_its_children(database, without_polls):
+    database.queue("default", max_in_flight_per_key=1, rate_per_key="1/20ms", lock_duration=HOUR)
+    database.enqueue("default", limit_key="tenant")
+    (held,) = database.claim("default")
+    run = with_key.using(limit_key="{key}").enqueue("tenant")
+    worker = database.start("--threads=4").wait_ready()
+    assert double.enqueue(1).wait(PATIENCE).return_value == 2
+    assert Message.objects.of_task(run.id).delivery_count == 0
+
+    held.complete()
+
+    assert run.wait(PATIENCE).return_value == [0, 2, 4]
+    assert is_quiet(worker)

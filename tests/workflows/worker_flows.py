@@ -56,3 +56,8 @@ def two_steps(flow, directory, until):
     """In attempt 1, the first step lasts until the attribute `until` of the message is true."""
     flow.step("first", first_step, flow.context, directory, until)
     flow.step("second", append, f"{directory}/steps", f"second in attempt {flow.context.attempt}")
+
+
+@workflow
+def with_key(flow, key):
+    return flow.gather("parts", [Call(double.using(limit_key=key), number) for number in range(3)])
