@@ -168,7 +168,7 @@ class Reference(Turns):
         self.require_queue(queue)
         leases, forgotten_at = self.attempts.get((queue, attempt or ""), ([], 0))
         if forgotten_at > self.now:
-            return [self.messages[lease.id] for lease in leases if self.held(lease)]
+            return in_claim_order(filter(None, map(self.held, leases)))  # not by their turns
         taken = self.lock(self.next_of(queue, min(limit, self.room(queue))), lock, tokens)
         self.take(queue, len(taken))
         if attempt and taken:
