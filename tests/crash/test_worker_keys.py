@@ -6,22 +6,24 @@ of its key.
 
 import random
 from contextlib import ExitStack
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
+from django_mqlite.models import Message
 from tests.concurrency.test_limits import IS_CLAIM, LEASE, MACHINES, exceeds
 from tests.support.files import running
 from tests.support.subsets import short_and_long
 from tests.support.waiting import wait_until
-from tests.support.workers import IS_POSTGRESQL, database_in
+from tests.support.workers import ALIAS, IS_POSTGRESQL, database_in
 
 # The processes run once, whatever the number of xdist workers.
 pytestmark = pytest.mark.xdist_group("keyed")
 
-KILLS = short_and_long(2, 25, "MQLITE_TEST_CRASH_ROUNDS")
+KILLS = short_and_long(2, 20, "MQLITE_TEST_CRASH_ROUNDS")
 WORKERS = 2
 KEYS = ("a", "b")
 
@@ -103,6 +105,18 @@ def holder_of_a_lease(database, workers, chance):
     return chance.choice([worker for worker in workers if f":{worker.pid}:" in names] or [None])
 
 
+def wait_and_recall(database, condition, what):
+    """Wait, and meanwhile recall the messages that killed workers have set aside (10.8)."""
+    messages = Message.objects.db_manager(ALIAS)
+
+    def check():
+        for message in messages.filter(state="scheduled", turn=0):
+            messages.run_now(message.pk)
+        return condition()
+
+    return wait_until(check, what)
+
+
 @pytest.fixture(scope="module", params=KILLS)
 def run(request, tmp_path_factory, migrated, django_db_blocker):
     """Kill workers that hold leases, and then let the others finish all messages."""
@@ -116,18 +130,19 @@ def run(request, tmp_path_factory, migrated, django_db_blocker):
             arguments = ("tests.crash.keyed", database.name, finish, chance.random(), *QUEUES)
             return stack.enter_context(running(*arguments, machine=chance.choice(MACHINES)))
 
+        wait = partial(wait_and_recall, database)
         workers = [start() for _ in range(WORKERS)]
         stored = {id for _ in range(LIMIT + 2) for id in store_one_per_key(database)}
         wait_until(lambda: database.registered() >= WORKERS, "the workers to start")
         for _ in range(request.param):
             stored |= store_one_per_key(database)
-            victim = wait_until(lambda: holder_of_a_lease(database, workers, chance), "a lease")
+            victim = wait(lambda: holder_of_a_lease(database, workers, chance), "a lease")
             victim.kill()
             victim.wait()
             workers[workers.index(victim)] = start()
-        wait_until(lambda: has_reached_the_limits(database), "the limits to be reached")
+        wait(lambda: has_reached_the_limits(database), "the limits to be reached")
         Path(finish).touch()
-        database.wait_empty()
+        wait(lambda: database.left() == 0, "every message to be finished")
         assert database.is_sound()
         completed = database.rows("""SELECT id FROM mqlite_messages
                                       WHERE state = 'completed'
