@@ -128,7 +128,7 @@ class Keys(DeadLetters):
         for key, record in {m.key: m for m in self.model.claimable(queue)}.items():
             explanation = Message.objects.explain(record.id)
             if self.model.is_saturated(key):
-                assert explanation.code == "max_in_flight_per_key"
+                assert explanation.code == "max_in_flight_per_key", explanation
                 self.model.reached["holders named"] += 1
             if explanation.code == "max_in_flight_per_key":
                 holders = {m.id for m in self.model.holders(key)}

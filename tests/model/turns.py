@@ -88,7 +88,9 @@ class Turns(Book):
             assert record in self.claimable(queue)
             self.check_precedence(record)
             self.charge(record.key)
-            served.add((record.key, record.priority))
+            if not record.predates_turns:
+                served.add((record.key, record.priority))
+            record.predates_turns = False
             yield record
         self.check_waits(queue, waiting, served)
         if len(self.chosen) < most:
@@ -116,11 +118,13 @@ class Turns(Book):
     def check_precedence(self, record: Record) -> None:
         """Check that no higher priority is passed over, nor an older message of the same key.
 
-        An older message that became ready later, such as a retry, may have to wait.
+        An older message may have to wait if it became ready later, such as a retry, or if one of
+        the two is older than the queue's options.
         """
         for other in self.owed(record.queue):
             assert other.priority <= record.priority, f"#{record.id} is before #{other.id}"
-            if (other.key, other.priority) == (record.key, record.priority) and other.ready_since:
+            is_rival = (other.key, other.priority) == (record.key, record.priority)
+            if is_rival and not (other.predates_turns or record.predates_turns):
                 is_earlier = other.id < record.id and other.ready_since < record.ready_since
                 assert not is_earlier, f"#{record.id} has overtaken #{other.id}"
 
@@ -176,8 +180,7 @@ class Turns(Book):
         for record in self.of(queue):
             if is_changed and record.state == "scheduled" and record.awaits_token:
                 self.make_due(record)
-            if not options.takes_turns:
-                record.ready_since = 0  # it is admitted by the next claim, after newer messages
+            record.predates_turns |= not options.takes_turns
         self.waits = {key: wait for key, wait in self.waits.items() if key.queue != queue}
         self.reached["options changed with a backlog"] += bool(self.claimable(queue))
         options.max_in_flight_per_key, options.rate_per_key, options.fair = limit, rate, fair

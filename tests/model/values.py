@@ -98,6 +98,7 @@ class Record:
     description: str | None = None
     ready_since: int = 0  # the order in which messages became claimable
     awaits_token: bool = False
+    predates_turns: bool = False  # stored before the queue's options, and not delivered since
     debounced_until: float = 0
 
     @property
