@@ -1,4 +1,4 @@
-"""Locks on lines, keys and rows. docs/internals.md has the order in which they are taken.
+"""Locks on lines, keys and rows. ARCHITECTURE.md has the order in which they are taken.
 
 mqlite_lock() locks an attempt id, a unique key or a line by its 64-bit hash. The first 32 names in
 a transaction get advisory locks. Because the server's lock table is small, each further name locks
