@@ -25,6 +25,9 @@ FIELDS = [name for name in NewMessage._fields if name != "debounce_max_ms"]
 
 ARGUMENTS = ", ".join(f"%({name})s" for name in (*FIELDS, "now", "deduplicated"))
 
+NUMBERS = ("delay_ms", "ttl_ms", "priority", "max_delivery_count", "now")
+"""These arguments are sent as text. For a small integer, the planner would run a cast to BIGINT."""
+
 TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
 
 
@@ -37,6 +40,8 @@ class Enqueue(PostgreSQL, common.Enqueue):
         """Call the function of migration 0007. `now` 0 means the time of the server."""
         params = message._asdict()
         params.update(now=now, deduplicated=deduplicated)
+        for name in NUMBERS:
+            params[name] = str(params[name])
         ((stored,),) = self.ENQUEUE.rows(self.connection, params)
         return None if stored is None else Stored._make(json.loads(stored))
 
