@@ -6,13 +6,13 @@ from ..statement import Statement
 from .base import MESSAGE_COLUMNS, PostgreSQL
 from .locks import GATE, LINES
 
+REPLACE = common.REPLACE.format(
+    properties="%(properties)s::json", least="least", columns=MESSAGE_COLUMNS
+)
+
 
 class Debounce(PostgreSQL, common.Debounce):
-    REPLACE = Statement(
-        common.REPLACE.format(
-            properties="%(properties)s::json", least="least", columns=MESSAGE_COLUMNS
-        )
-    )
+    REPLACE = Statement(REPLACE)
 
     LOCK_LINE = Statement(f"""
         SELECT CASE WHEN line IS NOT NULL THEN mqlite_lock({LINES}, name, line) END

@@ -10,6 +10,8 @@ from .base import M_COLUMNS, PostgreSQL
 from .claim import DELETED_COLUMNS, IS_OPEN, LOCK
 from .locks import LINE_IS_FREE
 
+OWN_KEY = KEY.format("")
+
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
 
@@ -95,7 +97,7 @@ class Turns(PostgreSQL, common.Turns):
                                     WHERE queue = %(queue)s AND state = 'locked'
                                       AND limit_key IS NOT NULL AND turn IS NULL
                                       FOR NO KEY UPDATE SKIP LOCKED)))
-        SELECT mqlite_note_key(queue, {KEY.format("")}) FROM mqlite_messages
+        SELECT mqlite_note_key(queue, {OWN_KEY}) FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 
