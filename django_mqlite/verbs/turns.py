@@ -128,6 +128,16 @@ def queues_waiting_for_keys(using: str) -> list[str]:
     return for_connection(connections[using]).turns.waiting_queues(now=timing.now_ms())
 
 
+def recall(using: str, id: int) -> bool:
+    """Make a scheduled message due, with the first turn; return False for any other message."""
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        if is_recalled := store.activate.run_now(id, now=now):
+            store.turns.put_first(id)
+            ring_after_commit(connection)
+    return is_recalled
+
+
 def admit_noted(using: str, *, limit: int) -> int:
     """Handle at most `limit` notes, which pile up in a queue that nobody claims from."""
     turns = for_connection(connections[using]).turns

@@ -13,6 +13,7 @@ from ..models import Message
 from ..utils.foreign_code import get_logger
 from ..verbs.claim import Shares
 from ..verbs.claim_rows import most_per_statement
+from ..verbs.turns import recall
 from .database_errors import DatabaseErrors
 from .delivery_result import DeliveryResult
 from .isolation import Isolation, give_back
@@ -302,5 +303,5 @@ class Consumer:
         while not (self._pool.is_busy or self._settles.ready):
             if (suspect := self._isolation.next_suspect()) is None:
                 return
-            if Message.objects.db_manager(self._options.using).run_now(suspect.pk):
+            if recall(self._options.using, suspect.pk):
                 self._settle_and_claim([suspect.queue], limit=1)

@@ -351,12 +351,14 @@ def test_running_message_is_given_back_at_the_end(start_one, shutdown, lease_los
 
 
 @pytest.mark.rule("10.8")
-def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, pool, queue):
+@pytest.mark.parametrize("fair", [False, True])
+def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, pool, queue, fair):
     consumer, other = start_one()
     suspect, later = enqueue(queue, 2)
     for _ in range(2):
         Message.objects.claim("jobs", worker="gone")
         release_all("default", "gone", "it was killed")
+    Queue.objects.configure("jobs", fair=fair)
     consumer._queues._version = -1  # as if another connection had committed
 
     consumer.poll()

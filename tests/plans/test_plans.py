@@ -217,6 +217,7 @@ EXPECTED = {
     "turns.LOCK_CHOSEN": {BY_ID},
     "turns.MAY_HAVE_TURN": {ADMITTED, BY_ID, HEADS},
     "turns.NOTE_KEYS_IN_FLIGHT": {"INDEX mqlite_messages_locked (queue=?)"},
+    "turns.PUT_FIRST": {BY_ID},
     "turns.RELEASE_SCHEDULED": {"INDEX mqlite_messages_scheduled (queue=?)"},
     "turns.SWITCH_TURNS": {BY_ID},
     "turns.TAKE_NOTES": {KEY_IN_STATE, KEY_BELOW_TURN},

@@ -80,6 +80,14 @@ class Turns(Subject, Protocol):
         """Let the messages at the front of the queue take turns; return False if all of them do."""
         return self.ADOPT.run(self.connection, queue=queue) > 0
 
+    PUT_FIRST: Statement = Statement(
+        "UPDATE mqlite_messages SET turn = -visible_at WHERE id = %(id)s AND turn + 0 = 0"
+    )
+
+    def put_first(self, id: int) -> None:
+        """Admit a message that this transaction has activated, ahead of all positive turns."""
+        self.PUT_FIRST.run(self.connection, id=id)
+
     MAY_HAVE_TURN: Statement = Statement(f"""
         SELECT CASE
             WHEN (SELECT m.id FROM mqlite_messages AS m
