@@ -140,6 +140,8 @@ def unknown_options(command: str, arguments: str) -> set[str]:
 
 def test_codes_of_why_are_in_the_docs():
     codes = set(CODE.findall((PACKAGE / "verbs" / "explain.py").read_text(encoding="utf-8")))
+    of_keys = (PACKAGE / "verbs" / "explain_keys.py").read_text(encoding="utf-8")
+    codes |= set(re.findall(r'Reason\(\s*"(\w+)"', of_keys))
     of_runs = (PACKAGE / "workflows" / "display" / "explain.py").read_text(encoding="utf-8")
     codes |= set(re.findall(r'(?:return|code =) "(\w+)"', of_runs))
     _, _, section = PAGE.partition("### The codes")

@@ -16,8 +16,7 @@ LIMITED_QUEUE = f"""
       FROM (SELECT {OPTION_COLUMNS}
               FROM mqlite_queues
              WHERE name = %(queue)s AND {IS_LIMITED}
-               FOR NO KEY UPDATE {{}}) AS locked
-"""
+               FOR NO KEY UPDATE"""
 
 
 class Limits(PostgreSQL, common.Limits):
@@ -27,9 +26,9 @@ class Limits(PostgreSQL, common.Limits):
          WHERE name = ANY (%(queues)s::text[])
     """)
 
-    LOCK_LIMITS = Statement(LIMITED_QUEUE.format(""))
+    LOCK_LIMITS = Statement(f"{LIMITED_QUEUE}) AS locked")
 
-    LOCK_FREE_LIMITS = Statement(LIMITED_QUEUE.format("SKIP LOCKED"))
+    LOCK_FREE_LIMITS = Statement(f"{LIMITED_QUEUE} SKIP LOCKED) AS locked")
 
     # An expired lease whose row is in use may be one that is renewed at this moment: the renewal
     # began in time and is not committed. The other rows are locked, so their leases cannot be

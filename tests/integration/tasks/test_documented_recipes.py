@@ -213,3 +213,22 @@ def test_schedules_in_the_settings_are_valid(settings):
     settings.MQLITE = names["MQLITE"]
 
     assert len(get_settings().schedules) == 2
+
+
+def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, clock, settings):
+    names = {"__name__": "documented_keys"}
+    exec(python_block("keys.md", "MQLITE = "), names)
+    settings.MQLITE = names["MQLITE"]
+    for name, options in {"default": {}, **names["MQLITE"]["QUEUES"]}.items():
+        make_queue(name, **options)
+    exec(python_block("keys.md", "def load("), names)
+    exec(python_block("keys.md", "def reindex("), names)
+
+    for tenant in (7, 7, 7, 7, 8):
+        names["load"].enqueue(tenant, "https://example.com/")
+    results = [names["reindex"].enqueue(1, editor) for editor in ("Ada", "Alan")]
+
+    keys = [message.limit_key for message in Message.objects.claim("imports", limit=9)]
+    assert sorted(keys) == ["tenant-7"] * 3 + ["tenant-8"]
+    assert results[0].id == results[1].id
+    assert Message.objects.get(queue="default").data["args"] == [1, "Alan"]
