@@ -215,8 +215,10 @@ def test_schedules_in_the_settings_are_valid(settings):
     assert len(get_settings().schedules) == 2
 
 
-def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, clock, settings):
-    names = {"__name__": "documented_keys"}
+def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, settings, monkeypatch):
+    module = ModuleType("documented_keys")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    names = vars(module)
     exec(python_block("keys.md", "MQLITE = "), names)
     settings.MQLITE = names["MQLITE"]
     for name, options in {"default": {}, **names["MQLITE"]["QUEUES"]}.items():
