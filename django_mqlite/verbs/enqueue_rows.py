@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import DuplicateConflict
-from ..message import LAST_VISIBLE_AT
+from ..message import LAST_VISIBLE_AT, TASK
 from ..store import for_connection
 from ..store.rows import MessageRow, Stored
 from ..types import NewMessage, State
@@ -90,18 +90,28 @@ def _replace_or_store(
 ) -> Stored | MessageRow:
     """Replace the holder of the unique key, or take the key from it and store a new message.
 
-    A holder that is due may already have been read, and a message never changes its group.
+    A holder that is due may already have been read.
     """
     debounce = for_connection(connection).debounce
     for holder in _holders(connection, [message], now=now).values():
         debounce.lock_line(message)
-        is_same_group = holder.group_id == message.group_id
-        if is_same_group and (replaced := debounce.replace(holder.id, message, now=now)):
+        if _may_replace(holder, message) and (
+            replaced := debounce.replace(holder.id, message, now=now)
+        ):
             return replaced
         debounce.free_key(holder.id)
     stored = _store_checked(connection, message, now=now)
     debounce.begin(stored.id, until=min(now + message.debounce_max_ms, LAST_VISIBLE_AT))
     return stored
+
+
+def _may_replace(holder: MessageRow, message: NewMessage) -> bool:
+    """Return False for another group or task: a result must not report another task's outcome."""
+    if holder.group_id != message.group_id:
+        return False
+    if TASK not in (holder.content_type, message.content_type):
+        return True
+    return (holder.content_type, holder.subject) == (message.content_type, message.subject)
 
 
 def store_many(

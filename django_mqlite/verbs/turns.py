@@ -141,9 +141,23 @@ def recall(using: str, id: int) -> bool:
 def admit_noted(using: str, *, limit: int) -> int:
     """Handle at most `limit` notes, which pile up in a queue that nobody claims from."""
     turns = for_connection(connections[using]).turns
+    _adopt_hidden(using, limit=limit)
     count = 0
     for queue in turns.noted_queues():
         if count < limit:
             with write_transaction(using):
                 count += turns.admit(queue, limit=limit - count)
     return count
+
+
+def _adopt_hidden(using: str, *, limit: int) -> None:
+    """Adopt messages without a turn that a backlog behind a key's limit hides from the claims."""
+    turns, now = for_connection(connections[using]).turns, timing.now_ms()
+    for queue in turns.waiting_queues(now=now):
+        if turns.may_have_turn(queue, now=now):
+            continue
+        if ids := turns.without_turn(queue, limit=limit):
+            with write_transaction(using) as (connection, _):
+                for id in sorted(ids):
+                    turns.adopt_one(id)
+                ring_after_commit(connection)

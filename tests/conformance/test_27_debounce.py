@@ -7,6 +7,7 @@ import pytest
 from django.db import transaction
 
 from django_mqlite import Draft, enqueue, enqueue_many, publish, timing
+from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message, Subscription
 from tests.support.verbs import activate, claim_one, row_of
 
@@ -220,3 +221,21 @@ def test_debounced_message_waits_for_a_slot_of_its_last_limit_key(clock, make_qu
 def test_contradicting_options_are_refused(queue, options, sentence):
     with pytest.raises(ValueError, match=sentence):
         change(None, **options)
+
+
+@pytest.mark.rule("27.10")
+@pytest.mark.parametrize(
+    ("other", "is_replaced"),
+    [
+        ({"content_type": TASK, "subject": "shop.reindex"}, True),
+        ({"content_type": TASK, "subject": "shop.purge"}, False),
+        ({"subject": "shop.reindex"}, False),
+    ],
+)
+def test_task_is_replaced_only_by_the_same_task(queue, other, is_replaced):
+    options = {"unique_key": "article-1", "debounce": 5}
+    enqueue("jobs", b"{}", content_type=TASK, subject="shop.reindex", **options)
+
+    repeat = enqueue("jobs", b"{}", **other, **options)
+
+    assert (repeat.replaced, Message.objects.count()) == (is_replaced, 1 if is_replaced else 2)

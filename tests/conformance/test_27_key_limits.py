@@ -15,7 +15,15 @@ from django_mqlite.verbs.sweeps import interrupt
 from django_mqlite.verbs.transfer import Import, export_dead_letters
 from django_mqlite.worker.reaper import run_all
 from tests.support.engines import execute
-from tests.support.verbs import activate, claim_ids, claim_one, dead_letter, deferred, reap
+from tests.support.verbs import (
+    activate,
+    claim_ids,
+    claim_one,
+    dead_letter,
+    deferred,
+    overwrite,
+    reap,
+)
 
 pytestmark = pytest.mark.django_db
 
@@ -399,3 +407,17 @@ def test_option_that_contradicts_the_ordering_mode_is_refused(make_queue, mode, 
         Queue.objects.configure("ordered", **{option: value})
     with pytest.raises(ImproperlyConfigured, match=sentence):
         Queue.objects.configure("keyed", ordering_mode=mode)
+
+
+@pytest.mark.rule("27.7")
+def test_reaper_finds_an_old_senders_message_behind_a_saturated_key(make_queue, clock):
+    make_queue("limited", max_in_flight_per_key=1)
+    Message.objects.enqueue_many("limited", range(120), limit_key="busy")
+    Message.objects.claim("limited")
+    hidden = Message.objects.enqueue("limited", "from an earlier release")
+    overwrite(Message.objects.filter(pk=hidden.pk), turn=None)
+    assert Message.objects.claim("limited") == []
+
+    run_all("default")
+
+    assert [message.pk for message in Message.objects.claim("limited", limit=9)] == [hidden.pk]

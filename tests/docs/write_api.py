@@ -32,7 +32,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         """enqueue enqueue_many publish Draft handler periodic Reject Retry MqliteError
         QueueNotFound TopicNotFound ScheduleNotFound ScheduleExists
         AccessKeyNotFound AccessKeyExists NameConflict
-        QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused DuplicateConflict
+        QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused LimitKeyRefused
+        DuplicateConflict
         UniqueKeyTaken RedriveRefused LockLost TransactionRefused MessageReferenced
         MoveUnfinished MigrationRequired SchemaVersionMismatch"""
     ),

@@ -210,6 +210,7 @@ EXPECTED = {
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
     "turns.ADOPT": {BY_ID, HEADS},
+    "turns.ADOPT_ONE": {BY_ID},
     "turns.CANDIDATES": {ADMITTED, KEY_IN_STATE},
     "turns.DEFERRED_CANDIDATES": {BY_ID, KEY_IN_STATE},
     "turns.DELETE_CHOSEN": {BY_ID},
@@ -223,6 +224,7 @@ EXPECTED = {
     "turns.TAKE_NOTES": {KEY_IN_STATE, KEY_BELOW_TURN},
     "turns.WAITING_QUEUES": {HEADS, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
     "turns.WITHDRAW": {BY_ID},
+    "turns.WITHOUT_TURN": {HEADS},
 }
 
 

@@ -38,6 +38,7 @@ IS_NOTE = "key >= 'turn:' AND key < 'turn;'"
 
 # A message has no turn if it is older than the queue's options, or if an earlier release stored it.
 # No index finds those, so they are adopted when they reach the front of the ordinary claim order.
+# The reaper searches for the others while all messages at the front wait for their keys.
 FRONT = """SELECT id FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false
                 ORDER BY priority DESC, id LIMIT 100"""
@@ -79,6 +80,24 @@ class Turns(Subject, Protocol):
     def adopt(self, queue: str) -> bool:
         """Let the messages at the front of the queue take turns; return False if all of them do."""
         return self.ADOPT.run(self.connection, queue=queue) > 0
+
+    WITHOUT_TURN: Statement = Statement("""
+        SELECT id FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
+         ORDER BY priority DESC, id LIMIT %(limit)s
+    """)
+
+    def without_turn(self, queue: str, *, limit: int) -> list[int]:
+        """Return messages that adopt() has not reached. This may read the whole backlog."""
+        return [id for (id,) in self.WITHOUT_TURN.all(self.connection, queue=queue, limit=limit)]
+
+    ADOPT_ONE: Statement = Statement(
+        "UPDATE mqlite_messages SET turn = 0, state = state WHERE id = %(id)s AND turn IS NULL"
+    )
+
+    def adopt_one(self, id: int) -> None:
+        """Let the message take turns."""
+        self.ADOPT_ONE.run(self.connection, id=id)
 
     PUT_FIRST: Statement = Statement(
         "UPDATE mqlite_messages SET turn = -visible_at WHERE id = %(id)s AND turn + 0 = 0"
