@@ -66,7 +66,7 @@ PUBLIC: dict[str, dict[str, str]] = {
             complete abandon reject
             defer renew set_progress cancel explain refresh_from_db""",
         "DeadLetter": "",
-        "Queue": "lock_duration rate pause resume refresh_from_db",
+        "Queue": "lock_duration rate rate_per_key pause resume refresh_from_db",
         "Subscription": "",
         "Schedule": "",
         "AccessKey": "status allows revoke",
