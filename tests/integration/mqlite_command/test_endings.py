@@ -142,18 +142,20 @@ def test_command_that_runs_until_ctrl_c_ends_with_0(database, command):
     assert process.ended_well()
 
 
-def uses(process, database):
-    """Return whether the process has opened the file, or waits for a lock of the server."""
+def waits_for_lock(process, database):
+    """Return whether the process is blocked. During an import, Python can drop a SIGINT."""
     if IS_POSTGRESQL:
         return database.scalar("SELECT count(*) FROM pg_locks WHERE NOT granted") > 0
-    return str(database.path) in {file.path for file in psutil.Process(process.pid).open_files()}
+    command = psutil.Process(process.pid)
+    is_open = str(database.path) in {file.path for file in command.open_files()}
+    return is_open and command.status() == psutil.STATUS_SLEEPING
 
 
 def test_other_command_ends_with_130_after_ctrl_c(database):
     database.queue("jobs")
     with database.locked():
         process = database.run("mqlite", "pause", "jobs", MQLITE_TEST_TIMEOUT="3600")
-        wait_until(lambda: uses(process, database), "the command to use the database")
+        wait_until(lambda: waits_for_lock(process, database), "the command to wait for the lock")
         process.signal(signal.SIGINT)
         code = process.exit_code()
 
