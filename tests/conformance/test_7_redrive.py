@@ -184,7 +184,7 @@ def test_batch_of_5000_leases(clock, queue):
 @pytest.mark.rule("3.4")
 def test_claim_of_5000_deferred_messages(clock, queue):
     enqueue_many("jobs", [None] * 5_000)
-    ids = [message.pk for message in Message.objects.all()]
+    ids = [message.pk for message in Message.objects.order_by("pk")]
     overwrite(Message.objects.all(), state="deferred")
 
     messages = Message.objects.claim_deferred("jobs", ids)
