@@ -223,7 +223,9 @@ def test_batch_of_referenced_messages_does_not_stop_the_sweep(
     for _ in range(5):
         reaper.run_all("default")
 
-    assert [m.pk for m in Message.objects.all()] == [message.pk for message in messages[:2]]
+    assert [m.pk for m in Message.objects.order_by("pk")] == [
+        message.pk for message in messages[:2]
+    ]
 
 
 def test_reaper_waits_although_a_referenced_message_is_kept(clock, make_queue, refer_to):
