@@ -1,7 +1,7 @@
 """The hooks by which an optional app extends the core, which never imports it."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from .message.task_properties import ROLE
 
@@ -25,14 +25,18 @@ class Extension(Protocol):
     tables: Mapping[str, tuple[str, ...]]
     """The primary key of each of its tables."""
 
+    def sweep(self, using: str, *, limit: int) -> int:
+        """Run one batch of the app's sweep; return the number of changes. Only reads while idle."""
+
+
+class RoleExtension(Extension, Protocol):
+    """An optional app that also handles the messages with the property ROLE."""
+
     def handler_of(self, message: "Message", handler: "Handler") -> "Handler":
         """Return the handler of a task's message that has the property ROLE."""
 
     def batch_of(self, message: "Message") -> Any:
         """Return the `batch` of the result of such a message, or None."""
-
-    def sweep(self, using: str, *, limit: int) -> int:
-        """Run one batch of the app's sweep; return the number of changes. Only reads while idle."""
 
     def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
         """Raise RedriveRefused if one of these dead letters must keep its id."""
@@ -63,7 +67,12 @@ extensions: dict[str, Extension] = {}
 """The extensions by label. An app adds its own in ready()."""
 
 
-def extensions_of(message: "Message") -> list[Extension]:
-    """Return the extensions if the message has the property ROLE, and otherwise none."""
+def role_extensions() -> list[RoleExtension]:
+    """Return the extensions that handle the messages with the property ROLE."""
+    return [cast(RoleExtension, app) for app in extensions.values() if hasattr(app, "handler_of")]
+
+
+def extensions_of(message: "Message") -> list[RoleExtension]:
+    """Return role_extensions() if the message has the property ROLE, and otherwise none."""
     has_role = isinstance(message.properties, dict) and ROLE in message.properties
-    return list(extensions.values()) if has_role else []
+    return role_extensions() if has_role else []

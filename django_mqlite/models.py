@@ -276,6 +276,9 @@ class Message(GuardedModel):
     is_suspended = False
     """True if the delivery ended because its workflow waits: neither a success nor a failure."""
 
+    is_settled_for_good = False
+    """True if the handler has committed the outcome that it returns, so nothing can undo it."""
+
     is_worker_stopping = False
     """True once the worker is shutting down. A workflow then stops before its next step."""
 

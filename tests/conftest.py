@@ -42,7 +42,7 @@ ON_BOTH_DATABASES = (
     *(f"concurrency/test_{name}" for name in ("discard", "limits", "unique_keys", "workers")),
     *("integration/test_metrics", "integration/test_tracing", "integration/test_refused_settles"),
     *("crash/test_broker", "crash/test_worker", "concurrency/test_schedules"),
-    *("integration/test_consumer", "workflows/", "crash/test_workflows"),
+    *("integration/test_consumer", "workflows/", "crash/test_workflows", "celery/"),
 )
 """The beginnings of the paths whose tests also run on PostgreSQL."""
 

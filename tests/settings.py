@@ -59,7 +59,7 @@ INSTALLED_APPS = [
     "django_mqlite",
 ]
 if "MQLITE_TEST_CORE_ONLY" not in os.environ:
-    INSTALLED_APPS += ["django_mqlite.workflows"]
+    INSTALLED_APPS += ["django_mqlite.workflows", "django_mqlite.celery"]
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
 MIDDLEWARE = [

@@ -19,7 +19,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import QueueNotFound
-from ..extensions import extensions
+from ..extensions import role_extensions
 from ..message import TASK
 from ..models import Message
 from ..types import Page
@@ -122,9 +122,10 @@ class BaseMessageAdmin(MessageColumns):
 
     def extension_view(self, request: HttpRequest, id: int, label: str, name: str) -> HttpResponse:
         """Pass the request to the optional app that has added a button to the page."""
-        if label not in extensions:
+        apps = {app.label: app for app in role_extensions()}
+        if label not in apps:
             raise Http404
-        return extensions[label].admin_view(self, request, id, name)
+        return apps[label].admin_view(self, request, id, name)
 
     def viewable(self, request: HttpRequest, messages: QuerySet[Message]) -> QuerySet[Message]:
         """Leave out the messages that the project's has_view_permission() hides."""

@@ -249,7 +249,7 @@ class MessageKind:
     content_type: str
     handler_of: Callable[["Message"], Handler]
     queues: Callable[[], Iterable[str]]
-    prepare_call: Callable[[Schedule], Enqueue]
+    prepare_call: Callable[[Schedule], Enqueue] | None = None
     """Check the call that a schedule makes, and return the function that enqueues it."""
     known_tasks: Callable[[], Iterable[KnownTask]] = tuple
 
@@ -271,7 +271,7 @@ def prepare_task(schedule: Schedule) -> Enqueue:
     Raises ImproperlyConfigured if there is no tasks backend, or the backend's error.
     """
     kind = _kinds.get(TASK)
-    if kind is None:
+    if kind is None or kind.prepare_call is None:
         raise ImproperlyConfigured(
             f"Schedule {schedule.name!r} names a task, and no entry of TASKS uses "
             "django_mqlite.task_backend.MqliteBackend."

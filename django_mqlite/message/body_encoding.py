@@ -11,6 +11,8 @@ TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
 TASK = "application/vnd.django-mqlite.task+json"
 """The content type of a task; the subject is the path of its function."""
+CELERY = "application/vnd.django-mqlite.celery+json"
+"""The content type of a Celery task; the subject is its name."""
 
 TEXT_IN_CHARSET = re.compile(
     r"""\s*text/[^;]*;(?:.*;)?\s*charset\s*=\s*["']?([^\s"';]+)""", re.IGNORECASE

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from ..timing import MAX_DURATION_MS
-from .body_encoding import TASK
+from .body_encoding import CELERY, TASK
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -16,6 +16,9 @@ ROLE = "mqlite.workflow"
 
 REPLY_TO = "workflow:"
 """The beginning of the `reply_to` of a workflow's child. The sequence number of its run follows."""
+
+CELERY_RETRY = "celery:retry"
+"""The `reply_to` of the message that a Celery task's retry() has sent."""
 
 
 def stored_timeout_ms(value: object) -> int | None:
@@ -31,6 +34,7 @@ def stored_timeout_ms(value: object) -> int | None:
 
 def timeout_ms_of(message: "Message") -> int | None:
     """Return the timeout that was stored with a task's message, or None for its queue's."""
-    if message.content_type != TASK or not isinstance(properties := message.properties, dict):
+    properties = message.properties if message.content_type in (TASK, CELERY) else None
+    if not isinstance(properties, dict):
         return None
     return stored_timeout_ms(properties["timeout_ms"]) if "timeout_ms" in properties else None

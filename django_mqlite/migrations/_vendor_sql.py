@@ -58,3 +58,13 @@ def _of_vendor(sql: SQLByVendor, vendor: str) -> Sequence[str]:
     if vendor not in sql:
         raise UnsupportedDatabase(vendor)
     return sql[vendor]
+
+
+class RunBesideQueue(RunVendorSQL):
+    """Run in the database of the queue, even if the project's routers know only the core."""
+
+    def database_forwards(self, app_label: str, *args: Any, **options: Any) -> None:
+        super().database_forwards("django_mqlite", *args, **options)
+
+    def database_backwards(self, app_label: str, *args: Any, **options: Any) -> None:
+        super().database_backwards("django_mqlite", *args, **options)

@@ -15,7 +15,7 @@ from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
 from .. import timing
-from ..extensions import extensions
+from ..extensions import role_extensions
 from ..handlers.discovery import task_modules
 from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
 from ..message.task_properties import ROLE
@@ -100,7 +100,7 @@ def readable_result(message: "Message") -> "MqliteTaskResult":
         task = _task_as_stored(message, facts, error)
     result = result_from(facts, task)
     if ROLE in (message.properties or ()):
-        for app in extensions.values():
+        for app in role_extensions():
             object.__setattr__(result, "batch", app.batch_of(message))
     if facts.typed_result is not None:
         with suppress(Exception):  # raised again when it is read

@@ -18,7 +18,7 @@ from django.dispatch import receiver
 
 from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
-from ..extensions import extensions
+from ..extensions import role_extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, decode_own_json, encode_json
@@ -152,9 +152,9 @@ def handler_of(message: "Message") -> Handler:
 
 
 def _extended(message: "Message", handler: Handler) -> Handler:
-    for app in extensions.values():
+    for app in (installed := role_extensions()):
         handler = app.handler_of(message, handler)
-    return handler if extensions else Handler(queue=message.queue, function=_raise_missing_app)
+    return handler if installed else Handler(queue=message.queue, function=_raise_missing_app)
 
 
 def _raise_missing_app(message: "Message") -> None:

@@ -8,6 +8,7 @@ from django.db.models import Min, Q
 from ..exceptions import TransactionRefused
 from ..handlers import Handler, get_handlers, kind_content_types, open_queues, queues_of_tasks
 from ..handlers.periodic import all_schedules
+from ..message import CELERY_RETRY
 from ..models import Message, Queue
 from ..schedules import Schedule
 from ..timing import EPOCH, clock_in_use, epoch_ms
@@ -167,7 +168,7 @@ def _next_queue(
 
 
 def _next_retry(queues: Sequence[str], using: str) -> int | None:
-    was_delivered = Q(delivery_count__gt=0) | Q(uncounted_retries__gt=0)
+    was_delivered = Q(delivery_count__gt=0) | Q(uncounted_retries__gt=0) | Q(reply_to=CELERY_RETRY)
     retries = Message.objects.using(using).filter(
         was_delivered | AWAITS_TOKEN, queue__in=queues, state=State.SCHEDULED
     )

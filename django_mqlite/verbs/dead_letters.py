@@ -12,7 +12,7 @@ from .. import signals, timing
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
-from ..extensions import extensions
+from ..extensions import role_extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
 from ..signals import send_count_after_commit
@@ -380,7 +380,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     @verb(retries=True)
     def _purge_batch(self, ids: Sequence[int]) -> BulkCount:
-        for app in extensions.values():
+        for app in role_extensions():
             app.before_purge(self.database, ids)
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
@@ -409,7 +409,7 @@ def _redrive_in_place(
 
 
 def _check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
-    for app in extensions.values():
+    for app in role_extensions():
         app.check_new_ids(connection.alias, ids)
 
 

@@ -116,6 +116,10 @@ class DiscardVerbs(Verbs[M]):
             queue, state, error_class=error_class, task=task_path(connection, task)
         )
 
+    def discard_in_states(self, ids: Sequence[int], states: Collection[str]) -> int:
+        """Discard those of the messages that are in one of these states; return their number."""
+        return self._discard(ids, states)
+
     @verb(retries=True)
     def _discard(
         self,

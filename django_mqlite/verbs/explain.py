@@ -11,7 +11,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from .. import timing
-from ..extensions import extensions
+from ..extensions import role_extensions
 from ..formatting import format_duration, format_in_flight, format_rate, format_time, short_error
 from ..handlers import get_handlers, kind_content_types, open_queues, queues_of_tasks
 from ..limits import UNLIMITED, QueueLimits
@@ -82,7 +82,7 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
             message = _without_error_texts(message)
         context = _read_context(connection, message, quote_errors)
         explanation = explain_status(message, context)
-        for app in extensions.values() if message.has_role else ():
+        for app in role_extensions() if message.has_role else ():
             explanation = app.explain(connection.alias, message, context, explanation)
         return explanation
     before, after = store.explain.neighbours(stored_id)

@@ -32,7 +32,8 @@ def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResul
     """Clean up the connections of this thread and return the result of the delivery."""
     clear_frame_locals(result.error)
     rolled_back = clean_up_connections()
-    if result.settled and (rolled_back or not (handler.atomic or result.message.is_suspended)):
+    is_certain = handler.atomic or result.message.is_suspended or result.message.is_settled_for_good
+    if result.settled and (rolled_back or not is_certain):
         sync_state_from_database(result.message)
         close_old_connections()  # the query may have taken one from the pool
     if result.error is not None:

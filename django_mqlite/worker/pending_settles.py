@@ -69,7 +69,8 @@ class PendingSettles:
                 self.ready.append(finished.settlement())
                 continue
             self._count(finished)
-            if finished.error is not None:
+            is_recorded = finished.message.is_settled_for_good and finished.returned is not None
+            if finished.error is not None and not is_recorded:
                 _log_failed_after_settle(finished.message, finished.error)
 
     def write(

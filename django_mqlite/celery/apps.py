@@ -1,0 +1,54 @@
+"""The app config, and the hooks that it adds to the core. They import their code on first use."""
+# ruff: noqa: PLC0415
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from django.apps import AppConfig
+
+from ..extensions import extensions
+from ..handlers import Handler, MessageKind, register_kind
+from ..message import CELERY
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+try:
+    from celery.app.backends import BACKEND_ALIASES
+    from kombu.transport import TRANSPORT_ALIASES
+except ImportError as error:
+    raise ImportError(
+        "django_mqlite.celery needs Celery: install django-mqlite with the extra `celery`."
+    ) from error
+
+# Not in ready(), because the ready() of an earlier app may use Celery.
+TRANSPORT_ALIASES["mqlite"] = "django_mqlite.celery.transport:Transport"
+BACKEND_ALIASES["mqlite"] = "django_mqlite.celery.backend:ResultBackend"
+
+
+class CeleryConfig(AppConfig):
+    name = "django_mqlite.celery"
+    label = "mqlite_celery"
+    verbose_name = "Celery"
+    tables: Mapping[str, tuple[str, ...]] = {"mqlite_celery": ("kind", "name", "member")}
+
+    def ready(self) -> None:
+        extensions[self.label] = self
+        register_kind(MessageKind(content_type=CELERY, handler_of=_handler_of, queues=_queues))
+
+    def sweep(self, using: str, *, limit: int) -> int:
+        from .sweep import sweep
+
+        return sweep(using, limit=limit)
+
+
+def _handler_of(message: "Message") -> Handler:
+    from .handler import handler_of
+
+    return handler_of(message)
+
+
+def _queues() -> set[str]:
+    from .project import routed_queues
+
+    return routed_queues()

@@ -1,0 +1,186 @@
+"""Celery's result backend `mqlite://`."""
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Any
+
+from celery import states
+from celery.backends.base import BaseBackend
+from celery.exceptions import TimeoutError as CeleryTimeoutError
+from celery.result import result_from_tuple
+from django.db import connections
+from kombu.exceptions import EncodeError
+
+from .. import timing
+from ..conf import get_settings
+from ..exceptions import MessageTooLarge, TransactionRefused
+from ..message import CELERY
+from ..models import Message
+from ..transactions import in_callers_transaction
+from ..transactions.django_internals import is_in_test_case
+from ..types import Completion
+from . import chords, store
+from .exceptions import NotSupported
+from .runs import current_run, execute, write
+
+FIRST_POLL = 0.005
+"""Seconds between the first reads of get(). The pause then grows to its `interval`."""
+
+Meta = dict[str, Any]
+
+
+class ResultBackend(BaseBackend):  # type: ignore[misc]
+    """Results in the queue's database. The reaper deletes them when they expire."""
+
+    supports_autoexpire = supports_native_join = True
+
+    def __init__(self, app: Any, **options: Any) -> None:
+        super().__init__(app, **options)
+        if "json" not in self.content_type:
+            raise NotSupported(
+                f"django-mqlite stores results only as JSON, never as {self.serializer}. Set "
+                "CELERY_RESULT_SERIALIZER = 'json'."
+            )
+        self.compression = None
+
+    @property
+    def _keep_ms(self) -> int:
+        return min(
+            round((self.expires or 0) * 1000) or timing.MAX_DURATION_MS, timing.MAX_DURATION_MS
+        )
+
+    def as_text(self, value: Any) -> str:
+        """Return the value as JSON. Raises EncodeError, which fails the task that returned it."""
+        encoded = self.encode(value)
+        text = encoded.decode() if isinstance(encoded, bytes) else str(encoded)
+        if (size := len(text.encode())) > (limit := get_settings().max_body_bytes):
+            raise EncodeError(str(MessageTooLarge(size, limit)))
+        return text
+
+    def _store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str,
+        traceback: Any = None,
+        request: Any = None,
+        **_: Any,
+    ) -> None:
+        task_id = str(task_id)
+        meta = self._get_result_meta(result, state, traceback, request)
+        value = self.as_text({**meta, "task_id": task_id})
+        run = current_run.get()
+        if run is not None and task_id == run.request["id"]:
+            is_strict_json = "NaN" not in value and "Infinity" not in value
+            if state == states.SUCCESS and run.is_collecting and is_strict_json:
+                run.outcome = Completion(result=value, retain_ms=self._keep_ms)
+                if run.has_state:
+                    write(partial(execute, store.DELETE, kind="result", name=task_id))
+                return
+            run.has_state = True
+        self._put("result", task_id, value, state)
+
+    def _put(self, kind: str, name: str, value: str, state: str | None = None) -> None:
+        row = {"kind": kind, "name": name, "state": state, "value": value}
+        write(partial(execute, store.PUT, expires_at=timing.now_ms() + self._keep_ms, **row))
+
+    def _stored_result(self, task_id: str) -> str | None:
+        connection = connections[Message.objects.database]
+        rows = store.RESULT.all(connection, name=str(task_id), type=CELERY, now=timing.now_ms())
+        return str(max(rows)[1]) if rows else None
+
+    def _get_task_meta_for(self, task_id: str) -> Meta:
+        value = self._stored_result(task_id)
+        meta: Meta = (
+            self.decode_result(value) if value else {"status": states.PENDING, "result": None}
+        )
+        return meta
+
+    def _forget(self, task_id: str) -> None:
+        write(
+            partial(
+                execute, store.FORGET, store.DELETE, kind="result", name=str(task_id), type=CELERY
+            )
+        )
+
+    def _save_group(self, group_id: str, result: Any) -> Any:
+        self._put("group", str(group_id), self.as_text(result.as_tuple()))
+        return result
+
+    def _restore_group(self, group_id: str) -> Meta | None:
+        connection = connections[Message.objects.database]
+        value = store.GET.text(connection, kind="group", name=str(group_id), now=timing.now_ms())
+        return {"result": result_from_tuple(self.decode(value), self.app)} if value else None
+
+    def _delete_group(self, group_id: str) -> None:
+        write(partial(execute, store.DELETE, kind="group", name=str(group_id)))
+
+    apply_chord = chords.apply_chord
+    set_chord_size = chords.set_chord_size
+    add_to_chord = chords.add_to_chord
+    on_chord_part_return = chords.on_chord_part_return
+
+    def wait_for_pending(
+        self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
+    ) -> Any:
+        """Wait for the result of AsyncResult.get()."""
+        self._ensure_not_eager()
+        for _, meta in self.get_many([result.id], **options):
+            result._maybe_set_cache(meta)  # noqa: SLF001
+        if propagate and result.state in states.PROPAGATE_STATES and options.get("on_interval"):
+            options["on_interval"]()  # raises the error of a parent that failed in the same commit
+        return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = 0.5,
+        on_message: Callable[[Meta], object] | None = None,
+        on_interval: Callable[[], object] | None = None,
+        **_: Any,
+    ) -> Iterator[tuple[str, Meta]]:
+        """Yield each task with its result once it has ended. Raises Celery's TimeoutError."""
+        started = time.monotonic()
+        unfinished: dict[str, str | None] = dict.fromkeys(task_ids)
+        while True:
+            yield from self._take_finished(unfinished, on_message)
+            if not unfinished:
+                return
+            if on_interval is not None:
+                on_interval()
+            waited = time.monotonic() - started
+            if timeout is not None and waited >= timeout:
+                raise CeleryTimeoutError("The operation timed out.")
+            _check_can_wait()
+            pause = min(max(FIRST_POLL, waited / 10), interval or 0.5)
+            time.sleep(pause if timeout is None else min(pause, timeout - waited))
+
+    def _take_finished(
+        self, unfinished: dict[str, str | None], on_message: Callable[[Meta], object] | None
+    ) -> Iterator[tuple[str, Meta]]:
+        for task_id, before in list(unfinished.items()):
+            value = unfinished[task_id] = self._stored_result(task_id)
+            if value is None or value == before:
+                continue
+            meta = self.decode_result(value)
+            if on_message is not None:
+                on_message(meta)
+            if meta["status"] in states.READY_STATES:
+                del unfinished[task_id]
+                yield task_id, meta
+
+
+def _check_can_wait() -> None:
+    using = Message.objects.database
+    if in_callers_transaction(using):
+        raise TransactionRefused(
+            "get() cannot wait inside transaction.atomic(): workers see a task only after the "
+            "commit. Call it after the transaction."
+        )
+    if is_in_test_case(connections[using]):
+        raise TransactionRefused(
+            "get() cannot wait inside a TestCase, whose tasks no worker can see. Call "
+            "django_mqlite.testing.drain() first."
+        )

@@ -1,0 +1,132 @@
+"""The message that stores a call of a Celery task.
+
+Its body is a JSON object with `args`, `kwargs` and the other parts of Celery's protocol 2. The
+subject is the task's name. The correlation id is the task's id, which its retries share.
+"""
+
+import json
+import math
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from celery.app.task import Context
+from celery.utils.time import maybe_iso8601, maybe_make_aware
+from kombu import serialization
+from kombu.compression import decompress
+from kombu.utils.json import dumps
+
+from ..message import CELERY, MessageOptions
+from .exceptions import NotSupported
+
+JSON = "application/json"
+
+NEXT, JOIN, REPORT = "celery:next", "celery:join", "celery:report"
+"""Values of `reply_to`, like CELERY_RETRY: a task that follows another, the end of a chord, and the
+errbacks and signals of a task that has failed outside Celery's tracer."""
+
+REDIS_PRIORITIES = {"priority_steps", "queue_order_strategy"}
+"""The transport options of a project that has used priorities on Redis, where 0 is the highest."""
+
+
+def from_published(published: dict[str, Any]) -> dict[str, Any]:
+    """Return the envelope for what Celery has published. Raises NotSupported."""
+    headers, body, kind = dict(published["headers"]), published["body"], published["content_type"]
+    if "json" not in kind:
+        raise NotSupported(
+            f"Tasks are stored only as JSON, never as pickle, and this one is {kind}. Set "
+            "CELERY_TASK_SERIALIZER = 'json', and remove any serializer= option."
+        )
+    if "id" not in headers:
+        raise NotSupported("Celery's protocol 1 is not supported: remove CELERY_TASK_PROTOCOL.")
+    if compression := headers.pop("compression", None):
+        body = decompress(body, compression)
+    args, kwargs, embed = json.loads(body)
+    return {
+        "args": args,
+        "kwargs": kwargs,
+        "embed": embed,
+        "headers": headers,
+        "properties": {**published["properties"], "priority": published["priority"]},
+        "content_type": kind,
+    }
+
+
+def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
+    """Return the options of the envelope's message."""
+    headers = envelope["headers"]
+    priority = int(envelope["properties"]["priority"] or 0)
+    if priority and REDIS_PRIORITIES & app.conf.broker_transport_options.keys():
+        priority = -priority
+    options: MessageOptions = {
+        "content_type": CELERY,
+        "subject": headers["task"],
+        "correlation_id": str(headers["id"]),
+        "priority": priority,
+    }
+    delay = max(0.0, seconds_until(headers.get("eta"), app) or 0)
+    if (expires := seconds_until(headers.get("expires"), app)) is not None:
+        delay = max(0.0, min(delay, expires))
+        options["ttl"] = max(0.001, expires - delay)
+    if delay:
+        options["delay"] = timedelta(milliseconds=math.ceil(delay * 1000))
+    if limit := (headers.get("timelimit") or [None])[0] or app.conf.task_time_limit:
+        options["properties"] = {"timeout_ms": str(math.ceil(limit * 1000))}
+    return options
+
+
+def seconds_until(time: str | None, app: Any) -> float | None:
+    """Return the seconds until a time in a header, by the clock with which Celery computed it."""
+    if not time:
+        return None
+    at: datetime = maybe_make_aware(maybe_iso8601(time), app.timezone)
+    return (at - datetime.now(UTC)).total_seconds()
+
+
+def encode(envelope: dict[str, Any]) -> bytes:
+    """Return the body of the envelope's message."""
+    return str(dumps(envelope, separators=(",", ":"))).encode()
+
+
+def request_of(body: bytes, queue: str, *, redelivered: bool = False) -> dict[str, Any]:
+    """Return the request for Celery's tracer. Raises an error for a body that is no envelope."""
+    envelope = serialization.loads(body, JSON, "utf-8", accept=None)
+    if (kind := envelope["content_type"]) != JSON:
+        if "json" not in kind:
+            raise NotSupported(f"The task is stored as {kind}, not as JSON.")
+        envelope = serialization.loads(body, kind, "utf-8", accept=[kind])
+    properties = envelope["properties"]
+    if not isinstance(envelope["headers"]["id"], str):
+        envelope["headers"]["id"] = str(envelope["headers"]["id"])
+    return {
+        **envelope["headers"],
+        **envelope["embed"],
+        "args": envelope["args"],
+        "kwargs": envelope["kwargs"],
+        "properties": properties,
+        "reply_to": properties.get("reply_to"),
+        "correlation_id": properties.get("correlation_id"),
+        "is_eager": False,
+        "delivery_info": {
+            "exchange": "",
+            "routing_key": queue,
+            "priority": properties.get("priority"),
+            "redelivered": redelivered,
+        },
+    }
+
+
+def of_join(request: Context) -> bytes:
+    """Return the body of the message that ends the chord of this member.
+
+    The chord's body is its next link, so it fails if this message is discarded, for example.
+    """
+    headers = {
+        "id": f"{request.group}:join",
+        "task": request.get("task"),
+        "group": request.group,
+        "parent_id": request.id,
+        "root_id": request.root_id,
+    }
+    priority = (request.delivery_info or {}).get("priority")
+    envelope = {"args": [], "kwargs": {}, "embed": {"chain": [request.chord]}, "headers": headers}
+    return encode({**envelope, "properties": {"priority": priority}, "content_type": JSON})

@@ -1,0 +1,84 @@
+"""The project's Celery app: its tasks, and the queues that they are routed to."""
+
+from contextlib import suppress
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from celery import current_app, signals
+from celery.fixups.django import DjangoFixup
+
+from ..handlers.discovery import task_modules
+from ..utils.validation import checked_name
+
+SCHEME = "mqlite://"
+
+_import_errors: WeakKeyDictionary[Any, list[Exception]] = WeakKeyDictionary()
+
+
+def celery_app() -> Any:
+    """Return Celery's current app."""
+    return current_app._get_current_object()  # noqa: SLF001
+
+
+def is_broker_of(app: Any) -> bool:
+    """Return whether the app publishes to django-mqlite."""
+    return str(app.conf.broker_write_url).startswith(SCHEME)
+
+
+def import_tasks(app: Any) -> list[Exception]:
+    """Import the modules that Celery's worker would, once; return the errors of broken ones."""
+    if app in _import_errors:
+        return _import_errors[app]
+    errors = _import_errors[app] = []
+    app.set_default()  # for other threads
+    task_modules()
+    for receiver in signals.import_modules._live_receivers(app):  # noqa: SLF001
+        # The fixup would call django.setup() again, and the checks, which call this function.
+        if not isinstance(getattr(receiver, "__self__", None), DjangoFixup):
+            _collect(errors, receiver, signal=signals.import_modules, sender=app)
+    for module in app.loader.default_modules:
+        _collect(errors, app.loader.import_task_module, module)
+    app.finalize()
+    return errors
+
+
+def _collect(errors: list[Exception], function: Any, /, *args: Any, **kwargs: Any) -> None:
+    try:
+        function(*args, **kwargs)
+    except Exception as error:  # noqa: BLE001 - the other modules' tasks can still run
+        errors.append(error)
+
+
+def routed_queues() -> set[str]:
+    """Return the default queue, and those that the settings or the tasks name."""
+    app = celery_app()
+    if not is_broker_of(app):
+        return set()
+    import_tasks(app)
+    names = {app.conf.task_default_queue, *app.amqp.queues.consume_from}
+    for table in app.amqp.routes:
+        routes = (*getattr(table, "map", {}).values(), *getattr(table, "patterns", {}).values())
+        names.update(map(_queue_in, routes))
+    names.update(_queue_in(entry.get("options")) for entry in app.conf.beat_schedule.values())
+    names.update(map(queue_of, list(app.tasks.values())))
+    return set(filter(is_queue_name, names))
+
+
+def _queue_in(route: Any) -> Any:
+    queue = route.get("queue") if isinstance(route, dict) else route
+    return getattr(queue, "name", queue)
+
+
+def queue_of(task: Any) -> str | None:
+    """Return the queue of a call without arguments, or None if a router needs them."""
+    options = {"queue": queue} if (queue := getattr(task, "queue", None)) else {}
+    with suppress(Exception):  # a router is the project's code
+        return str(_queue_in(task.app.amqp.router.route(options, task.name, (), {}, task)))
+    return None
+
+
+def is_queue_name(name: object) -> bool:
+    """Return whether django-mqlite can create a queue with this name."""
+    with suppress(TypeError, ValueError):
+        return bool(checked_name(name))
+    return False

@@ -1,0 +1,60 @@
+"""A Celery app whose broker and result backend are the test's database."""
+
+import sys
+
+import pytest
+from celery import Celery, _state
+
+from django_mqlite.models import Queue
+
+
+@pytest.fixture
+def app(make_queue, monkeypatch):
+    monkeypatch.setattr(_state, "default_app", _state.default_app)
+    monkeypatch.setattr(_state._tls, "current_app", _state._tls.current_app)
+    monkeypatch.setattr("sys.path", list(sys.path))  # Celery adds the working directory
+    with Celery("tests", broker="mqlite://", backend="mqlite://") as app:
+        app.set_default()
+        Queue.objects.sync()
+        yield app
+
+
+@pytest.fixture
+def task(app):
+    """The decorator of the app's tasks, which names each after its function."""
+
+    def decorate(function=None, **options):
+        if function is None:
+            return lambda function: decorate(function, **options)
+        return app.task(**{"name": function.__name__, "shared": False, "lazy": False, **options})(
+            function
+        )
+
+    return decorate
+
+
+@pytest.fixture
+def add(task):
+    @task
+    def add(a, b):
+        return a + b
+
+    return add
+
+
+@pytest.fixture
+def total(task):
+    @task
+    def total(numbers):
+        return sum(numbers)
+
+    return total
+
+
+@pytest.fixture
+def fail(task):
+    @task
+    def fail(*args):
+        raise KeyError("boom")
+
+    return fail
