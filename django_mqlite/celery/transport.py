@@ -15,6 +15,7 @@ from .control import run_command
 from .exceptions import NotSupported
 from .project import celery_app
 from .runs import current_run, write
+from .sending import current_call
 
 
 class Channel(base.StdChannel):
@@ -103,6 +104,9 @@ def publish(published: dict[str, Any], queue: str, app: Any) -> None:
     """Store a task. One that continues the current task is stored with its completion."""
     contents = envelope.from_published(published)
     options, headers = envelope.options_of(contents, app), contents["headers"]
+    if (call := current_call.get()) is not None and call.awaits(headers["task"]):
+        call.store(queue, envelope.encode(contents), options)
+        return
     run = current_run.get()
     if run is not None and run.is_in_body and _succeeds(headers, run.request):
         is_retry = (headers.get("retries") or 0) > (run.request.get("retries") or 0)
