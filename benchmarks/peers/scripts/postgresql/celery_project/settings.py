@@ -1,0 +1,32 @@
+"""The settings of every contender. libpq's environment variables name the server."""
+
+import os
+
+STORE = os.environ["PEER_STORE"]
+POSTGRESQL = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
+FILE = os.path.join(os.environ["PEER_DIRECTORY"], "db.sqlite3")
+
+DATABASES = {
+    "default": {
+        "redis": {"ENGINE": "django.db.backends.sqlite3", "NAME": FILE},
+        "sqlite": {"ENGINE": "django_mqlite.sqlite3", "NAME": FILE},
+        "postgresql": {**POSTGRESQL, "CONN_MAX_AGE": None},
+        "postgresql-0": POSTGRESQL,
+    }[STORE]
+}
+INSTALLED_APPS = ["celery_project"]
+SECRET_KEY = "not a secret"
+
+if STORE == "redis":
+    CELERY_BROKER_URL = CELERY_RESULT_BACKEND = f"redis://127.0.0.1:{os.environ['PEER_REDIS_PORT']}"
+else:
+    INSTALLED_APPS += ["django_mqlite", "django_mqlite.celery"]
+    CELERY_BROKER_URL = CELERY_RESULT_BACKEND = "mqlite://"
+
+# By default, Celery's worker logs no line for each task.
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {"console": {"class": "logging.StreamHandler"}},
+    "loggers": {"django_mqlite": {"level": "WARNING", "handlers": ["console"]}},
+}

@@ -1,0 +1,40 @@
+"""The tasks. Each call has a number, under which it records its start in shared memory."""
+
+import mmap
+import os
+import time
+
+from celery import shared_task
+
+MAX_CALLS = 10_000
+
+
+def shared_numbers(name):
+    with open(os.path.join(os.environ["PEER_DIRECTORY"], name), "a+b") as file:
+        file.truncate(MAX_CALLS * 8)
+        return memoryview(mmap.mmap(file.fileno(), 0)).cast("d")
+
+
+runs, started_at = shared_numbers("runs"), shared_numbers("times")
+
+
+def record_start(number):
+    started_at[number] = time.monotonic()
+    runs[number] += 1
+
+
+@shared_task
+def add_one(number):
+    record_start(number)
+    return number + 1
+
+
+@shared_task(ignore_result=True)
+def without_result(number):
+    record_start(number)
+
+
+@shared_task
+def total(values, number):
+    record_start(number)
+    return sum(values)
