@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from django.apps import AppConfig
+from django.db import connections
+from django.db.models.signals import post_migrate
 
 from ..extensions import extensions
 from ..handlers import Handler, MessageKind, register_kind
@@ -34,12 +36,22 @@ class CeleryConfig(AppConfig):
 
     def ready(self) -> None:
         extensions[self.label] = self
+        post_migrate.connect(_finish_flush, sender=self)
         register_kind(MessageKind(content_type=CELERY, handler_of=_handler_of, queues=_queues))
 
     def sweep(self, using: str, *, limit: int) -> int:
         from .sweep import sweep
 
         return sweep(using, limit=limit)
+
+
+def _finish_flush(*, using: str, **options: object) -> None:
+    """Delete the notes that the triggers have left if `flush` emptied the app's table first."""
+    from .models import Record
+
+    connection = connections[using]
+    if "plan" not in options and Record._meta.db_table in connection.introspection.table_names():
+        Record.objects.using(using).filter(kind="ended").delete()
 
 
 def _handler_of(message: "Message") -> Handler:

@@ -22,7 +22,7 @@ class Move:
     """A move of all queues, messages, subscriptions, schedules and keys between two aliases.
 
     Raises NotPossible unless the source is SQLite and the target PostgreSQL, both are migrated, and
-    neither has a live worker. The steps of workflows move too, which requires their app.
+    neither has a live worker. The tables of optional apps move too, if those are installed.
     """
 
     def __init__(self, source: str, target: str) -> None:
@@ -38,7 +38,7 @@ class Move:
             )
         _check_ready(self._source)
         _check_ready(self._target)
-        _check_no_steps_are_left(self._source)
+        _check_nothing_is_left(self._source)
         self._tables = store.tables(self._target, _tables_of_apps())
 
     def counts(self) -> dict[str, int]:
@@ -138,15 +138,21 @@ def _tables_of_apps() -> dict[str, tuple[str, ...]]:
     return {name: key for app in extensions.values() for name, key in app.tables.items()}
 
 
-def _check_no_steps_are_left(source: BaseDatabaseWrapper) -> None:
-    """Raise NotPossible if runs would arrive without their steps, and so repeat them."""
-    steps = Table(name="mqlite_steps", key=(), types={})
+APP_TABLES = {
+    "mqlite_steps": ("steps of workflows or batches", "workflows"),
+    "mqlite_celery": ("results or chords of Celery tasks", "celery"),
+}
+
+
+def _check_nothing_is_left(source: BaseDatabaseWrapper) -> None:
+    """Raise NotPossible if runs would arrive without their steps, or chords without their count."""
     left = set(source.introspection.table_names()) - set(_tables_of_apps())
-    if steps.name in left and steps.count(source):
-        raise NotPossible(
-            f"Database {source.alias!r} has steps of workflows or batches, which would be left "
-            "behind: add django_mqlite.workflows to INSTALLED_APPS, and migrate both databases."
-        )
+    for name, (contents, app) in APP_TABLES.items():
+        if name in left and Table(name=name, key=(), types={}).count(source):
+            raise NotPossible(
+                f"Database {source.alias!r} has {contents}, which would be left behind: add "
+                f"django_mqlite.{app} to INSTALLED_APPS, and migrate both databases."
+            )
 
 
 def _is_bad_value(error: DatabaseError) -> bool:

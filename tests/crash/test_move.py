@@ -28,8 +28,9 @@ old, new = Message.objects.db_manager(OLD), Message.objects.db_manager(ALIAS)
 
 @pytest.fixture(autouse=True)
 def source(database, tmp_path, monkeypatch):
-    """A SQLite database with the queue `jobs`, without the optional app. Batches have two rows."""
-    monkeypatch.delitem(extensions, "mqlite_workflows")
+    """A SQLite database with the queue `jobs`, without optional apps. Batches have two rows."""
+    for label in list(extensions):
+        monkeypatch.delitem(extensions, label)
     monkeypatch.setattr(store, "BATCH_ROWS", 2)
     database.rows("DELETE FROM mqlite_queues WHERE name <> 'jobs'")
     with engines.database(OLD, str(tmp_path / "old.sqlite3")) as connection:

@@ -27,7 +27,7 @@ def use(settings):
 
     def use(alias):
         settings.MQLITE = {"DATABASE": alias, "QUEUES": {"default": {}}}
-        for app in ("django_mqlite", "mqlite_workflows"):
+        for app in ("django_mqlite", "mqlite_workflows", "mqlite_celery"):
             call_command("migrate", app, database=alias, verbosity=0)
 
     return use

@@ -20,9 +20,9 @@ from . import write_api
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
 WITHOUT_PROMISE = {
-    "Message": """batch claimed_at claimed_token in_flight_limited is_suspended
-        is_worker_stopping lease_lost newest_progress on_completed postponed_ms read_error save
-        written_progress""",
+    "Message": """batch claimed_at claimed_token in_flight_limited is_settled_for_good
+        is_suspended is_worker_stopping lease_lost newest_progress on_completed postponed_ms
+        read_error save written_progress""",
     "Queue": "save",
     "MessageManager": """arrivals claimable claimable_limits connection data_version database
         get_queryset heads_of ids_enqueued newest_id of_task renew_leases set_progress settle

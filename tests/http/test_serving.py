@@ -121,7 +121,8 @@ def test_every_message_that_was_acknowledged_before_a_stop_is_stored(start, data
 @pytest.fixture
 def never_listens(monkeypatch):
     """Fail the test if runbroker gets as far as opening its port."""
-    monkeypatch.delitem(extensions, "mqlite_workflows")  # the workers' project lacks the app
+    for label in list(extensions):  # the workers' project lacks the apps
+        monkeypatch.delitem(extensions, label)
     monkeypatch.setattr(HttpServer, "run_until_shutdown", lambda server: pytest.fail("it started"))
 
 

@@ -146,7 +146,7 @@ def test_run_all_sweeps_and_counts_everything_due(queue, clock):
     schedule(queue, 1, count=3)
     expire(queue, clock, 5)
     nothing = dict.fromkeys(
-        [*URGENT, "rows of mqlite_workflows checked", *housekeeping(Retention())], 0
+        [*URGENT, *(f"rows of {app} checked" for app in extensions), *housekeeping(Retention())], 0
     )
 
     swept = run_all("default")

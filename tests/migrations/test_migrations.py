@@ -12,7 +12,7 @@ from django.test import override_settings
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
-from tests.support.schema import golden, schema_of
+from tests.support.schema import APP_TABLES, golden, schema_of
 from tests.support.source import ROOT
 
 COMMITTED = pytest.mark.django_db(transaction=True)
@@ -110,7 +110,7 @@ class NoMigrations:
 @COMMITTED
 @pytest.mark.parametrize(
     "modules",
-    [{"django_mqlite": None, "mqlite_workflows": None}, NoMigrations()],
+    [dict.fromkeys(["django_mqlite", "mqlite_workflows", "mqlite_celery"]), NoMigrations()],
     ids=["own apps", "every app"],
 )
 def test_migrate_without_migrations_creates_same_schema(migrated_again, settings, modules):
@@ -123,9 +123,9 @@ def test_migrate_without_migrations_creates_same_schema(migrated_again, settings
 
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
     assert list(Queue.objects.values_list("name", flat=True)) == ["declared"]
-    call_command("migrate", "mqlite_workflows", fake=True, verbosity=0)
-    pinned = golden(connection, workflows=True).read_text(encoding="utf-8")
-    assert schema_of(connection, workflows=True) == pinned
+    for app in APP_TABLES:
+        call_command("migrate", f"mqlite_{app}", fake=True, verbosity=0)
+        assert schema_of(connection, app) == golden(connection, app).read_text(encoding="utf-8")
 
 
 def test_nomigrations_of_pytest_creates_same_schema(subprocesses):

@@ -48,7 +48,7 @@ def accounts(request, transactional_db, settings, tmp_path, monkeypatch):
     settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "accounts"]
     yield
     call_command("migrate", "accounts", "zero", verbosity=0)
-    for app in ("django_mqlite", "mqlite_workflows"):
+    for app in ("django_mqlite", "mqlite_workflows", "mqlite_celery"):
         call_command("migrate", app, verbosity=0)
     for name in [name for name in sys.modules if name.partition(".")[0] == "accounts"]:
         del sys.modules[name]

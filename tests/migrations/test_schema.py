@@ -44,9 +44,9 @@ def test_schema_equals_the_golden_schema():
 
 
 def test_schema_of_the_workflows_app_is_the_pinned_one():
-    pinned = golden(connection, workflows=True).read_text(encoding="utf-8")
+    pinned = golden(connection, "workflows").read_text(encoding="utf-8")
 
-    assert schema_of(connection, workflows=True) == pinned
+    assert schema_of(connection, "workflows") == pinned
 
 
 @pytest.mark.sqlite_only("reads the catalog of SQLite")
@@ -59,7 +59,7 @@ def test_tables_are_strict():
             if schema == "main" and kind == "table" and name.startswith("mqlite_")
         }
 
-    assert strict == dict.fromkeys([*TABLES, "mqlite_steps"], True)
+    assert strict == dict.fromkeys([*TABLES, "mqlite_steps", "mqlite_celery"], True)
 
 
 def test_each_table_has_a_managed_model():

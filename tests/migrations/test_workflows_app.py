@@ -52,20 +52,19 @@ def findings(alias="default"):
     return {message.id: message.msg for message in messages}
 
 
-def has_pinned_schema(connection, *, workflows):
-    pinned = golden(connection, workflows=workflows).read_text(encoding="utf-8")
-    return schema_of(connection, workflows=workflows) == pinned
+def has_pinned_schema(connection, app=None):
+    return schema_of(connection, app) == golden(connection, app).read_text(encoding="utf-8")
 
 
 def test_reversal_leaves_the_core_and_its_tasks_as_they_were(migrate):
     result = add.enqueue(1, 2)
 
     migrate(APP, "zero")
-    assert schema_of(connection, workflows=True) == ""
-    assert has_pinned_schema(connection, workflows=False)
+    assert schema_of(connection, "workflows") == ""
+    assert has_pinned_schema(connection)
     migrate(APP)
 
-    assert has_pinned_schema(connection, workflows=True)
+    assert has_pinned_schema(connection, "workflows")
     assert result.wait().return_value == {"sum": 3}
 
 
@@ -109,7 +108,7 @@ def test_app_without_migrations_gets_its_triggers(migrate):
         migrate(run_syncdb=True)
 
     migrate(APP, fake=True)
-    assert has_pinned_schema(connection, workflows=True)
+    assert has_pinned_schema(connection, "workflows")
 
 
 def test_app_without_migrations_cannot_precede_the_core(migrate):
@@ -187,6 +186,6 @@ def test_steps_are_stored_beside_the_queue(settings, django_db_blocker, tmp_path
         send(run, "packed", 7)
 
         assert run.wait().return_value == ["charge a", 7]
-        assert has_pinned_schema(queue, workflows=True)
+        assert has_pinned_schema(queue, "workflows")
         assert other.introspection.table_names() == ["django_migrations"]
         assert (APP in findings("queue").get("mqlite.W005", "")) == is_own

@@ -19,13 +19,12 @@ def main() -> None:
         from django.core.management import call_command  # noqa: PLC0415
         from django.db import connection  # noqa: PLC0415
 
-        from tests.support.schema import golden, schema_of  # noqa: PLC0415
+        from tests.support.schema import APP_TABLES, golden, schema_of  # noqa: PLC0415
 
         django.setup()
         call_command("migrate", verbosity=0)
-        for workflows in (False, True):
-            schema = schema_of(connection, workflows=workflows)
-            golden(connection, workflows=workflows).write_text(schema, encoding="utf-8")
+        for app in (None, *APP_TABLES):
+            golden(connection, app).write_text(schema_of(connection, app), encoding="utf-8")
         connection.close()
 
 

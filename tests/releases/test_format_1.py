@@ -100,7 +100,8 @@ def test_checks_only_warn_to_run_migrate(format_1, migrate):
 
     assert reported() == [("mqlite.W020", RUN_MIGRATE)]
     migrate()
-    call_command("migrate", "mqlite_workflows", database=ALIAS, verbosity=0)
+    for app in ("mqlite_workflows", "mqlite_celery"):
+        call_command("migrate", app, database=ALIAS, verbosity=0)
     assert reported() == []
 
 

@@ -62,7 +62,9 @@ def test_backup_works_before_migrate(format_2):
 
 
 def test_migrate_without_migrations_upgrades_existing_tables(format_2, settings):
-    settings.MIGRATION_MODULES = {"django_mqlite": None, "mqlite_workflows": None}
+    settings.MIGRATION_MODULES = dict.fromkeys(
+        ["django_mqlite", "mqlite_workflows", "mqlite_celery"]
+    )
 
     call_command("migrate", "sessions", database=ALIAS, verbosity=0)
 

@@ -19,8 +19,9 @@ pytestmark = [pytest.mark.postgresql_only("moves to PostgreSQL"), pytest.mark.ru
 
 @pytest.fixture
 def source(database, tmp_path, monkeypatch):
-    """A file of format 1 at the alias `old`, of a project without the workflows app."""
-    monkeypatch.delitem(extensions, "mqlite_workflows")
+    """A file of format 1 at the alias `old`, of a project without optional apps."""
+    for label in list(extensions):
+        monkeypatch.delitem(extensions, label)
     name = str(tmp_path / "old.sqlite3")
     with closing(sqlite3.connect(name)) as driver:
         driver.executescript((DIRECTORY / FORMAT_1 / "sqlite.sql").read_text(encoding="utf-8"))

@@ -58,14 +58,21 @@ _OBJECTS = {"sqlite": _SQLITE, "postgresql": _POSTGRESQL}
 GOLDEN = MIGRATIONS / "golden_schema_sqlite.sql"
 
 
-def golden(connection, *, workflows: bool = False) -> Path:
-    """Return the file with the schema that the migrations of the core or of the app create."""
-    return MIGRATIONS / f"golden_{'workflows' if workflows else 'schema'}_{connection.vendor}.sql"
+APP_TABLES = {"workflows": "mqlite_steps", "celery": "mqlite_celery"}
 
 
-def schema_of(connection, *, workflows: bool = False) -> str:
-    """Return the definitions of the core's or the app's objects, as the database reports them."""
+def golden(connection, app=None) -> Path:
+    """Return the file with the schema that the migrations of the core or of an app create."""
+    return MIGRATIONS / f"golden_{app or 'schema'}_{connection.vendor}.sql"
+
+
+def schema_of(connection, app=None) -> str:
+    """Return the definitions of the core's or an app's objects, as the database reports them."""
     with connection.cursor() as cursor:
         cursor.execute(_OBJECTS[connection.vendor])
-        objects = [sql for (sql,) in cursor.fetchall() if ("mqlite_steps" in sql) == workflows]
+        objects = [sql for (sql,) in cursor.fetchall() if _app_of(sql) == app]
     return "\n".join(f"{sql.strip()};\n" for sql in objects)
+
+
+def _app_of(sql):
+    return next((app for app, table in APP_TABLES.items() if table in sql), None)
