@@ -21,6 +21,7 @@ from ..types import UNFINISHED
 from ..utils.foreign_code import get_logger
 from ..verbs.support.decorator import verb
 from . import chords, envelope, store
+from .foreign import is_external, record
 from .project import celery_app, is_broker_of
 from .runs import Run, running
 
@@ -76,24 +77,27 @@ def _pass_on(using: str, app: Any, facts: dict[str, Any], body: bytes) -> None:
     task = app.tasks.get(request.get("task"))
     backend = app.backend if task is None else task.backend
     revocation = REVOCATIONS.get(facts["reason"])
-    backend.mark_as_failure(
-        request.id,
-        exceptions.TaskRevokedError(revocation) if revocation else _error(facts),
-        request=request,
-        call_errbacks=False,
-        state=states.REVOKED if revocation else states.FAILURE,
-    )
+    if not is_external(backend):
+        _store_end(backend, request, facts)
     store.DELETE.run(connections[using], kind="revoked", name=request.id)  # so a redrive can run
     if facts["role"] == envelope.JOIN:
         return
     if revocation:
         details = {"terminated": False, "signum": None, "expired": revocation == "expired"}
         after_commit(using, partial(signals.task_revoked.send, task, request=request, **details))
-    else:
+    if not revocation or is_external(backend):
         properties = {
             name: str(facts[name] or "") for name in ("reason", "error_class", "description")
         }
         chords.enqueue_own(queue, body, envelope.REPORT, json.dumps(properties))
+
+
+def _store_end(backend: Any, request: Any, facts: dict[str, Any]) -> None:
+    revocation = REVOCATIONS.get(facts["reason"])
+    error = exceptions.TaskRevokedError(revocation) if revocation else _error(facts)
+    state = states.REVOKED if revocation else states.FAILURE
+    options = {"request": request, "call_errbacks": False, "state": state}
+    record(backend, partial(backend.mark_as_failure, request.id, error, **options))
 
 
 def _error(facts: dict[str, Any]) -> Exception:
@@ -106,6 +110,11 @@ def report(run: Run, app: Any) -> None:
     """Call the errbacks and the hooks of a task whose failure the sweep has stored."""
     request = Context(run.request)
     task = app.tasks.get(request.get("task"))
+    if is_external(backend := app.backend if task is None else task.backend):
+        with running(None):  # if the backend is down, this message is retried
+            _store_end(backend, request, run.message.properties)
+    if run.message.properties["reason"] in REVOCATIONS:
+        return
     run.is_collecting = True
     try:
         raise _error(run.message.properties)

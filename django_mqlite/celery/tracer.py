@@ -13,9 +13,9 @@ from celery.utils.functional import arity_greater
 
 from ..types import Rejection
 from ..utils.error_text import text_of
-from .backend import ResultBackend
+from .foreign import record
 from .limits import time_limits
-from .runs import Run, current_run, write
+from .runs import Run, current_run
 
 TASK_FAILED = "TaskFailed"
 """The reason of a dead letter whose failure Celery has recorded. The triggers ignore it."""
@@ -77,14 +77,6 @@ def _ending(task_id: str) -> Run | None:
     return run
 
 
-def _record(backend: Any, call: Callable[[], object]) -> None:
-    """Collect the writes of this package's backend. Another one runs in the transaction."""
-    if isinstance(backend, ResultBackend):
-        call()
-    else:
-        write(call)
-
-
 def mark_as_done(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None:
     """Store a success. It is committed before any hook or receiver can report it."""
     call = partial(type(backend).mark_as_done, backend, task_id, *args, **kwargs)
@@ -93,7 +85,7 @@ def mark_as_done(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None:
         return
     _, request, is_stored = args
     if request.chord or (is_stored and not isinstance(backend, DisabledBackend)):
-        _record(backend, call)
+        record(backend, call)
     if run.successors or run.writes or _is_observed(run.task):
         run.commit()
 
@@ -111,7 +103,7 @@ def mark_as_retry(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None
     if (run := _ending(task_id)) is None:
         call()
         return
-    _record(backend, call)
+    record(backend, call)
     run.commit()
 
 
@@ -128,7 +120,7 @@ def mark_as_failure(
     run.outcome = Rejection(reason=TASK_FAILED, description=f"{type(exc).__name__}: {text_of(exc)}")
     errbacks = (request.errbacks or []) if kwargs.get("call_errbacks", True) else []
     inline = [errback for errback in errbacks if _is_inline(errback, backend.app)]
-    _record(backend, partial(call, call_errbacks=False))
+    record(backend, partial(call, call_errbacks=False))
     call_errbacks(backend, request, [e for e in errbacks if e not in inline], exc, traceback)
     run.commit()
     call_errbacks(backend, request, inline, exc, traceback)

@@ -113,7 +113,7 @@ def publish(published: dict[str, Any], queue: str, app: Any) -> None:
         options["reply_to"] = CELERY_RETRY if is_retry else envelope.NEXT
         run.successors.append(_prepared(queue, contents, options))
         return
-    if run is not None and run.is_collecting:
+    if run is not None and not run.is_in_body:
         options["reply_to"] = envelope.NEXT
     write(_prepared(queue, contents, options))
 

@@ -252,6 +252,10 @@ class MessageKind:
     prepare_call: Callable[[Schedule], Enqueue] | None = None
     """Check the call that a schedule makes, and return the function that enqueues it."""
     known_tasks: Callable[[], Iterable[KnownTask]] = tuple
+    signature_named: Callable[[str], inspect.Signature | None] | None = None
+    """Return the signature of a known task, for a kind whose names are not import paths."""
+    call_of: Callable[["Message"], Mapping[str, Any]] | None = None
+    """Return the decoded `args` and `kwargs` of a message, for a kind with its own encoding."""
 
 
 _kinds: dict[str, MessageKind] = {}
@@ -263,6 +267,11 @@ kind_content_types = _kinds.keys()
 def register_kind(kind: MessageKind) -> None:
     """Register the kind for messages of its content type."""
     _kinds[kind.content_type] = kind
+
+
+def kind_of(content_type: str) -> MessageKind | None:
+    """Return the kind of this content type, if it is registered."""
+    return _kinds.get(content_type)
 
 
 def prepare_task(schedule: Schedule) -> Enqueue:
@@ -281,7 +290,8 @@ def prepare_task(schedule: Schedule) -> Enqueue:
 
 def get_known_tasks() -> dict[str, KnownTask]:
     """Return the tasks of the task modules by path, after importing these modules."""
-    return {task.path: task for kind in _kinds.values() for task in kind.known_tasks()}
+    kinds = sorted(_kinds.values(), key=lambda kind: kind.content_type == TASK)  # the last one wins
+    return {task.path: task for kind in kinds for task in kind.known_tasks()}
 
 
 def queues_of_kinds() -> set[str]:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from inspect import Signature
 from typing import TYPE_CHECKING, Any
 
+from ..message import TASK
 from ..utils.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ class KnownTask:
 
     path: str
     queue: str
+    content_type: str = TASK
     function: Callable[..., Any]
     signature: Signature
     """The parameters that a caller fills, without the context."""
