@@ -50,18 +50,22 @@ def _collect(errors: list[Exception], function: Any, /, *args: Any, **kwargs: An
 
 
 def routed_queues() -> set[str]:
-    """Return the default queue, and those that the settings or the tasks name."""
+    """Return the queues that `migrate` creates and workers serve."""
     app = celery_app()
-    if not is_broker_of(app):
-        return set()
+    return set(filter(is_queue_name, named_queues(app))) if is_broker_of(app) else set()
+
+
+def named_queues(app: Any) -> set[Any]:
+    """Return the default queue, and those that the settings or the tasks name, even if invalid."""
     import_tasks(app)
     names = {app.conf.task_default_queue, *app.amqp.queues.consume_from}
     for table in app.amqp.routes:
         routes = (*getattr(table, "map", {}).values(), *getattr(table, "patterns", {}).values())
         names.update(map(_queue_in, routes))
-    names.update(_queue_in(entry.get("options")) for entry in app.conf.beat_schedule.values())
+    entries = (entry for entry in (app.conf.beat_schedule or {}).values() if hasattr(entry, "get"))
+    names.update(_queue_in(entry.get("options")) for entry in entries)
     names.update(map(queue_of, list(app.tasks.values())))
-    return set(filter(is_queue_name, names))
+    return names
 
 
 def _queue_in(route: Any) -> Any:
