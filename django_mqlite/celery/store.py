@@ -58,9 +58,15 @@ OPEN_CHORD = Statement(f"""
 """)
 
 # A chord whose size is known does not expire, because each of its members ends eventually.
-SIZE_CHORD = Statement(f"""
-    {INSERT} (kind, name, total) VALUES ('chord', %(name)s, %(total)s)
-    {UPSERT} total = excluded.total, expires_at = NULL
+# Celery also sets the size of a group that is nested in a header, which has no row.
+SIZE_CHORD = Statement("""
+    UPDATE mqlite_celery SET total = %(total)s, expires_at = NULL
+     WHERE kind = 'chord' AND name = %(name)s AND member = ''
+""")
+
+FULL_CHORD = Statement("""
+    SELECT value FROM mqlite_celery
+     WHERE kind = 'chord' AND name = %(name)s AND member = '' AND number >= total
 """)
 
 COUNT = Statement(f"""
