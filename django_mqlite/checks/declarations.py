@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from django.apps import apps
 from django.core.checks import CheckMessage, Info, Warning
 
-from ..handlers import get_handlers, get_known_tasks, queues_of_kinds
+from ..handlers import get_handlers, get_known_tasks, queues_of_backends
 from ..handlers.discovery import broken_modules, is_excluded, module_names
 from ..handlers.periodic import declared_schedules
 from .settings import handlers_can_be_read
@@ -89,7 +89,7 @@ def _missed_by_workers(
 
 def _missed_by_name(declarations: list[Declaration]) -> Iterator[CheckMessage]:
     tasks = {found.path for found in declarations if found.kind == "task"}
-    if tasks and queues_of_kinds() and (missed := sorted(tasks - get_known_tasks().keys())):
+    if tasks and queues_of_backends() and (missed := sorted(tasks - get_known_tasks().keys())):
         yield Info(
             "These tasks are in no task module. Workers run them, but the admin, HTTP clients and "
             f"stored schedules cannot call them by name: {', '.join(missed)}.",

@@ -11,9 +11,8 @@ from django.db.utils import OperationalError
 from ..conf import get_settings
 from ..exceptions import MigrationRequired
 from ..extensions import extensions
-from ..handlers import queues_of_kinds
-from ..handlers.discovery import broken_modules
-from ..handlers.periodic import all_schedules
+from ..handlers import queues_of_backends, queues_of_kinds
+from ..handlers.periodic import all_schedules, may_lack_schedules
 from ..schema import missing_app_table, needs_migration, schema_differences
 from ..store import VENDORS, for_connection
 from ..types import OrderingMode, QueueConfig
@@ -155,7 +154,8 @@ def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMes
         elif name in declared:
             yield from _check_queue(connection, name, declared[name])
         elif owner is None:
-            yield _missing(connection, name, "TASKS")
+            where = "TASKS" if name in queues_of_backends() else "Celery's routes"
+            yield _missing(connection, name, where)
 
 
 def _taken(name: str, owner: str) -> CheckMessage:
@@ -257,7 +257,7 @@ def _check_schedules(alias: str) -> Iterator[CheckMessage]:
         return
     current = {name: schedule.ticks.text for name, schedule in all_schedules().items()}
     stored = stored_definitions(alias)
-    if broken_modules():  # their schedules keep their records, and a restart would change nothing
+    if may_lack_schedules():  # they keep their records, and a restart would change nothing
         stored = {name: text for name, text in stored.items() if name in current}
     if differences := _schedule_differences(stored, current):
         yield Warning(

@@ -160,6 +160,8 @@ def check_schedules(**_: Any) -> list[CheckMessage]:
     messages: list[CheckMessage] = []
     names_by_backend: dict[str, list[str]] = {}
     for name, schedule in schedules.items():
+        if schedule.enqueue_call:
+            continue  # its kind has its own checks
         if schedule.task and schedule.task.startswith(broken):
             continue  # W013 reports the module; an error would stop the workers
         if backend := _other_backend(schedule):
@@ -223,7 +225,7 @@ def check_cron_expressions(**_: Any) -> list[CheckMessage]:
             id="mqlite.W027",
         )
         for name, schedule in all_schedules().items()
-        if isinstance(schedule.ticks, Cron)
+        if isinstance(schedule.ticks, Cron) and not schedule.enqueue_call  # not from a crontab()
         for surprise in surprises(schedule.ticks.expression)
     ]
 

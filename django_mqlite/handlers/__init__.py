@@ -256,6 +256,10 @@ class MessageKind:
     """Return the signature of a known task, for a kind whose names are not import paths."""
     call_of: Callable[["Message"], Mapping[str, Any]] | None = None
     """Return the decoded `args` and `kwargs` of a message, for a kind with its own encoding."""
+    schedules: Callable[[], Iterable[Schedule]] = tuple
+    """Return the schedules that the kind declares, each with its `enqueue_call`."""
+    has_broken_modules: Callable[[], bool] = bool
+    """Return whether schedules may be missing, because the kind could not import a module."""
 
 
 _kinds: dict[str, MessageKind] = {}
@@ -294,9 +298,19 @@ def get_known_tasks() -> dict[str, KnownTask]:
     return {task.path: task for kind in kinds for task in kind.known_tasks()}
 
 
+def get_kinds() -> list[MessageKind]:
+    """Return the registered kinds."""
+    return list(_kinds.values())
+
+
 def queues_of_kinds() -> set[str]:
     """Return the queues that the registered kinds need."""
     return {queue for kind in _kinds.values() for queue in kind.queues()}
+
+
+def queues_of_backends() -> set[str]:
+    """Return the queues that the backends in TASKS need."""
+    return set(_kinds[TASK].queues()) if TASK in _kinds else set()
 
 
 def queues_of_tasks() -> set[str]:

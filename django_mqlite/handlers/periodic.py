@@ -1,4 +1,4 @@
-"""The decorator @periodic, and every schedule of the project: from settings and decorators."""
+"""The decorator @periodic, and every schedule of the project: from all sources."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, Unpack
@@ -9,7 +9,7 @@ from django.utils.module_loading import import_string
 from ..conf import configured_schedule, get_settings
 from ..schedules import Schedule, ScheduleOptions
 from ..utils.lazy_dataclass import dataclass
-from . import SourceLocation, get_handlers, is_reload, registering_location
+from . import SourceLocation, get_handlers, get_kinds, is_reload, registering_location
 from .discovery import broken_modules
 
 T = TypeVar("T")
@@ -111,13 +111,14 @@ def declared_schedules() -> list[Periodic]:
 def all_schedules() -> dict[str, Schedule]:
     """Return every schedule by name, after importing the modules with handlers and tasks.
 
-    While there are broken_modules(), schedules may be missing: do not delete their records.
+    While may_lack_schedules(), do not delete the records of missing schedules.
 
     Raises HandlersNotImported, and ImproperlyConfigured if two schedules have the same name or a
     decorated function is neither a task nor a handler.
     """
     schedules = dict(get_settings().schedules)
-    for declared in declared_schedules():
+    of_kinds = [schedule for kind in get_kinds() for schedule in kind.schedules()]
+    for declared in declared_schedules():  # now with those of the modules that the kinds import
         name = declared.name
         if name in schedules:
             raise ImproperlyConfigured(
@@ -125,4 +126,15 @@ def all_schedules() -> dict[str, Schedule]:
                 f"{declared.location}."
             )
         schedules[name] = declared.schedule()
+    for schedule in of_kinds:
+        if schedules.setdefault(schedule.name, schedule) is not schedule:
+            raise ImproperlyConfigured(
+                f"Schedule {schedule.name!r} is declared twice: in Celery's beat_schedule, and in "
+                "MQLITE['SCHEDULES'] or with @periodic."
+            )
     return schedules
+
+
+def may_lack_schedules() -> bool:
+    """Return whether a module that may declare schedules cannot be imported."""
+    return bool(broken_modules()) or any(kind.has_broken_modules() for kind in get_kinds())

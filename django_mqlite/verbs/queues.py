@@ -11,7 +11,7 @@ from .. import timing
 from ..conf import check_consistent, get_settings, queue_columns, queue_config
 from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
-from ..handlers import queues_of_kinds
+from ..handlers import queues_of_backends, queues_of_kinds
 from ..limits import QueueLimits, Rate
 from ..store import for_connection
 from ..transactions import write_transaction
@@ -132,10 +132,9 @@ class QueueVerbs(Verbs[M]):
                 "the declaration first",
             )
         if name in queues_of_kinds():
+            user = "a backend in TASKS" if name in queues_of_backends() else "a Celery route"
             raise QueueNotDeletable(
-                name,
-                "a backend in TASKS uses it, and `migrate` would create it again; remove it there "
-                "first",
+                name, f"{user} uses it, and `migrate` would create it again; remove it there first"
             )
         connection = self.connection
         if self._store.topics.name_owner(name) == "a subscription":

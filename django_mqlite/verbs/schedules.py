@@ -59,10 +59,11 @@ def stored_definitions(using: str) -> dict[str, str]:
 
     Removed schedules that keep their record because they are paused are left out.
     """
+    declared = all_schedules()
     return {
         name: record.definition
         for name, record in stored_schedules(using).records.items()
-        if record and (name in all_schedules() or not record.paused)
+        if record and (name in declared or not record.paused)
     }
 
 

@@ -9,8 +9,8 @@ from .. import timing
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported
 from ..handlers import get_known_tasks
-from ..handlers.discovery import broken_modules, log_broken_modules
-from ..handlers.periodic import all_schedules
+from ..handlers.discovery import log_broken_modules
+from ..handlers.periodic import all_schedules, may_lack_schedules
 from ..schedules import Schedule
 from ..transactions import yield_to_other_writers
 from ..types import WorkerRecord
@@ -66,7 +66,7 @@ class Dispatcher:
         """
         try:
             log_broken_modules()
-            return cls(using, all_schedules(), complete=not broken_modules())
+            return cls(using, all_schedules(), complete=not may_lack_schedules())
         except HandlersNotImported as error:
             logger.error("schedules of @periodic are not dispatched: %s", error)
             return cls(using, get_settings().schedules, complete=False)

@@ -1,0 +1,134 @@
+"""Celery's `beat_schedule` as recurring schedules."""
+
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from hashlib import sha256
+from itertools import pairwise
+from typing import Any
+from zoneinfo import ZoneInfo
+
+from celery import schedules
+from celery.backends.base import DisabledBackend
+from celery.beat import ScheduleEntry, Scheduler
+from django.apps import apps
+
+from ..schedules import Schedule
+from ..schedules.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
+from ..utils.validation import NAME
+from .exceptions import NotSupported
+from .project import import_tasks, is_broker_of
+from .sending import sender_of
+from .settings import is_set
+
+
+@dataclass(frozen=True)
+class CronOnWeekdays(Cron):
+    """The ticks on some days of the week. Celery requires both day fields to match, cron either."""
+
+    weekdays: frozenset[int]
+
+    @property
+    def text(self) -> str:
+        return f"{super().text} if the day of the week is {_field(self.weekdays, range(7))}"
+
+    def _from(self, ms: int) -> Iterator[int]:
+        zone = ZoneInfo(self.timezone)
+        for tick in super()._from(ms):
+            if datetime.fromtimestamp(tick // 1000, zone).isoweekday() % 7 in self.weekdays:
+                yield tick
+
+
+def runs_own_beat(app: Any) -> bool:
+    """Return whether the project keeps running `celery beat`, which then sends every entry."""
+    return apps.is_installed("django_celery_beat") or is_set(app, "beat_scheduler")
+
+
+def read_entries(app: Any) -> tuple[list[Schedule], dict[str, Exception]]:
+    """Return the schedules that workers dispatch, and the error of each other entry by its key."""
+    if not is_broker_of(app) or runs_own_beat(app):
+        return [], {}
+    import_tasks(app)
+    by_name: dict[str, Schedule] = {}
+    refused = {}
+    for key, fields in _entries(app).items():
+        try:
+            entry = ScheduleEntry(**dict(fields, name=str(key), app=app))
+            name = _name(entry, taken=by_name)
+            by_name[name] = _schedule(name, entry)
+        except Exception as error:  # noqa: BLE001 - the other entries still run
+            refused[str(key)] = error
+    return list(by_name.values()), refused
+
+
+def refuse_second_beat(service: Any) -> None:
+    """End `celery beat` if it would send the same ticks as the workers."""
+    if read_entries(service.app)[0]:
+        raise SystemExit(  # Celery only logs the other errors of a receiver
+            "The workers of django-mqlite already send the tasks of beat_schedule. Stop running "
+            "`celery beat`, or set CELERY_BEAT_SCHEDULER to leave all entries to it."
+        )
+
+
+def _entries(app: Any) -> dict[Any, Any]:
+    """Return the entries, with beat's daily cleanup for a backend that needs one."""
+    scheduler = Scheduler(app, lazy=True)
+    with suppress(Exception):  # a check reports a backend that cannot be loaded
+        if not isinstance(app.backend, DisabledBackend):
+            scheduler.install_default_entries({})
+    return {**scheduler.data, **(app.conf.beat_schedule or {})}
+
+
+def _name(entry: Any, taken: Collection[str]) -> str:
+    """Return the key if it is a valid name, and otherwise a name that every process agrees on."""
+    name = key = re.sub(r" at 0x[0-9a-f]+", "", entry.name)
+    # The key of an unnamed add_periodic_task() is the call, whose arguments must not be shown.
+    words = re.findall(r"[A-Za-z0-9][A-Za-z0-9._-]*", key.partition("(")[0])
+    while not NAME.fullmatch(name) or name in taken:
+        key = sha256(key.encode(errors="replace")).hexdigest()
+        name = f"{'-'.join(words)[:100] or 'beat'}-{key[:8]}"
+    return name
+
+
+def _schedule(name: str, entry: Any) -> Schedule:
+    if not isinstance(entry.task, str):
+        raise NotSupported("its 'task' must be the name of a task")
+    headers = {**(entry.options.get("headers") or {}), "celery_beat_task": True}
+    options = {**entry.options, "headers": headers}
+    send = sender_of(entry.app, entry.task, list(entry.args or ()), dict(entry.kwargs), options)
+    return Schedule(name=name, ticks=_ticks(entry.schedule), task=entry.task, enqueue_call=send)
+
+
+def _ticks(when: Any) -> Ticks:
+    if type(when) not in (schedules.schedule, schedules.crontab):
+        raise NotSupported(f"its schedule is a {type(when).__name__}, not an interval or a crontab")
+    if when.nowfun or getattr(when, "relative", False):
+        raise NotSupported(f"its schedule sets {'nowfun' if when.nowfun else 'relative'}")
+    if type(when) is schedules.schedule:
+        if (period_ms := round(when.seconds * 1000)) < SHORTEST_PERIOD_MS:
+            raise NotSupported("its interval is shorter than 1 s")
+        return Every(period_ms)
+    if not isinstance(zone := getattr(when.tz, "key", None), str):
+        raise NotSupported("its time zone has no name, which CELERY_TIMEZONE must supply")
+    days, weekdays = _field(when.day_of_month, range(1, 32)), _field(when.day_of_week, range(7))
+    fields = [_field(when.minute, range(60)), _field(when.hour, range(24)), days]
+    expression = " ".join([*fields, _field(when.month_of_year, range(1, 13))])
+    cron = Cron.parse(f"{expression} {weekdays if days == '*' else '*'}", zone, "crontab")
+    if "*" in (days, weekdays):
+        return cron
+    return CronOnWeekdays(cron.expression, zone, frozenset(when.day_of_week))
+
+
+def _field(values: Collection[int], allowed: range) -> str:
+    """Return a field of a cron expression; never "*/2", which repeats with an hour of the clock."""
+    numbers = sorted(values)
+    if numbers == list(allowed):
+        return "*"
+    steps = {later - earlier for earlier, later in pairwise(numbers)}
+    if len(numbers) > 2 and len(steps) == 1:
+        return f"{numbers[0]}-{numbers[-1]}/{steps.pop()}".removesuffix("/1")
+    if not numbers:
+        raise NotSupported("a field of its crontab is empty")
+    return ",".join(map(str, numbers))

@@ -1,0 +1,88 @@
+"""The Celery settings that the project sets, and which of them take effect here."""
+
+from difflib import get_close_matches
+from typing import Any
+
+from celery.app.defaults import _TO_OLD_KEY, DEFAULTS, NAMESPACES
+
+from .envelope import REDIS_PRIORITIES
+from .project import SCHEME
+
+EFFECTIVE = frozenset({
+    "accept_content", "beat_schedule", "beat_scheduler", "broker_url", "broker_write_url",
+    "enable_utc", "imports", "include", "result_accept_content", "result_backend",
+    "result_backend_thread_safe", "result_cache_max", "result_expires", "result_extended",
+    "result_serializer", "task_acks_late", "task_allow_error_cb_on_chord_header",
+    "task_always_eager", "task_annotations", "task_create_missing_queues", "task_default_exchange",
+    "task_default_exchange_type", "task_default_priority", "task_default_queue",
+    "task_default_rate_limit", "task_default_routing_key", "task_eager_propagates",
+    "task_ignore_result", "task_inherit_parent_priority", "task_protocol", "task_queues",
+    "task_remote_tracebacks", "task_repr_maxlevels", "task_retry_on_worker_lost", "task_routes",
+    "task_serializer", "task_soft_time_limit", "task_store_eager_result",
+    "task_store_errors_even_if_ignored", "task_time_limit", "task_track_started", "timezone",
+    "worker_disable_rate_limits",
+})  # fmt: skip
+
+NAMES = (*DEFAULTS, "result_backend_thread_safe")
+"""Celery's settings, of which one has no default."""
+
+GROUPS = tuple(f"{name}_" for name, group in NAMESPACES.items() if isinstance(group, dict))
+"""The prefixes of Celery's settings. Those that CORE lacks belong to result backends."""
+
+CORE = ("beat_", "broker_", "control_", "event_", "security_", "task_", "worker_")
+
+
+def _given_settings(app: Any) -> dict[str, str]:
+    """Return Celery's name for each setting by the project's name; "" if Celery does not read it.
+
+    Other packages use the prefix too, as in CELERY_EMAIL_BACKEND. Their settings are left out.
+    """
+    prefix = app.conf.finalize().prefix or ""
+    known = {key: name for name in NAMES for key in _spellings(name, prefix)}
+    keys = (str(key) for source in app.conf.maps[:-1] for key in source)  # without the defaults
+    return {
+        key: known.get(key, "") for key in keys if key in known or _is_meant_for_celery(key, prefix)
+    }
+
+
+def _spellings(setting: str, prefix: str) -> list[str]:
+    prefixed = (prefix + setting).upper() if prefix.isupper() else prefix + setting
+    return [prefixed, setting, _TO_OLD_KEY.get(setting, setting)]
+
+
+def _is_meant_for_celery(key: str, prefix: str) -> bool:
+    name = key.removeprefix(prefix).removeprefix("CELERY_")
+    if name == key and (key.isupper() or key.startswith("_")) and not key.startswith("CELERY"):
+        return False  # one of Django's settings
+    name = name.lower()
+    return name.startswith((*CORE, "result_")) or bool(get_close_matches(name, NAMES, 1, 0.85))
+
+
+def is_set(app: Any, setting: str) -> bool:
+    """Return whether the project sets the setting, even to its default."""
+    return bool(_keys_of(app, setting))
+
+
+def name_of(app: Any, setting: str) -> str:
+    """Return the name under which the project sets the setting, or would set it."""
+    return (_keys_of(app, setting) or _spellings(setting, app.conf.prefix or ""))[0]
+
+
+def _keys_of(app: Any, setting: str) -> list[str]:
+    spellings = _spellings(setting, app.conf.finalize().prefix or "")
+    return [key for source in app.conf.maps[:-1] for key in spellings if key in source]
+
+
+def ineffective_settings(app: Any, *, runs_beat: bool) -> list[str]:
+    """Return the names of the project's settings that change nothing. They contain no values."""
+    others = ["beat_"] if runs_beat else []
+    if not str(app.conf.result_backend or SCHEME).startswith(SCHEME):
+        others += [group for group in GROUPS if group not in CORE]
+    names = []
+    for key, name in _given_settings(app).items():
+        if name == "broker_transport_options":
+            options = (app.conf.broker_transport_options or {}).keys() - REDIS_PRIORITIES
+            names += [f"{key}[{option!r}]" for option in options]
+        elif name not in EFFECTIVE and not name.startswith(tuple(others)):
+            names.append(key)
+    return sorted(names)
