@@ -2,21 +2,24 @@
 # ruff: noqa: PLC0415
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from django.apps import AppConfig
+from django.core.checks import CheckMessage, register
 from django.db import connections
 from django.db.models.signals import post_migrate
 
 from ..extensions import extensions
 from ..handlers import Handler, MessageKind, register_kind
 from ..message import CELERY
+from ..schedules import Schedule
 
 if TYPE_CHECKING:
     from ..models import Message
 
 try:
     from celery.app.backends import BACKEND_ALIASES
+    from celery.signals import beat_init
     from kombu.transport import TRANSPORT_ALIASES
 except ImportError as error:
     raise ImportError(
@@ -37,7 +40,17 @@ class CeleryConfig(AppConfig):
     def ready(self) -> None:
         extensions[self.label] = self
         post_migrate.connect(_finish_flush, sender=self)
-        register_kind(MessageKind(content_type=CELERY, handler_of=_handler_of, queues=_queues))
+        register_kind(
+            MessageKind(
+                content_type=CELERY,
+                handler_of=_handler_of,
+                queues=_queues,
+                schedules=_schedules,
+                has_broken_modules=_has_broken_modules,
+            )
+        )
+        register(_check, "mqlite")
+        beat_init.connect(_refuse_second_beat)
 
     def sweep(self, using: str, *, limit: int) -> int:
         from .sweep import sweep
@@ -64,3 +77,28 @@ def _queues() -> set[str]:
     from .project import routed_queues
 
     return routed_queues()
+
+
+def _schedules() -> list[Schedule]:
+    from .beat import read_entries
+    from .project import celery_app
+
+    return read_entries(celery_app())[0]
+
+
+def _has_broken_modules() -> bool:
+    from .project import celery_app, import_tasks, is_broker_of
+
+    return is_broker_of(app := celery_app()) and bool(import_tasks(app))
+
+
+def _refuse_second_beat(sender: Any, **_: Any) -> None:
+    from .beat import refuse_second_beat
+
+    refuse_second_beat(sender)
+
+
+def _check(**_: Any) -> list[CheckMessage]:
+    from .checks import check_celery
+
+    return check_celery()

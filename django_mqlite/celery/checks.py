@@ -1,0 +1,170 @@
+"""System checks of the project's Celery app. They query no database."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import celery
+from celery import Task
+from celery.backends.rpc import RPCBackend
+from django.core.checks import CheckMessage, Error, Info, Warning
+from kombu import serialization
+
+from ..checks.settings import handlers_can_be_read
+from ..handlers.discovery import broken_modules
+from ..utils.foreign_code import safe_repr
+from .beat import read_entries, runs_own_beat
+from .project import SCHEME, celery_app, import_tasks, is_broker_of, is_queue_name, named_queues
+from .settings import ineffective_settings, name_of
+
+VERSIONS = ((5, 5), (5, 6), (5, 7))
+
+
+def check_celery() -> list[CheckMessage]:
+    """Report the settings and the code that cannot work here, or have no effect."""
+    if not handlers_can_be_read():
+        return []  # the core's checks come first
+    app = celery_app()
+    if not is_broker_of(app):
+        return list(_check_unused(app))
+    import_tasks(app)
+    checks = (_check_version, _check_formats, _check_backend, _check_routes, _check_modules)
+    return [found for check in (*checks, _check_beat, _check_ignored) for found in check(app)]
+
+
+def _check_unused(app: Any) -> Iterator[CheckMessage]:
+    if app.conf.task_always_eager:
+        return  # the settings of tests, which need no broker
+    if str(app.conf.result_backend).startswith(SCHEME):
+        yield Error(
+            "Celery's result backend is mqlite://, but its broker is not.",
+            hint=f"Set {name_of(app, 'broker_url')} = 'mqlite://', or use another result backend.",
+            id="mqlite.E022",
+        )
+    else:
+        yield Warning(
+            "django_mqlite.celery is installed, but the broker of the current Celery app is not "
+            "mqlite://, so workers do not serve Celery's queues.",
+            hint="Set CELERY_BROKER_URL = 'mqlite://'. If you have, import your Celery app in the "
+            "project's __init__.py, and check that it reads Django's settings and that no "
+            "environment variable of that name overrides them.",
+            id="mqlite.W040",
+        )
+
+
+def _check_version(_app: Any) -> Iterator[CheckMessage]:
+    if celery.VERSION[:2] not in VERSIONS:
+        yield Error(
+            f"Celery {celery.__version__} is not supported.",
+            hint="Install django-mqlite with the extra `celery`, which pins its versions.",
+            id="mqlite.E024",
+        )
+
+
+def _check_formats(app: Any) -> Iterator[CheckMessage]:
+    used = {name_of(app, "task_serializer"): app.conf.task_serializer}
+    if str(app.conf.result_backend).startswith(SCHEME):
+        used[name_of(app, "result_serializer")] = app.conf.result_serializer
+    for name, task in sorted(app.tasks.items()):
+        if task.serializer != app.conf.task_serializer:
+            used[f"the serializer of task {name!r}"] = task.serializer
+    for where, serializer in used.items():
+        if "json" not in serialization.registry.name_to_type.get(serializer, ""):
+            yield Error(
+                f"Tasks and results are stored only as JSON, but {where} is {serializer!r}.",
+                hint=f"Set {where} to 'json', and pass ids instead of objects.",
+                id="mqlite.E021",
+            )
+    if app.conf.task_protocol != 2:
+        yield Error(
+            "Celery's protocol 1 is not supported.",
+            hint=f"Remove {name_of(app, 'task_protocol')}.",
+            id="mqlite.E021",
+        )
+
+
+def _check_backend(app: Any) -> Iterator[CheckMessage]:
+    if str(app.conf.result_backend).startswith(SCHEME):
+        return
+    try:
+        problem = "needs a reply queue" if isinstance(app.backend, RPCBackend) else None
+    except Exception as error:  # noqa: BLE001 - its text may contain a password
+        problem = f"cannot be loaded ({type(error).__name__})"
+    if problem:
+        yield Error(
+            f"Celery's result backend cannot be used here, because it {problem}.",
+            hint=f"Set {name_of(app, 'result_backend')} = 'mqlite://'.",
+            id="mqlite.E022",
+        )
+
+
+def _check_routes(app: Any) -> Iterator[CheckMessage]:
+    invalid = (name for name in named_queues(app) if name and not is_queue_name(name))
+    for name in sorted(map(safe_repr, invalid)):
+        yield Error(
+            f"Celery routes tasks to {name}, which is not a valid queue name.",
+            hint='Use 1 to 128 letters, digits, ".", "_" or "-", starting with a letter or digit.',
+            id="mqlite.E023",
+        )
+    for name, queue in sorted(app.amqp.queues.items()):
+        if (kind := getattr(queue.exchange, "type", None)) in ("fanout", "headers"):
+            yield Error(
+                f"Celery's queue {queue.alias or name!r} has a {kind} exchange, but a task must be "
+                "routed to exactly one queue.",
+                hint=f"Declare it as Queue({queue.alias or name!r}) in "
+                f"{name_of(app, 'task_queues')}. To broadcast, publish a message to a topic.",
+                id="mqlite.E023",
+            )
+
+
+def _check_modules(app: Any) -> Iterator[CheckMessage]:
+    reported = {repr(module.error) for module in broken_modules().values()}
+    for text in sorted(set(map(repr, import_tasks(app))) - reported):
+        yield Warning(
+            f"Celery cannot import a task module: {text}",
+            hint="Workers run without its tasks and schedules. Correct the error and restart them, "
+            f"or remove the module from {name_of(app, 'imports')} or autodiscover_tasks().",
+            id="mqlite.W013",
+        )
+
+
+def _check_beat(app: Any) -> Iterator[CheckMessage]:
+    scheduler = name_of(app, "beat_scheduler")
+    if runs_own_beat(app):
+        yield Info(
+            "Workers do not send Celery's periodic tasks, because django_celery_beat is installed "
+            f"or {scheduler} is set.",
+            hint="Keep running `celery beat`, and add 'mqlite.I002' to SILENCED_SYSTEM_CHECKS. To "
+            "let workers send beat_schedule instead, remove that app and that setting.",
+            id="mqlite.I002",
+        )
+    for key, error in read_entries(app)[1].items():
+        yield Warning(
+            f"The entry {key.partition('(')[0]!r} of beat_schedule never runs: {error}.",
+            hint="Correct it, and use a crontab() or an interval of at least 1 s. Alternatively, "
+            f"set {scheduler} = 'celery.beat:PersistentScheduler' and run `celery beat`, which "
+            "then sends all entries.",
+            id="mqlite.W041",
+        )
+
+
+def _check_ignored(app: Any) -> Iterator[CheckMessage]:
+    if names := ineffective_settings(app, runs_beat=runs_own_beat(app)):
+        yield Warning(
+            f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
+            hint="Remove them, or correct their spelling. `manage.py runworker --help` lists the "
+            "options of workers, and LOGGING configures their logs.",
+            id="mqlite.W039",
+        )
+    unused = [
+        f"the {option} of task {name!r}"
+        for name, task in sorted(app.tasks.items())
+        for option in ("Request", "Strategy")
+        if getattr(task, option) != getattr(Task, option)
+    ]
+    if unused:
+        yield Warning(
+            f"Workers never call this Celery code: {', '.join(unused)}.",
+            hint="Move it to a task's before_start() or on_failure(), or to a receiver of a task "
+            "signal. If it is not needed here, add 'mqlite.W042' to SILENCED_SYSTEM_CHECKS.",
+            id="mqlite.W042",
+        )

@@ -1,0 +1,338 @@
+"""Celery's beat_schedule runs as recurring schedules."""
+
+import random
+import re
+from datetime import UTC, datetime, timedelta
+from io import StringIO
+from itertools import count
+
+import pytest
+from celery import Celery, Task, signals
+from celery.beat import BeatLazyFunc, Scheduler, Service
+from celery.schedules import BaseSchedule, crontab, schedule
+from django.apps import apps
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
+from django.urls import reverse
+
+from django_mqlite import timing
+from django_mqlite.celery.beat import read_entries
+from django_mqlite.handlers.periodic import all_schedules
+from django_mqlite.models import Message, Queue, Schedule
+from django_mqlite.testing import drain
+from django_mqlite.verbs.schedules import stored_definitions
+from django_mqlite.worker.dispatcher import Dispatcher
+
+pytestmark = pytest.mark.usefixtures("clock")
+
+
+@pytest.fixture
+def declare(app, add):
+    def declare(name="sum", **entry):
+        app.conf.beat_schedule[name] = {"task": "add", "schedule": 60, "args": (1, 2), **entry}
+
+    return declare
+
+
+@pytest.fixture
+def tick(clock):
+    """Start the schedules, and return the deliveries of the next minute."""
+
+    def tick(*queues):
+        drain(schedules=True)
+        clock.advance(60)
+        return drain(*queues, schedules=True)
+
+    return tick
+
+
+def test_entry_runs_once_per_tick(app, declare, tick):
+    declare(args=(1,), kwargs={"b": 2})
+
+    (first,), (second,) = tick(), tick()
+
+    assert app.AsyncResult(first.correlation_id).get() == 3
+    assert first.correlation_id != second.correlation_id
+    assert (first.subject, first.properties["schedule"]) == ("add", "sum")
+
+
+@pytest.mark.parametrize("period", [90, 90.0, timedelta(seconds=90), schedule(90)])
+def test_interval_is_a_period(declare, period):
+    declare(schedule=period)
+
+    assert all_schedules()["sum"].ticks.text == "every 90 s"
+
+
+def test_options_reach_the_message(app, declare):
+    declare(options={"queue": "reports", "priority": 3, "expires": 30, "time_limit": 5})
+    Queue.objects.sync()
+
+    message = Schedule.objects.run_now("sum")
+
+    assert (message.queue, message.priority) == ("reports", 3)
+    assert message.expires_at is not None
+    assert message.properties.keys() == {"schedule", "scheduled_for", "timeout_ms"}
+
+
+def test_task_sees_its_headers_and_lazy_arguments(task, declare, tick):
+    seen, numbers = [], count()
+
+    @task(bind=True)
+    def look(self, first, second):
+        seen.append((first, second, self.request.tenant, self.request.celery_beat_task))
+
+    lazy = BeatLazyFunc(next, numbers)
+    declare(task="look", args=[lazy], kwargs={"second": lazy}, options={"headers": {"tenant": 7}})
+
+    tick(), tick()
+
+    assert seen == [(0, 1, 7, True), (2, 3, 7, True)]
+
+
+def test_task_of_another_project_is_sent_by_name(declare):
+    declare(task="billing.close")
+
+    assert Schedule.objects.run_now("sum").subject == "billing.close"
+
+
+def test_eager_task_does_not_run_in_the_transaction_of_the_tick(app, declare):
+    app.conf.task_always_eager = True
+    declare()
+
+    with pytest.warns(Warning, match="task_always_eager has no effect"):
+        assert Schedule.objects.run_now("sum").state == "active"
+
+
+def test_task_that_a_receiver_sends_is_not_the_tick(declare, total):
+    def announce(**_):
+        total.delay([])
+
+    declare()
+    signals.before_task_publish.connect(announce, sender="add")
+    try:
+        message = Schedule.objects.run_now("sum")
+    finally:
+        signals.before_task_publish.disconnect(announce, sender="add")
+
+    assert message.subject == "add"
+    assert not Message.objects.get(subject="total").properties
+
+
+class Unsent(Task):
+    def apply_async(self, *args, **kwargs):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("entry", "error"),
+    [({"args": ()}, "missing 2 required"), ({"task": "unsent"}, "has not sent it")],
+)
+def test_failed_tick_is_reported_and_the_others_run(task, declare, tick, entry, error):
+    @task(base=Unsent)
+    def unsent(a, b):
+        pass
+
+    declare("broken", **entry)
+    declare()
+
+    assert [message.properties["schedule"] for message in tick()] == ["sum"]
+    assert error in Schedule.objects.status("broken").explanation.text
+
+
+@pytest.mark.parametrize("signal", ["on_after_configure", "on_after_finalize"])
+def test_periodic_task_that_a_receiver_adds_is_found(app, signal):
+    def setup(sender, **_):
+        sender.add_periodic_task(10, sender.signature("add", (1, 2)), name="sum")
+
+    with Celery(broker="mqlite://") as fresh:
+        getattr(fresh, signal).connect(setup)
+
+        assert list(all_schedules()) == ["sum"]
+
+
+def test_entry_is_listed_paused_and_run_like_any_schedule(declare, tick, admin_client):
+    declare()
+    url, out = reverse("admin:django_mqlite_schedule_changelist"), StringIO()
+
+    call_command("mqlite", "schedules", stdout=out)
+    assert re.search(r"sum .* every 60 s +add", out.getvalue())
+    assert "every 60 s" in admin_client.get(url).text
+
+    admin_client.post(url, {"schedule": "sum", "action": "pause"})
+    assert tick() == []
+    admin_client.post(url, {"schedule": "sum", "action": "run"})
+    assert len(drain()) == 1
+
+
+def test_names_are_valid_distinct_and_stable(app, declare, add):
+    for key in ("sum", "sum up", "sum  up", "Сумма", "x" * 200, 7):
+        declare(key)
+    for _ in range(2):
+        app.add_periodic_task(60, add.s("secret", BeatLazyFunc(int)))
+
+    assert list(all_schedules()) == [
+        "sum", "sum-up-91a27aaf", "sum-up-2168cafc", "beat-46a0edbb",
+        "x" * 100 + "-aa20c23e", "7", "add-eab35d04", "add-20912ceb",
+    ]  # fmt: skip
+
+
+def test_name_of_another_schedule_is_refused(declare, settings):
+    declare()
+    settings.MQLITE = {"SCHEDULES": {"sum": {"queue": "celery", "every": 60}}}
+
+    with pytest.raises(ImproperlyConfigured, match="'sum' is declared twice"):
+        all_schedules()
+
+
+class Custom(crontab):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("entry", "error"),
+    [
+        ({"schedule": BaseSchedule(nowfun=datetime.now)}, "is a BaseSchedule"),
+        ({"schedule": Custom()}, "is a Custom"),
+        ({"schedule": None}, "is a NoneType"),
+        ({"schedule": 0.5}, "shorter than 1 s"),
+        ({"relative": True}, "sets relative"),
+        ({"schedule": crontab(nowfun=datetime.now)}, "sets nowfun"),
+        ({"schedule": crontab(minute=[])}, "is empty"),
+        ({"task": None}, "name of a task"),
+        ({"arguments": []}, "'arguments'"),
+    ],
+)
+def test_unsupported_entry_is_refused_alone(app, declare, entry, error):
+    declare("odd", **entry)
+    declare()
+
+    assert list(all_schedules()) == ["sum"]
+    assert error in str(read_entries(app)[1]["odd"])
+
+
+@pytest.mark.parametrize(("imports", "kept"), [(["no.such.module"], ["sum"]), ([], [])])
+def test_records_are_deleted_only_if_every_module_is_imported(declare, imports, kept):
+    declare()
+    Dispatcher.of_project("default").poll()
+
+    with Celery(broker="mqlite://", include=imports):
+        Dispatcher.of_project("default").poll()
+
+        assert list(stored_definitions("default")) == kept
+
+
+@pytest.mark.parametrize(
+    ("backend", "names"),
+    [("mqlite://", []), (None, []), ("file://{}", ["celery.backend_cleanup"])],
+)
+def test_backend_without_expiry_gets_the_daily_cleanup(app, tmp_path, backend, names):
+    with Celery(broker="mqlite://", backend=backend and backend.format(tmp_path)):
+        assert list(all_schedules()) == names
+
+
+def test_app_with_another_broker_has_no_schedules(app, declare):
+    declare()
+    app.conf.broker_write_url = "memory://"
+
+    assert all_schedules() == {}
+
+
+class Once(Scheduler):
+    """Sends the first entry and stops."""
+
+    def tick(self):
+        self.apply_async(self.schedule["sum"])
+        raise KeyboardInterrupt
+
+
+def test_celery_beat_refuses_to_double_the_ticks(app, declare):
+    declare()
+
+    with pytest.raises(SystemExit, match="already send the tasks of beat_schedule"):
+        Service(app, scheduler_cls=Once).start()
+
+
+@pytest.mark.parametrize("reason", ["setting", "django_celery_beat"])
+def test_project_that_keeps_beat_gets_each_tick_from_beat_only(app, declare, monkeypatch, reason):
+    declare()
+    if reason == "setting":
+        app.conf.beat_scheduler = "celery.beat:PersistentScheduler"
+    else:
+        is_installed = apps.is_installed
+        monkeypatch.setattr(apps, "is_installed", lambda name: name == reason or is_installed(name))
+
+    Service(app, scheduler_cls=Once).start()
+
+    assert all_schedules() == {}
+    assert len(drain()) == 1
+
+
+@pytest.mark.parametrize(
+    ("when", "text"),
+    [
+        (crontab(), "cron * * * * * (UTC)"),
+        (crontab("*/15", "9-17", "mon-fri"), "cron 0-45/15 9-17 * * 1-5 (UTC)"),
+        (crontab(0, 0, "fri", 13), "cron 0 0 13 * * (UTC) if the day of the week is 5"),
+    ],
+)
+def test_crontab_is_shown_as_a_cron_expression(declare, when, text):
+    declare(schedule=when)
+
+    assert all_schedules()["sum"].ticks.text == text
+
+
+def random_field(chance, low, high, names=()):
+    def value():
+        number = chance.randint(low, high)
+        return names[number - low] if names and chance.random() < 0.5 else number
+
+    step, some = chance.randint(1, 7), chance.sample(range(low, high + 1), 3)
+    texts = [f"*/{step}", f"{value()}-{value()}", f"{value()}-{value()}/{step}"]
+    return chance.choice(["*", "*", *texts, f"{value()},{texts[0]}", value(), some, set(some)])
+
+
+@pytest.mark.sqlite_only("the database plays no part")
+@pytest.mark.parametrize("cases", [100, pytest.param(3_000, marks=pytest.mark.exhaustive)])
+@pytest.mark.parametrize("zone", ["UTC", "Asia/Kolkata", "America/Lima"])
+def test_crontab_ticks_when_celery_would(app, declare, zone, cases):
+    app.conf.timezone = zone
+    vars(app).pop("timezone", None)
+    chance, days = random.Random(zone), ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
+    for _ in range(cases):
+        limits = [(0, 59), (0, 23), (0, 6, days), (1, 28), (1, 12)]
+        fields = [random_field(chance, *limit) for limit in limits]
+        declare(schedule=crontab(*fields))
+        ticks = all_schedules()["sum"].ticks
+        at = datetime(2030, 1, 1, tzinfo=UTC) + timedelta(seconds=chance.randrange(10**8))
+        for _ in range(3):
+            own = crontab(*fields, nowfun=lambda at=at: at, app=app)
+            expected = at + own.remaining_estimate(at)
+
+            assert timing.moment(ticks.after(timing.epoch_ms(at))) == expected, (fields, at)
+            at = expected
+
+
+@pytest.mark.parametrize(
+    ("settings", "zone"),
+    [
+        ({"CELERY_TIMEZONE": "Asia/Tokyo", "TIME_ZONE": "Europe/Rome"}, "Asia/Tokyo"),
+        ({"TIME_ZONE": "Europe/Rome"}, "Europe/Rome"),
+        ({"TIME_ZONE": "Europe/Rome", "CELERY_ENABLE_UTC": False}, "Europe/Rome"),
+    ],
+)
+def test_crontab_has_the_time_zone_of_the_app(app, settings, zone):
+    with Celery(broker="mqlite://", config_source=settings, namespace="CELERY") as fresh:
+        fresh.add_periodic_task(crontab(), fresh.signature("add"), name="sum")
+
+        assert all_schedules()["sum"].ticks.timezone == zone
+
+
+def test_hour_that_the_clock_repeats_has_one_tick(app, declare):
+    app.conf.timezone = "Europe/Berlin"
+    vars(app).pop("timezone", None)
+    declare(schedule=crontab(30, "*/2"))
+    start = timing.epoch_ms(datetime(2030, 10, 27, tzinfo=UTC))
+
+    ticks = all_schedules()["sum"].ticks.last(after=start, until=start + 7_200_000, limit=9)
+
+    assert ticks == [start + 1_800_000]

@@ -1,0 +1,207 @@
+"""The system checks of a Celery project."""
+
+import sys
+from types import SimpleNamespace
+
+import celery
+import pytest
+from celery import Celery
+from celery.schedules import crontab
+from django.core.checks import run_checks
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+from django_mqlite import models
+from django_mqlite.celery.settings import EFFECTIVE, NAMES
+from django_mqlite.exceptions import QueueNotDeletable
+
+
+def messages(**options):
+    """Return the text and the hint of each message by id, without those about the database file."""
+    texts = {}
+    for found in run_checks(tags=["mqlite"], **options):
+        if (id := found.id.removeprefix("mqlite.")) not in ("W001", "W008"):
+            texts[id] = f"{texts.get(id, '')}{found.msg} {found.hint}\n"
+    return texts
+
+
+@pytest.fixture
+def project(app, settings):
+    """Return a function that configures a new current app with Django's settings."""
+
+    def project(namespace="CELERY", **values):
+        if namespace:
+            values = {"CELERY_BROKER_URL": "mqlite://", **values}
+        for name, value in values.items():
+            setattr(settings, name, value)
+        return Celery(config_source="django.conf:settings", namespace=namespace)
+
+    return project
+
+
+def ineffective():
+    return messages()["W039"].partition("mqlite://: ")[2].partition(". Remove")[0].split(", ")
+
+
+@pytest.mark.parametrize("tasks", ["with a backend", "without"])
+def test_correct_project_passes_every_check(project, settings, tasks):
+    if tasks == "without":
+        settings.TASKS = {}
+    project(
+        CELERY_RESULT_BACKEND="mqlite://",
+        CELERY_ACCEPT_CONTENT=["json"],
+        CELERY_TASK_ROUTES={"shop.*": {"queue": "shop"}},
+        CELERY_BEAT_SCHEDULE={"a b": {"task": "shop.close", "schedule": crontab(0, 0, "*", 31)}},
+        CELERY_EMAIL_TASK_CONFIG={},
+    )
+    models.Queue.objects.sync()
+
+    assert messages(databases=["default"]) == {}
+
+
+def test_checks_make_no_query(app, add, django_assert_num_queries):
+    app.conf.beat_schedule["sum"] = {"task": "add", "schedule": 60}
+
+    with django_assert_num_queries(0):
+        assert messages() == {}
+
+
+def test_discovery_of_celery_and_the_checks_do_not_recurse(project, monkeypatch):
+    app, runs = project(), []
+    monkeypatch.setattr("django.setup", lambda: runs.append("setup"))
+    app.autodiscover_tasks()
+
+    app.loader.import_default_modules()
+
+    assert runs == ["setup"]
+
+
+def test_ineffective_settings_are_listed_without_values(project):
+    project(
+        CELERY_WORKER_PREFETCH_MULTIPLIER=1,
+        CELERY_TASK_ACKS_LATE=True,
+        CELERY_ALWAYS_EAGER=False,
+        CELERY_TASK_ACK_LATE=True,
+        CELERY_TIMEZOEN="UTC",
+        CELERY_REDIS_PASSWORD="secret",
+        CELERYD_CONCURRENCY=2,
+        CELERY_BROKER_TRANSPORT_OPTIONS={"visibility_timeout": "secret", "priority_steps": [0]},
+    ).conf.task_compression = "gzip"
+
+    assert ineffective() == [
+        "CELERYD_CONCURRENCY",
+        "CELERY_BROKER_TRANSPORT_OPTIONS['visibility_timeout']",
+        "CELERY_REDIS_PASSWORD",
+        "CELERY_TASK_ACK_LATE",
+        "CELERY_TIMEZOEN",
+        "CELERY_WORKER_PREFETCH_MULTIPLIER",
+        "task_compression",
+    ]
+    assert "secret" not in str(messages())
+
+
+def test_old_names_are_listed_as_the_project_spells_them(project):
+    project(
+        None,
+        BROKER_URL="mqlite://",
+        BROKER_HEARTBEAT=1,
+        CELERY_ACKS_LATE=True,
+        CELERY_TASK_TIME_LIMIT=5,  # read only with a namespace
+    )
+
+    assert ineffective() == ["BROKER_HEARTBEAT", "CELERY_TASK_TIME_LIMIT"]
+
+
+def test_settings_of_a_module_are_listed(app):
+    module = SimpleNamespace(broker_url="mqlite://", worker_pool="solo", task_rutes={}, os=None)
+    Celery(config_source=module)
+
+    assert ineffective() == ["task_rutes", "worker_pool"]
+
+
+def test_settings_of_another_backend_and_of_beat_take_effect(project):
+    project(
+        CELERY_RESULT_BACKEND="cache",
+        CELERY_CACHE_BACKEND="memory",
+        CELERY_BEAT_SCHEDULER="celery.beat:PersistentScheduler",
+        CELERY_BEAT_MAX_LOOP_INTERVAL=5,
+    )
+
+    assert list(messages()) == ["I002"]
+
+
+def test_effective_settings_exist():
+    assert EFFECTIVE - {*NAMES} <= {"task_retry_on_worker_lost"}  # since Celery 5.7
+
+
+FANOUT = Queue("all", Exchange("all", "fanout"))
+
+
+@pytest.mark.parametrize(
+    ("setting", "value", "id", "text"),
+    [
+        ("TASK_SERIALIZER", "pickle", "E021", "Set CELERY_TASK_SERIALIZER to 'json'"),
+        ("TASK_SERIALIZER", "unknown", "E021", "is 'unknown'"),
+        ("RESULT_SERIALIZER", "pickle", "E021", "Set CELERY_RESULT_SERIALIZER to 'json'"),
+        ("TASK_PROTOCOL", 1, "E021", "Remove CELERY_TASK_PROTOCOL"),
+        ("BROKER_URL", "memory://", "E022", "Set CELERY_BROKER_URL = 'mqlite://'"),
+        ("RESULT_BACKEND", "rpc://", "E022", "needs a reply queue"),
+        ("RESULT_BACKEND", "nothing://", "E022", "cannot be loaded"),
+        ("TASK_ROUTES", {"a.*": {"queue": "a:b"}}, "E023", "'a:b'"),
+        ("TASK_DEFAULT_QUEUE", "{celery}", "E023", "'{celery}'"),
+        ("TASK_QUEUES", [Broadcast("news")], "E023", "'news' has a fanout exchange"),
+        ("TASK_QUEUES", [FANOUT], "E023", "'all' has a fanout exchange"),
+        ("IMPORTS", ["no_such_module"], "W013", "no_such_module"),
+        ("BEAT_SCHEDULE", {"fast": {"task": "a", "schedule": 0.1}}, "W041", "'fast'"),
+        ("BEAT_SCHEDULE", {"empty": None}, "W041", "'empty'"),
+        ("BEAT_SCHEDULER", "redbeat.RedBeatScheduler", "I002", "Keep running `celery beat`"),
+    ],
+)
+def test_unusable_setting_is_reported_alone(project, setting, value, id, text):
+    project(**{"CELERY_RESULT_BACKEND": "mqlite://", f"CELERY_{setting}": value})
+
+    found = messages()
+
+    assert list(found) == [id]
+    assert text in found[id]
+
+
+@pytest.mark.parametrize(("eager", "ids"), [(False, ["W040"]), (True, [])])
+def test_app_with_another_broker_is_a_warning_unless_eager(project, eager, ids):
+    project(CELERY_BROKER_URL="memory://", CELERY_TASK_ALWAYS_EAGER=eager, CELERY_WORKER_POOL="x")
+
+    assert list(messages()) == ids
+
+
+def test_unsupported_version_is_an_error(app, monkeypatch):
+    monkeypatch.setattr(celery, "VERSION", (6, 0, 0))
+
+    assert list(messages()) == ["E024"]
+
+
+def test_options_of_a_task_are_reported(task):
+    @task(serializer="pickle", Request="shop:Request")
+    def odd():
+        pass
+
+    found = messages()
+
+    assert "Set the serializer of task 'odd' to 'json'" in found["E021"]
+    assert "the Request of task 'odd'" in found["W042"]
+
+
+def test_broken_module_is_reported_once(project, settings, tmp_path):
+    (tmp_path / "broken_tasks.py").write_text("raise KeyError('boom')")
+    sys.path.insert(0, str(tmp_path))
+    settings.MQLITE = {"TASK_MODULES": ["broken_tasks"]}
+    project(CELERY_IMPORTS=["broken_tasks"])
+
+    assert messages()["W013"].count("boom") == 1
+
+
+def test_queue_of_a_route_is_not_attributed_to_tasks(project):
+    project(CELERY_TASK_ROUTES={"shop.*": {"queue": "shop"}})
+
+    assert "Queue 'shop' is in Celery's routes" in messages(databases=["default"])["W016"]
+    with pytest.raises(QueueNotDeletable, match="a Celery route uses it"):
+        models.Queue.objects.delete_queue("celery")

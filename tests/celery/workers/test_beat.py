@@ -1,0 +1,23 @@
+"""Celery's beat_schedule in real workers."""
+
+from django_mqlite.models import Schedule
+from tests.support.waiting import wait_until
+
+from .project import notes
+
+
+def test_two_workers_send_each_tick_once(database, configure, shared_clock):
+    configure(beat_schedule={"sum up": {"task": "add", "schedule": 1, "args": [1, 2]}})
+    workers = [database.start(), database.start()]
+    for worker in workers:
+        worker.wait_ready()
+    wait_until(Schedule.objects.filter(key__startswith="schedule:sum-up-").exists, "the schedule")
+
+    for count in (1, 2):
+        shared_clock.advance(1)
+        wait_until(lambda count=count: len(notes()) >= count, "a tick")
+    for worker in workers:
+        worker.stop()
+
+    assert notes() == ["add 1 2"] * 2
+    assert database.scalar("SELECT count(*) FROM mqlite_messages") == 2
