@@ -7,6 +7,7 @@ from collections.abc import Callable
 from itertools import filterfalse
 
 import pytest
+from django.apps import apps
 from django.db.backends.base.introspection import BaseDatabaseIntrospection
 from django.db.models.signals import post_migrate
 from hypothesis import settings
@@ -98,6 +99,15 @@ def django_db_setup(django_db_setup):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(BaseDatabaseIntrospection, "django_table_names", flushed_tables)
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def idle_celery_app():
+    """Give the tests without a Celery app one that has no queues and passes the checks."""
+    if apps.is_installed("django_mqlite.celery"):
+        from celery import Celery  # noqa: PLC0415
+
+        Celery(fixups=[], set_as_current=False, task_always_eager=True).set_default()
 
 
 @pytest.fixture

@@ -60,6 +60,7 @@ INSTALLED_APPS = [
 ]
 if "MQLITE_TEST_CORE_ONLY" not in os.environ:
     INSTALLED_APPS += ["django_mqlite.workflows", "django_mqlite.celery"]
+    SILENCED_SYSTEM_CHECKS = ["mqlite.W040"]  # only single tests have a Celery project
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
 MIDDLEWARE = [
