@@ -20,7 +20,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import get_settings
 from ..exceptions import NoHandler, NothingHasRun
-from ..message import TASK
+from ..message import CELERY, TASK
 from ..schedules import Schedule
 from ..timing import Duration, milliseconds
 from ..utils.deprecation import renamed_argument
@@ -309,8 +309,9 @@ def queues_of_kinds() -> set[str]:
 
 
 def queues_of_backends() -> set[str]:
-    """Return the queues that the backends in TASKS need."""
-    return set(_kinds[TASK].queues()) if TASK in _kinds else set()
+    """Return the queues that the backends in TASKS need: those of the kinds other than Celery's."""
+    kinds = (kind for kind in _kinds.values() if kind.content_type != CELERY)
+    return {queue for kind in kinds for queue in kind.queues()}
 
 
 def queues_of_tasks() -> set[str]:

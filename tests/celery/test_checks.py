@@ -14,6 +14,7 @@ from kombu.common import Broadcast
 from django_mqlite import models
 from django_mqlite.celery.settings import EFFECTIVE, NAMES
 from django_mqlite.exceptions import QueueNotDeletable
+from django_mqlite.handlers import queues_of_backends, queues_of_kinds
 
 
 def messages(**options):
@@ -205,3 +206,9 @@ def test_queue_of_a_route_is_not_attributed_to_tasks(project):
     assert "Queue 'shop' is in Celery's routes" in messages(databases=["default"])["W016"]
     with pytest.raises(QueueNotDeletable, match="a Celery route uses it"):
         models.Queue.objects.delete_queue("celery")
+
+
+def test_celery_queues_do_not_make_tasks_of_another_backend_look_served(app, settings):
+    settings.TASKS = {}
+
+    assert (queues_of_kinds(), queues_of_backends()) == ({"celery"}, set())
