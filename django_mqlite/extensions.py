@@ -17,7 +17,11 @@ if TYPE_CHECKING:
 
 
 class Extension(Protocol):
-    """The part that an optional app plays in the core's operations."""
+    """The part that an optional app plays in the core's operations.
+
+    If it has the method `serving(worker_name, shutdown)`, each worker process runs inside the
+    context manager that this returns. drain() does not.
+    """
 
     label: str
     """The label of the app. Its tables are in the database of the queue."""

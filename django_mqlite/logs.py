@@ -143,10 +143,16 @@ def configure_default_logging() -> None:
     """
     logger = logging.getLogger("django_mqlite")
     if logger.level == logging.NOTSET and not logger.hasHandlers():
-        handler = logging.StreamHandler()
-        handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
-        logger.addHandler(handler)
+        logger.addHandler(stderr_handler())
         logger.setLevel(logging.INFO)
+
+
+def stderr_handler() -> logging.Handler:
+    """Return the handler for a logger that the project has not configured."""
+    handler = logging.StreamHandler()
+    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+    handler.addFilter(_escape_traceback)
+    return handler
 
 
 def flush_streams() -> None:

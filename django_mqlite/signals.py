@@ -15,6 +15,7 @@ from django.dispatch import Signal
 
 from .doorbell import ring_after_commit
 from .formatting import printable
+from .message import CELERY
 from .store.rows import Released
 from .timing import moment
 from .transactions import after_commit
@@ -162,7 +163,9 @@ def _log_abandoned(**facts: Any) -> None:
 
 
 def _log_dead_lettered(**facts: Any) -> None:
-    logger.error(
+    is_logged = facts["content_type"] == CELERY and facts["reason"] == "TaskFailed"  # by Celery
+    logger.log(
+        logging.WARNING if is_logged else logging.ERROR,
         "message #%s of %s is a dead letter: %s %s",
         facts["id"],
         facts["queue"],

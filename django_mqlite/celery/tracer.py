@@ -2,7 +2,9 @@
 
 from collections.abc import Callable
 from functools import partial, wraps
+from inspect import iscoroutine
 from threading import Lock
+from types import SimpleNamespace
 from typing import Any
 
 from celery import signals
@@ -10,15 +12,23 @@ from celery.app import trace
 from celery.app.task import Context, Task
 from celery.backends.base import DisabledBackend
 from celery.utils.functional import arity_greater
+from celery.worker.request import Request
 
-from ..types import Rejection
+from ..types import Abandonment, Rejection
 from ..utils.error_text import text_of
+from ..utils.foreign_code import get_logger
+from .exceptions import NotSupported
 from .foreign import record
-from .limits import time_limits
+from .lifecycle import Worker
 from .runs import Run, current_run
+from .time_limits import call_within_limits
+
+logger = get_logger("django_mqlite.worker")
 
 TASK_FAILED = "TaskFailed"
 """The reason of a dead letter whose failure Celery has recorded. The triggers ignore it."""
+
+REQUEUE_DELAY_MS = 1_000
 
 _building = Lock()
 
@@ -30,43 +40,99 @@ def trace_run(run: Run) -> Any:
     if "mark_as_done" not in vars(backend):
         for hook in (mark_as_done, mark_as_failure, mark_as_retry):
             setattr(backend, hook.__name__, partial(hook, backend))
+    if signals.task_received.receivers:
+        _send_received(run)
     return _tracer_of(task)(request["id"], request["args"], request["kwargs"], request)
 
 
+def _send_received(run: Run) -> None:
+    request, app = run.request, run.task.app
+    received = Request(
+        SimpleNamespace(delivery_info=request["delivery_info"], properties=request["properties"]),
+        app=app,
+        task=run.task,
+        hostname=request["hostname"],
+        headers=request,
+        body=(request["args"], request["kwargs"], {}),
+        decoded=True,
+    )
+    signals.task_received.send(Worker(app, request["hostname"]), request=received)
+
+
 def _tracer_of(task: Any) -> Any:
-    """Return the task's tracer. Sentry replaces build_tracer(), and tests replace `run`."""
+    """Return the task's tracer. Sentry replaces build_tracer(), and tests replace the hooks."""
+    parts = (trace.build_tracer, task.before_start, task.on_success, task.after_return)
     built_from, tracer = vars(task).get("_mqlite_tracer", (None, None))
-    if built_from == (trace.build_tracer, task.run):
+    if built_from == parts:
         return tracer
     with _building:
-        if trace.task_has_custom(task, "__call__"):  # the tracer calls the task itself
-            kind = type(task)
-            kind.__call__ = _as_body(task, kind.__call__)
-        run, own = task.run, vars(task).get("run")
-        task.run = _as_body(task, run)
-        try:
-            tracer = trace.build_tracer(task.name, task, app=task.app)
-        finally:
-            del task.run
-            vars(task).update({"run": own} if own else {})
-        vars(task)["_mqlite_tracer"] = (trace.build_tracer, run), tracer
+        # As in Celery's worker: without it, calling the task would hide its request.
+        trace._install_stack_protection()  # noqa: SLF001
+        kind = type(task)
+        if not hasattr(kind.__call__, "is_mqlite_body"):
+            kind.__call__ = _as_body(kind.__call__)
+        tracer = trace.build_tracer(task.name, task, app=task.app, Info=Ending)
+        vars(task)["_mqlite_tracer"] = parts, tracer
     return tracer
 
 
-def _as_body(task: Any, function: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(function)
-    def body(*args: Any, **kwargs: Any) -> Any:
+def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap the __call__ of a task's class. Only the tracer's own call is the body of the run."""
+
+    @wraps(call)
+    def body(task: Any, /, *args: Any, **kwargs: Any) -> Any:
         run = current_run.get()
-        if run is None or run.task is not task or run.has_started:
-            return function(*args, **kwargs)
+        if run is None or run.has_started or run.task is not task:
+            return call(task, *args, **kwargs)
         run.has_started = run.is_in_body = True
         try:
-            with time_limits(run):
-                return function(*args, **kwargs)
+            result = call_within_limits(run, partial(call, task, *args, **kwargs))
         finally:
             run.is_in_body, run.is_collecting = False, True
+        if iscoroutine(result):
+            result.close()
+            raise NotSupported(
+                f"Task {task.name!r} has not run, because Celery does not await coroutines. Call "
+                "it with async_to_sync() in a plain function, or use Django's @task."
+            )
+        return result
 
+    vars(body)["is_mqlite_body"] = True
     return body
+
+
+class Ending(trace.TraceInfo):  # type: ignore[misc]
+    """The ends of a run for which the tracer stores no state. They too commit before any hook."""
+
+    def handle_retry(self, task: Any, req: Any, store_errors: bool = True, **options: Any) -> Any:
+        if not store_errors and (run := _ending(req.id)):
+            run.commit()
+        return super().handle_retry(task, req, store_errors, **options)
+
+    def handle_ignore(self, task: Any, req: Any, **options: Any) -> None:
+        if run := _ending(req.id):
+            run.commit()
+        super().handle_ignore(task, req, **options)
+
+    def handle_reject(self, task: Any, req: Any, **options: Any) -> None:
+        if run := _ending(req.id):
+            run.successors.clear()
+            if self.retval.requeue:
+                run.outcome = Abandonment(delay_ms=REQUEUE_DELAY_MS, counts=False)
+            else:
+                description = text_of(self.retval.reason or "")
+                run.outcome = Rejection(reason="Rejected", description=description)
+                run.error = self.retval
+            run.commit()
+        super().handle_reject(task, req, **options)
+
+    def handle_failure(self, task: Any, req: Any, *args: Any, **options: Any) -> Any:
+        run = current_run.get()
+        if run is None or not run.message.is_settled_for_good:
+            return super().handle_failure(task, req, *args, **options)
+        # Celery would store a second outcome, and call the errbacks and on_failure again.
+        logger.error("a hook of task %r has failed", task.name, exc_info=self.retval)
+        return None
 
 
 def _ending(task_id: str) -> Run | None:

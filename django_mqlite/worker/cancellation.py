@@ -47,7 +47,12 @@ class Activity:
             return function(*args, **kwargs)
         finally:
             with self._guard:  # so that a late cancellation cannot hit the thread's next query
-                del self._calls[key]
+                self._calls.pop(key, None)
+
+    def end_calls(self) -> None:
+        """Stop interrupting the calls in progress, because they only record the timeout."""
+        with self._guard:
+            self._calls.clear()
 
     def add_process(self, pid: int) -> None:
         with suppress(psutil.Error):
@@ -72,7 +77,7 @@ class Activity:
             with self._guard:
                 for key in calls:
                     for database in self._calls.get(key, ()):
-                        _cancel_query(database.connection)
+                        cancel_query(database.connection)
             time.sleep(REPEAT_AFTER)
 
     def release_write_lock(self) -> None:
@@ -98,7 +103,8 @@ class Activity:
         self.kill_processes()
 
 
-def _cancel_query(driver: object) -> None:
+def cancel_query(driver: object) -> None:
+    """Cancel the query that another thread is running on the driver's connection."""
     method = next((name for name in CANCEL_METHODS if hasattr(driver, name)), None)
     if method is not None:
         with suppress(Exception):  # each driver has its own errors for a closed connection

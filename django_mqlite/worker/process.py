@@ -12,6 +12,7 @@ from importlib import import_module
 from django.db import Error
 
 from ..doorbell.wakeup import Wakeup
+from ..extensions import extensions
 from ..formatting.workers import queue_labels
 from ..handlers import Handler
 from ..models import Message, Queue
@@ -68,6 +69,16 @@ def run_worker_process(
 
     Messages whose handlers are still running after the shutdown timeout have been released.
     """
+    with contextlib.ExitStack() as apps:
+        for extension in extensions.values():
+            if serving := getattr(extension, "serving", None):
+                apps.enter_context(serving(options.name, shutdown))
+        return _run(options, handlers, shutdown)
+
+
+def _run(
+    options: WorkerOptions, handlers: Mapping[str, Handler], shutdown: Shutdown
+) -> ProcessResult:
     wakeup = Wakeup(options.using)
     shutdown.on_request(wakeup.notify)
     end_subprocesses = _watch_subprocesses(options.name)

@@ -8,7 +8,7 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ...message import TASK
+from ...message import CELERY, TASK
 from ..statement import Statement
 from .meta import MetaRows
 
@@ -111,7 +111,7 @@ class Workers(MetaRows, Protocol):
         and the property `timeout_ms` of a task.
         """
         return self.HELD_LEASES.all(
-            self.connection, workers=self.array(workers), now=now, task=TASK
+            self.connection, workers=self.array(workers), now=now, task=TASK, celery=CELERY
         )
 
     def busy_slots(self, workers: Sequence[str], *, now: int) -> list[tuple[str, int]]:

@@ -27,7 +27,8 @@ class Workers(PostgreSQL, common.Workers):
     HELD_LEASES = Statement("""
         SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
                q.lock_duration_ms,
-               CASE WHEN m.content_type = %(task)s THEN (m.properties -> 'timeout_ms')::text END
+               CASE WHEN m.content_type IN (%(task)s, %(celery)s)
+                    THEN (m.properties -> 'timeout_ms')::text END
           FROM mqlite_queues AS q
           JOIN mqlite_messages AS m ON m.queue = q.name
          WHERE m.state = 'locked' AND m.locked_until > %(now)s

@@ -10,7 +10,7 @@ class Workers(SQLite, common.Workers):
     HELD_LEASES = Statement("""
         SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
                q.lock_duration_ms,
-               CASE WHEN m.content_type = %(task)s AND json_valid(m.properties)
+               CASE WHEN m.content_type IN (%(task)s, %(celery)s) AND json_valid(m.properties)
                     THEN json_extract(m.properties, '$.timeout_ms') END
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_locked ON m.queue = q.name

@@ -1,0 +1,133 @@
+"""Soft and hard time limits under drain(). Each task runs until a limit ends it."""
+
+import random
+import threading
+import time
+from contextlib import suppress
+
+import pytest
+from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
+from django.db import connection, transaction
+
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.testing import drain
+from tests.support.waiting import PATIENCE
+
+SHORT = 0.02
+
+ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n) SELECT count(*) FROM n"
+
+
+def repeat(step=lambda: None):
+    deadline = time.monotonic() + PATIENCE
+    while time.monotonic() < deadline:
+        step()
+
+
+def query():
+    with connection.cursor() as cursor:
+        cursor.execute(ENDLESS)
+
+
+def write():
+    with transaction.atomic(), transaction.atomic():
+        Message.objects.exists()
+
+
+@pytest.mark.parametrize("source", ["task", "call", "annotation", "setting"])
+@pytest.mark.parametrize(
+    ("option", "error"),
+    [("soft_time_limit", SoftTimeLimitExceeded), ("time_limit", TimeLimitExceeded)],
+)
+def test_limit_ends_a_busy_task_once(app, task, source, option, error):
+    limit, runs = {option: SHORT}, []
+    if source == "annotation":
+        app.conf.task_annotations = {"spin": limit}
+        vars(app).pop("annotations", None)
+    if source == "setting":
+        app.conf[f"task_{option}"] = SHORT
+        vars(app).pop("Task")  # a new base class reads the settings again
+
+    @task(acks_late=True, **limit if source == "task" else {})
+    def spin():
+        repeat()
+        runs.append("not interrupted")
+
+    result = spin.apply_async(**limit if source == "call" else {})
+
+    assert len(drain()) == 1
+    assert (type(result.result), runs, DeadLetter.objects.count()) == (error, [], 1)
+
+
+@pytest.mark.parametrize("step", [query, write, lambda: time.sleep(0.001)])
+def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step):
+    @task(soft_time_limit=SHORT)
+    def careful():
+        try:
+            repeat(step)
+        except SoftTimeLimitExceeded:
+            return add.delay(1, 2).id
+
+    result = careful.delay()
+    drain(raise_errors=True)
+
+    assert add.AsyncResult(result.get()).get() == 3
+
+
+def test_soft_limit_leaves_no_transaction_of_delay_open(task, add):
+    @task
+    def send():
+        with suppress(SoftTimeLimitExceeded):
+            repeat(lambda: add.apply_async((1, 2), countdown=3600))
+        return connection.get_autocommit()
+
+    chance = random.Random(1)
+    results = [send.apply_async(soft_time_limit=chance.uniform(0.001, 0.005)) for _ in range(20)]
+    drain()
+
+    # A limit may pass before the body has begun.
+    assert {type(result.result) for result in results} <= {bool, SoftTimeLimitExceeded}
+    assert False not in [result.result for result in results]
+
+
+def test_hard_limit_ends_a_task_that_catches_every_error(task):
+    @task(soft_time_limit=SHORT, time_limit=2 * SHORT, autoretry_for=(Exception,))
+    def stubborn():
+        for _ in range(3):
+            with suppress(Exception):
+                repeat()
+
+    result = stubborn.delay()
+
+    assert len(drain()) == 1
+    assert isinstance(result.result, TimeLimitExceeded)
+
+
+@pytest.mark.parametrize("retries", [False, True])
+def test_task_that_ends_after_its_hard_limit_has_no_successor(task, add, clock, retries):
+    @task(bind=True, time_limit=3600)
+    def slow(self):
+        clock.advance(3601)
+        return self.retry() if retries else 1
+
+    result = (slow.s() | add.s(1))()
+
+    assert len(drain()) == 1
+    assert isinstance(result.parent.result, TimeLimitExceeded)
+
+
+def test_limit_does_not_apply_after_the_body(task):
+    def outlast_the_alarm(*args):
+        alarms = [thread for thread in threading.enumerate() if thread.name == "mqlite-alarm"]
+        for alarm in alarms:
+            alarm.join(PATIENCE)
+        waited.append(any(alarm.is_alive() for alarm in alarms))
+
+    @task(soft_time_limit=3600, on_success=outlast_the_alarm)
+    def quick():
+        return 1
+
+    waited, result = [], quick.delay()
+    drain(raise_errors=True)
+
+    assert (result.get(), waited) == (1, [False])
