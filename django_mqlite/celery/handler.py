@@ -1,30 +1,35 @@
 """The handler of Celery's messages: decide whether a task may start, then run it."""
 
+from collections.abc import Mapping
 from typing import Any
 
 from celery import states
 from celery.exceptions import NotRegistered, Reject
 from celery.utils.nodenames import gethostname
-from django.db import connections
+from django.db import Error
 
+from ..exceptions import MqliteError, TransactionLeftOpen
 from ..exceptions import Reject as DeadLetter
 from ..handlers import Handler
-from ..handlers.retries import RetryPolicy, postpone
+from ..handlers.retries import NOT_RETRIED, RetryPolicy, postpone
 from ..message import CELERY_RETRY
 from ..models import Message
-from ..types import Abandonment, HandlerResult, Rejection
-from ..utils.error_text import stored_failures, text_of
-from . import chords, envelope, store
+from ..types import Abandonment, HandlerResult, Outcome, Rejection
+from ..utils.error_text import describe_error, is_interruption, stored_failures, text_of
+from ..utils.foreign_code import is_interrupt
+from . import chords, envelope
 from .limits import rate_delay_ms
 from .project import celery_app, import_tasks
-from .runs import Abort, Run, running
+from .runs import Abort, Run, records, running
 from .sweep import report
 from .tracer import trace_run
 
-RETRIES = RetryPolicy(give_up_on=(TimeoutError,))
-"""A task's own errors never reach the policy. A task is not repeated after its hard time limit."""
+RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
+"""The worker raises these two after a task has run. Other errors precede its start."""
 
-REQUEUE_DELAY_MS = 1_000
+REJECTED_DELAY_MS = 1_000
+
+TIMEOUT = "builtins.TimeoutError"
 
 
 def handler_of(message: Message) -> Handler:
@@ -43,25 +48,26 @@ def handle(message: Message) -> HandlerResult:
                 chords.join(run, app)
             elif message.reply_to == envelope.REPORT:
                 report(run, app)
-            else:
-                _run_task(run, app)
+            elif _may_start(run, app):
+                return _run_task(run)
             return run.result()
     except Abort as abort:
         raise abort.reason from None
+    finally:
+        run.is_collecting = False  # a thread that the task has started may still send
 
 
 def _request(message: Message) -> dict[str, Any]:
-    # An interrupted delivery is not counted, but the task has started.
-    redelivered = message.delivery_count > 1 or bool(message.errors and message.interruptions)
     try:
-        request = envelope.request_of(bytes(message.body), message.queue, redelivered=redelivered)
-    except Exception as error:
-        raise DeadLetter("NotATask", f"the body cannot be read: {type(error).__name__}") from error
+        request = envelope.request_of(bytes(message.body), message.queue)
+    except Exception as error:  # noqa: BLE001 - its text may quote the body
+        raise DeadLetter("NotATask", f"the body cannot be read: {type(error).__name__}") from None
     request["hostname"] = message.locked_by or gethostname()
     return request
 
 
-def _run_task(run: Run, app: Any) -> None:
+def _may_start(run: Run, app: Any) -> bool:
+    """Return whether the task starts now. If it does not, set the outcome."""
     message, request = run.message, run.request
     task = run.task = app.tasks.get(request.get("task"))
     if task is None:
@@ -69,14 +75,86 @@ def _run_task(run: Run, app: Any) -> None:
         if message.postponed_ms is not None:
             raise NotRegistered(request.get("task"))
         raise DeadLetter("UnknownTask", f"no Celery task is registered as {message.subject!r}")
-    if refusal := _refusal(run, app):
+    unfinished = _unfinished_delivery(message)
+    if refusal := _refusal(run, app, unfinished):
         run.outcome = refusal
-        return
+        return False
     is_limited = task.rate_limit and not app.conf.worker_disable_rate_limits
     if is_limited and (delay_ms := rate_delay_ms(run.using, task.name, task.rate_limit)):
         run.outcome, message.is_suspended = Abandonment(delay_ms=delay_ms, counts=False), True
-        return
-    run.has_state = bool(request.get("retries")) or message.errors is not None
+        return False
+    was_returned = message.errors is not None and not is_limited  # by Reject(requeue=True)
+    request["delivery_info"]["redelivered"] = unfinished is not None or was_returned
+    return True
+
+
+def _unfinished_delivery(message: Message) -> Mapping[str, Any] | None:
+    """Return the failure of an earlier delivery that may have started the task, or None.
+
+    A delivery is known not to have started it only if it raised an error, in middleware for
+    example: _run_task() never lets the worker retry a task that must not run twice.
+    """
+    failures = stored_failures(message.errors)
+    if any(map(is_interruption, failures)) and message.interruptions:  # those are not counted
+        return failures[-1]
+    for delivery in range(message.delivery_count - 1, 0, -1):
+        failure = failures.pop() if failures else {}
+        has_raised = failure.get("traceback") and failure.get("class") != TIMEOUT
+        if not has_raised or failure.get("delivery") != delivery:
+            return failure
+    return None
+
+
+def _refusal(run: Run, app: Any, unfinished: Mapping[str, Any] | None) -> Rejection | None:
+    """Return the reason why the task must not start. The sweep passes it on to Celery."""
+    message, request = run.message, run.request
+    if unfinished is not None:
+        cause = unfinished.get("message") or "no reason was recorded"
+        if unfinished.get("class") == TIMEOUT:
+            return Rejection(reason="TimeLimitExceeded", description=cause)
+        if not _is_repeatable(run.task):
+            return _lost(cause)
+    if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
+        return Rejection(reason="TTLExpired", description="its time to live was over")
+    is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT)
+    if is_later and records().get("revoked", request["id"]) is not None:
+        return Rejection(reason="Discarded", description="the task was revoked")
+    return None
+
+
+def _is_repeatable(task: Any) -> bool:
+    return bool(task.acks_late or getattr(task, "retry_on_worker_lost", False))
+
+
+def _lost(cause: str) -> Rejection:
+    return Rejection(
+        reason="WorkerLost",
+        description=f"the end of the task was not recorded ({cause}). It may have run, in part or "
+        "completely, and it does not set acks_late, so it is not run again.",
+    )
+
+
+def _run_task(run: Run) -> HandlerResult:
+    run.has_state = bool(run.request.get("retries")) or run.message.errors is not None
+    try:
+        _trace(run)
+        return run.result()
+    except BaseException as raised:
+        error = raised.reason if isinstance(raised, Abort) else raised
+        if run.message.is_settled_for_good or is_interrupt(error):
+            raise
+        return HandlerResult(outcome=_outcome_of(error, run.task), error=error)
+
+
+def _outcome_of(error: BaseException, task: Any) -> Outcome:
+    """Return the outcome of a run whose end the tracer could not record."""
+    cause = describe_error(error).short
+    if isinstance(error, MqliteError) and not isinstance(error, Error):  # it would happen again
+        return Rejection(reason=NOT_RETRIED, description=cause)
+    return Abandonment() if _is_repeatable(task) else _lost(cause)
+
+
+def _trace(run: Run) -> None:
     try:
         info = trace_run(run).info
     except Abort:
@@ -87,35 +165,10 @@ def _run_task(run: Run, app: Any) -> None:
         _reject(run, info.retval)
 
 
-def _refusal(run: Run, app: Any) -> Rejection | None:
-    """Return the reason why the task must not start. The sweep passes it on to Celery."""
-    message, request, task = run.message, run.request, run.task
-    if request["delivery_info"]["redelivered"]:
-        last = (stored_failures(message.errors) or [{}])[-1]
-        if last.get("class") == "builtins.TimeoutError":
-            return Rejection(reason="TimeLimitExceeded", description=last.get("message") or "")
-        if not (task.acks_late or getattr(task, "retry_on_worker_lost", False)):
-            return Rejection(
-                reason="WorkerLost",
-                description="the task was started before and did not finish. It may have had "
-                "effects, and it does not set acks_late, so it is not run again.",
-            )
-    if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
-        return Rejection(reason="TTLExpired", description="its time to live was over")
-    if message.reply_to in (CELERY_RETRY, envelope.NEXT) and _is_revoked(run):
-        return Rejection(reason="Discarded", description="the task was revoked")
-    return None
-
-
-def _is_revoked(run: Run) -> bool:
-    connection = connections[run.using]
-    return store.GET.one(connection, kind="revoked", name=run.request["id"], now=0) is not None
-
-
 def _reject(run: Run, reject: Any) -> None:
     run.successors.clear()
     if reject.requeue:
-        run.outcome = Abandonment(delay_ms=REQUEUE_DELAY_MS, counts=False)
+        run.outcome = Abandonment(delay_ms=REJECTED_DELAY_MS, counts=False)
     else:
         run.outcome = Rejection(reason="Rejected", description=text_of(reject.reason or ""))
         run.error = reject

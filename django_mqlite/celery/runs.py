@@ -5,21 +5,29 @@ it calls the project's code in between. The writes are collected in memory and m
 transaction, so that none of that code runs inside it.
 """
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from celery.exceptions import Reject
+from django.db import Error, InterfaceError, OperationalError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.transaction import atomic
 
-from ..exceptions import LockLost, TransactionLeftOpen
+from .. import timing
+from ..exceptions import LockLost, MqliteError, TransactionLeftOpen
 from ..models import Message
 from ..store.statement import Statement
-from ..transactions import in_callers_transaction, write_transaction
-from ..types import Completion, HandlerResult, Outcome
-from ..verbs.settle import Settlement, restoring_states
+from ..transactions import in_callers_transaction, is_in_transaction, write_transaction
+from ..types import Completion, HandlerResult, Outcome, State
+from ..verbs.settle import Settlement, restoring_states, settle
 from ..verbs.support.decorator import verb
+from ..worker.database_errors import DatabaseErrors
+from .store import Records
 
 Write = Callable[[], object]
 
@@ -46,6 +54,8 @@ class Run:
     """True if the table may have an earlier state of the task, such as STARTED."""
     outcome: Outcome = field(default_factory=Completion)
     error: BaseException | None = None
+    abort: Abort | None = None
+    """The failure of the commit. It is final, or the tracer would commit it as the task's own."""
 
     @property
     def using(self) -> str:
@@ -59,30 +69,72 @@ class Run:
     def commit(self) -> None:
         """Make the writes and settle the message, or do neither. Raises Abort."""
         writes, self.successors, self.writes = [*self.successors, *self.writes], [], []
-        if in_callers_transaction(self.using):
-            raise Abort(TransactionLeftOpen([self.using]))
         self.is_collecting = False
+        if self.abort is not None:
+            raise self.abort
+        settlement = Settlement(self.message, self.outcome, self.error)
         try:
-            _commit(self.using, writes, Settlement(self.message, self.outcome, self.error))
-        except LockLost as error:
-            raise Abort(error) from error
+            _reconnecting(self.using, partial(_commit, self.using, writes, settlement))
+        except (Error, MqliteError) as error:
+            self.abort = Abort(error)
+            raise self.abort from error
         self.message.is_settled_for_good = True
 
     def result(self) -> HandlerResult:
         """Commit any writes. Without them, the worker settles the message in its next batch."""
-        if self.successors or self.writes:
+        if self.successors or self.writes or self.abort:
             self.commit()
         return HandlerResult(outcome=self.outcome, error=self.error)
+
+    def write_state(self, action: Callable[[Records], object]) -> None:
+        """Store a state of the task. After a lost lease, it would replace the task's end."""
+
+        def write_if_held() -> None:
+            with write_transaction(self.using):
+                if records().is_held(self.message.pk, self.message.claimed_token):
+                    action(records())
+
+        if self.is_collecting or self.message.is_settled_for_good:
+            write_records(action)
+        elif self.has_started:
+            write_if_held()
+        else:
+            _reconnecting(self.using, write_if_held)
+
+
+def _reconnecting(using: str, action: Write) -> None:
+    """Repeat a transaction for up to a minute while the database is busy or cannot be reached."""
+    errors = DatabaseErrors(using)
+    while True:
+        try:
+            action()
+        except (InterfaceError, OperationalError) as error:
+            time.sleep(errors.failed(error))
+        else:
+            return
 
 
 @verb(retries=True)
 def _commit(using: str, writes: list[Write], settlement: Settlement) -> None:
-    message, messages = settlement.message, Message.objects.db_manager(using)
-    with restoring_states([settlement]), write_transaction(using):
-        for write in writes:
-            write()
-        if not messages.settle(message, settlement.outcome, error=settlement.error):
+    if left_open := [c.alias for c in connections.all(initialized_only=True) if _is_open(c, using)]:
+        raise TransactionLeftOpen(left_open)
+    message = settlement.message
+    with restoring_states([settlement]), write_transaction(using) as (connection, now):
+        if not settle(connection, [settlement], now=now)[0]:
             raise LockLost(message.queue, message.pk, "complete")
+        if message.state == State.LOCKED:  # repeated: the last commit succeeded without an answer
+            return
+        for write in writes:  # last, because the members of a chord wait for each other's commit
+            write()
+
+
+def _is_open(connection: BaseDatabaseWrapper, using: str) -> bool:
+    """Return whether the task has left a transaction open, which the worker will roll back."""
+    if connection.alias == using and in_callers_transaction(using):
+        return True
+    if hasattr(connection, "is_open"):  # in drain(), perhaps inside a TestCase's transaction
+        return bool(connection.is_open)
+    return is_in_transaction(connection) and connection.is_usable()
 
 
 current_run: ContextVar[Run | None] = ContextVar("mqlite_celery_run", default=None)
@@ -107,8 +159,32 @@ def write(action: Write) -> None:
         action()
 
 
+def write_records(action: Callable[[Records], object]) -> None:
+    """Change the app's table in one transaction, at the time that write() chooses."""
+
+    def change() -> None:
+        with transaction() as records:
+            action(records)
+
+    write(change)
+
+
+def records() -> Records:
+    """Return the app's table, to read it."""
+    return Records(connections[Message.objects.database], timing.now_ms())
+
+
+@contextmanager
+def transaction() -> Iterator[Records]:
+    """Open a write transaction, or join the current one without the cost of a savepoint."""
+    using = Message.objects.database
+    is_open = connections[using].in_atomic_block
+    with atomic(using, savepoint=False) if is_open else write_transaction(using):
+        yield records()
+
+
 def execute(*statements: Statement, **values: object) -> None:
     """Run statements of the store in one transaction, or in the current one."""
-    with write_transaction(Message.objects.database) as (connection, now):
+    with transaction() as rows:
         for statement in statements:
-            statement.run(connection, now=now, **values)
+            statement.run(rows.connection, now=rows.now, **values)

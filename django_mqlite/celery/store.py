@@ -8,11 +8,14 @@ part     the outcome of a chord's `member`; `number` is its position.
 revoked  a task that was revoked before its message, or that of its retry, was stored.
 rate     a task's rate limit: `number` is the time of its next token, and `total` the latest time
          to which a message was postponed, both in microseconds.
-ended    a trigger's note that message `number` has ended outside Celery's tracer; `state` is the
-         reason. It expires at once, so that one query finds all work for the sweep.
+counted  a chord's member whose failure another package's result backend has counted.
+ended    a trigger's note that a task has ended outside Celery's tracer; `name` is the id of its
+         message. It expires at once, so that one query finds all work for the sweep.
 """
 
-from ..store.statement import Statement
+from typing import Any, NamedTuple
+
+from ..store.statement import Connection, Statement
 
 INSERT = "INSERT INTO mqlite_celery"
 UPSERT = "ON CONFLICT (kind, name, member) DO UPDATE SET"
@@ -104,13 +107,57 @@ SET_RATE = Statement("""
 """)
 
 DUE = Statement("""
-    SELECT kind, name FROM mqlite_celery WHERE expires_at <= %(now)s
-     ORDER BY expires_at LIMIT %(limit)s
+    SELECT kind, name, CASE kind WHEN 'ended' THEN value END, body FROM mqlite_celery
+     WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT %(limit)s
 """)
 
-TAKE_DUE = Statement(f"""
-    DELETE FROM mqlite_celery WHERE {ROW} AND member = '' AND expires_at + 0 <= %(now)s
-    RETURNING number, state, value, body
+IS_DUE = f"{ROW} AND member = '' AND expires_at + 0 <= %(now)s"
+
+TAKE = Statement(f"DELETE FROM mqlite_celery WHERE {IS_DUE}")
+
+TAKE_UNLOCKED = Statement(f"""
+    DELETE FROM mqlite_celery
+     WHERE {IS_DUE} AND EXISTS (SELECT FROM mqlite_celery WHERE {IS_DUE} FOR UPDATE SKIP LOCKED)
 """)
 
-STATE = Statement("SELECT state FROM mqlite_messages WHERE id = %(id)s")
+EXPIRE = Statement(f"UPDATE mqlite_celery SET expires_at = %(at)s WHERE {ROW} AND member = ''")
+
+HELD = Statement("SELECT 1 FROM mqlite_messages WHERE id = %(id)s AND lock_token = %(token)s")
+
+
+class Records(NamedTuple):
+    """The table on one connection at one time."""
+
+    connection: Connection
+    now: int
+
+    def get(self, kind: str, name: str) -> str | None:
+        """Return the value of a row that has not expired."""
+        return GET.text(self.connection, kind=kind, name=name, now=self.now)
+
+    def put(self, kind: str, name: str, value: str, keep_ms: int, state: str | None = None) -> None:
+        """Store a row, unless it would replace a success."""
+        row = {"kind": kind, "name": name, "value": value, "state": state}
+        PUT.run(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
+
+    def delete(self, kind: str, name: str) -> None:
+        DELETE.run(self.connection, kind=kind, name=name)
+
+    def expire(self, kind: str, name: str, after_ms: int) -> None:
+        EXPIRE.run(self.connection, kind=kind, name=name, at=self.now + after_ms)
+
+    def due(self, limit: int) -> list[tuple[Any, ...]]:
+        """Return the kind and name of expired rows, with the value and body of each note."""
+        return DUE.all(self.connection, now=self.now, limit=limit)
+
+    def take(self, kind: str, name: str) -> bool:
+        """Delete an expired row; return False if it is gone, renewed or in use."""
+        take = TAKE_UNLOCKED if self.connection.vendor == "postgresql" else TAKE
+        is_taken = take.run(self.connection, kind=kind, name=name, now=self.now) > 0
+        if is_taken and kind == "chord":
+            self.delete("part", name)
+        return is_taken
+
+    def is_held(self, id: int, token: str | None) -> bool:
+        """Return whether the message still has this lease."""
+        return HELD.one(self.connection, id=id, token=token) is not None

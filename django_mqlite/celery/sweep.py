@@ -1,40 +1,60 @@
 """The sweep: pass on to Celery the ends that its tracer has not seen, and delete expired rows.
 
 A trigger leaves a note when a task is discarded, deleted, timed out or lost. The sweep stores its
-state, which also fails its chord and the links after it. Errbacks are the project's code, so a
-*report* message calls them in a worker.
+state, which also fails its chord and the links after it. It runs in a worker's main loop, so a
+*report* message does whatever may block: errbacks, signals and the calls of an external backend.
 """
 
 import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
-from celery import exceptions, signals, states
+from celery import exceptions, signals, signature, states
 from celery.app.task import Context
-from django.db import Error, connections
+from django.db import connections
 
 from .. import timing
-from ..models import Queue
-from ..transactions import after_commit, write_transaction
-from ..types import UNFINISHED
+from ..exceptions import MqliteError
+from ..models import Message, Queue
+from ..transactions import can_commit, short_lock_waits, write_transaction
 from ..utils.foreign_code import get_logger
 from ..verbs.support.decorator import verb
-from . import chords, envelope, store
+from . import chords, envelope
 from .foreign import is_external, record
-from .project import celery_app, is_broker_of
-from .runs import Run, running
+from .project import celery_app, import_tasks, is_broker_of
+from .runs import Run, Write, running, write, write_records
+from .store import Records
+from .tracer import _is_inline, call_errbacks
 
 logger = get_logger("django_mqlite.worker")
+
+Facts = Mapping[str, str]
+"""The contents of a note, which are also the properties of its report."""
 
 REVOCATIONS = {"Discarded": "revoked", "Deleted": "revoked", "TTLExpired": "expired"}
 
 ERRORS = {
+    "NotATask": exceptions.InvalidTaskError,
     "Rejected": exceptions.Reject,
     "TimeLimitExceeded": exceptions.TimeLimitExceeded,
     "UnknownTask": exceptions.NotRegistered,
+    "WorkerLost": exceptions.WorkerLostError,
+    "TimeoutError": exceptions.TimeLimitExceeded,
+    **dict.fromkeys(
+        ("Interrupted", "LeaseExpired", "LeaseReleased", "SystemExit", "WorkerDied"),
+        exceptions.WorkerLostError,
+    ),
 }
-"""Celery's exception for the reason of a dead letter. The default is WorkerLostError."""
+"""Celery's exception for a dead letter's reason, or else for the class of its last error."""
+
+RETRY_MS = 10_000
+"""The time after which a note is tried again that could not be passed on."""
+
+BROKEN_CHORD_MS = 30 * 86_400_000
+"""The time for which the dead letter of a chord's join can be redriven."""
 
 
 @verb(retries=True)
@@ -43,86 +63,139 @@ def sweep(using: str, *, limit: int) -> int:
     app = celery_app()
     if not is_broker_of(app):
         return 0
-    due = store.DUE.all(connections[using], now=timing.now_ms(), limit=limit)
+    due = Records(connections[using], timing.now_ms()).due(limit)
     if not due:
         return 0
-    with running(None), write_transaction(using) as (connection, now):
-        for kind, name in due:
-            row = store.TAKE_DUE.one(connection, kind=kind, name=name, now=now)
-            if row is not None and kind == "chord":
-                store.DELETE.run(connection, kind="part", name=name)
-            elif row is not None and kind == "ended":
-                _pass_on_guarded(using, app, *row)
-    return len(due)
+    notes = {
+        name: _prepare(using, app, note, bytes(body))
+        for kind, name, note, body in due
+        if kind == "ended"
+    }
+    with running(None), short_lock_waits(using), write_transaction(using) as begun:
+        records = Records(*begun)
+        return sum(
+            _pass_on(using, records, name, notes[name]) if note else records.take(kind, name)
+            for kind, name, note, _ in due
+        )
 
 
-def _pass_on_guarded(using: str, app: Any, id: int, reason: str, facts: str, body: bytes) -> None:
+def _pass_on(using: str, records: Records, id: str, writes: Sequence[Write]) -> bool:
+    """Replace the note with its writes, unless another sweep or a redrive has taken it."""
     try:
-        with write_transaction(using) as (connection, _):
-            if store.STATE.text(connection, id=id) not in UNFINISHED:  # or it has been redriven
-                _pass_on(using, app, {**json.loads(facts), "reason": reason}, bytes(body))
-    except Error:
-        raise
-    except Exception:  # one unreadable message must not stop the sweep
-        logger.exception("the end of message #%s could not be passed on to Celery", id)
+        with write_transaction(using):
+            if not records.take("ended", id):
+                return False
+            for action in writes:
+                action()
+    except Exception as error:  # one note must not stop the others
+        if not can_commit(using):
+            raise
+        cause = error if isinstance(error, MqliteError) else type(error).__name__  # never a value
+        logger.warning("the end of message #%s will be passed on to Celery later: %s", id, cause)
+        records.expire("ended", id, RETRY_MS)
+    return True
 
 
-def _pass_on(using: str, app: Any, facts: dict[str, Any], body: bytes) -> None:
-    if facts["role"] == envelope.REPORT or facts["reason"] == "NotATask":
+def _prepare(using: str, app: Any, note: str, body: bytes) -> list[Write]:
+    """Return the writes for a note. Decoding runs the project's code, so no transaction is open."""
+    facts = {name: value or "" for name, value in json.loads(note).items()}
+    if facts["role"] == envelope.REPORT:
+        return []
+    import_tasks(app)
+    if not Queue.objects.using(using).filter(name=facts["queue"]).exists():
+        facts["queue"] = app.conf.task_default_queue
+    for readable in (_unchanged, _without_arguments, _only_the_id):
+        run = Run(Message(queue=facts["queue"]), {"id": None}, is_collecting=True)
+        run.message._state.db = using
+        with suppress(Exception), running(run):
+            _collect(app, facts, readable(body, facts))
+            return run.writes
+    logger.error("the end of task %r cannot be passed on to Celery", facts["id"])
+    return []
+
+
+def _unchanged(body: bytes, facts: Facts) -> bytes:
+    return body
+
+
+def _without_arguments(body: bytes, facts: Facts) -> bytes:
+    return json.dumps({**json.loads(body), "args": [], "kwargs": {}}).encode()
+
+
+def _only_the_id(body: bytes, facts: Facts) -> bytes:
+    parts = {"args": [], "kwargs": {}, "embed": {}, "properties": {}, "content_type": envelope.JSON}
+    return envelope.encode({**parts, "headers": {"id": facts["id"], "task": facts["task"]}})
+
+
+def _collect(app: Any, facts: Facts, body: bytes) -> None:
+    request = Context(envelope.request_of(body, facts["queue"]))
+    if not request.id:
         return
-    queue = facts["queue"]
-    if not Queue.objects.using(using).filter(name=queue).exists():
-        queue = app.conf.task_default_queue
-    request = Context(envelope.request_of(body, queue))
-    task = app.tasks.get(request.get("task"))
-    backend = app.backend if task is None else task.backend
-    revocation = REVOCATIONS.get(facts["reason"])
+    backend = _backend_of(request, app)
     if not is_external(backend):
         _store_end(backend, request, facts)
-    store.DELETE.run(connections[using], kind="revoked", name=request.id)  # so a redrive can run
+    write_records(lambda records: records.delete("revoked", request.id))  # so a redrive can run
     if facts["role"] == envelope.JOIN:
-        return
-    if revocation:
-        details = {"terminated": False, "signum": None, "expired": revocation == "expired"}
-        after_commit(using, partial(signals.task_revoked.send, task, request=request, **details))
-    if not revocation or is_external(backend):
-        properties = {
-            name: str(facts[name] or "") for name in ("reason", "error_class", "description")
-        }
-        chords.enqueue_own(queue, body, envelope.REPORT, json.dumps(properties))
+        keep_ms = 0 if facts["reason"] == "Deleted" else BROKEN_CHORD_MS
+        write_records(lambda records: records.expire("chord", request.group, keep_ms))
+        write_records(lambda records: records.delete("result", request.id))
+    if not _revocation(facts) or is_external(backend) or signals.task_revoked.receivers:
+        write(partial(chords.enqueue_own, facts["queue"], body, envelope.REPORT, json.dumps(facts)))
 
 
-def _store_end(backend: Any, request: Any, facts: dict[str, Any]) -> None:
-    revocation = REVOCATIONS.get(facts["reason"])
-    error = exceptions.TaskRevokedError(revocation) if revocation else _error(facts)
-    state = states.REVOKED if revocation else states.FAILURE
+def _backend_of(request: Any, app: Any) -> Any:
+    task = app.tasks.get(request.get("task"))
+    return app.backend if task is None else task.backend
+
+
+def _store_end(backend: Any, request: Any, facts: Facts) -> None:
+    state = states.REVOKED if _revocation(facts) else states.FAILURE
     options = {"request": request, "call_errbacks": False, "state": state}
-    record(backend, partial(backend.mark_as_failure, request.id, error, **options))
+    record(backend, partial(backend.mark_as_failure, request.id, _error(facts), **options))
 
 
-def _error(facts: dict[str, Any]) -> Exception:
-    reason = "TimeLimitExceeded" if facts["error_class"] == "TimeoutError" else facts["reason"]
-    error: Exception = ERRORS.get(reason, exceptions.WorkerLostError)(facts["description"])
+def _revocation(facts: Facts) -> str | None:
+    return None if facts["role"] == envelope.JOIN else REVOCATIONS.get(facts["reason"])
+
+
+def _error(facts: Facts) -> Exception:
+    text = facts["description"] or facts["reason"]
+    kind = ERRORS.get(facts["reason"]) or ERRORS.get(facts["error_class"], exceptions.TaskError)
+    if facts["role"] == envelope.JOIN:
+        kind, text = exceptions.ChordError, f"The chord's body was not sent: {facts['reason']}"
+    elif revocation := _revocation(facts):
+        kind, text = exceptions.TaskRevokedError, revocation
+    error: Exception = kind(text)
     return error
 
 
 def report(run: Run, app: Any) -> None:
-    """Call the errbacks and the hooks of a task whose failure the sweep has stored."""
-    request = Context(run.request)
-    task = app.tasks.get(request.get("task"))
-    if is_external(backend := app.backend if task is None else task.backend):
-        with running(None):  # if the backend is down, this message is retried
-            _store_end(backend, request, run.message.properties)
-    if run.message.properties["reason"] in REVOCATIONS:
+    """Pass on the part of a task's end that the sweep has left to a worker."""
+    request, facts = Context(run.request), run.message.properties
+    task, backend = app.tasks.get(request.get("task")), _backend_of(request, app)
+    # A redrive may have overtaken this report. If the backend is down, the report is retried.
+    if is_external(backend) and backend.get_state(request.id) != states.SUCCESS:
+        with running(None):
+            _store_end(backend, request, facts)
+    if revocation := _revocation(facts):
+        run.commit()
+        details = {"terminated": False, "signum": None, "expired": revocation == "expired"}
+        signals.task_revoked.send(task, request=request, **details)
         return
     run.is_collecting = True
     try:
-        raise _error(run.message.properties)
+        raise _error(facts)
     except Exception as error:  # noqa: BLE001 - errbacks and receivers expect a current exception
+        if facts["role"] == envelope.JOIN:
+            app.backend.chord_error_from_stack(signature(request.chain[0], app=app), error)
+            return
         info = ExceptionInfo()
-        if request.errbacks:
-            app.backend._call_task_errbacks(request, error, info.traceback)  # noqa: SLF001
+        errbacks = request.errbacks or []
+        inline = [errback for errback in errbacks if _is_inline(errback, app)]
+        sent = [errback for errback in errbacks if errback not in inline]
+        call_errbacks(backend, request, sent, error, info.traceback)
         run.commit()
+        call_errbacks(backend, request, inline, error, info.traceback)
         if task is not None:
             _call_hooks(task, request, error, info)
 

@@ -15,7 +15,7 @@ CREATE INDEX mqlite_celery_due ON public.mqlite_celery USING btree (expires_at) 
 
 CREATE UNIQUE INDEX mqlite_celery_pkey ON public.mqlite_celery USING btree (kind, name, member);
 
-CREATE OR REPLACE FUNCTION public.mqlite_celery_ended()
+CREATE OR REPLACE FUNCTION public.mqlite_celery_copied()
  RETURNS trigger
  LANGUAGE plpgsql
  SET plan_cache_mode TO 'force_generic_plan'
@@ -24,26 +24,89 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_ended()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
-BEGIN
-    IF TG_OP = 'DELETE' THEN 
-        INSERT INTO mqlite_celery (kind, name, state, number, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), 'Deleted', OLD.id, 0,
-                json_build_object('queue', OLD.queue, 'role', OLD.reply_to, 'error_class', OLD.error_class,
-                       'description', OLD.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member)
-            DO UPDATE SET state = excluded.state, value = excluded.value;
-    ELSE 
-        INSERT INTO mqlite_celery (kind, name, state, number, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), NEW.dead_letter_reason, OLD.id, 0,
-                json_build_object('queue', OLD.queue, 'role', OLD.reply_to, 'error_class', NEW.error_class,
-                       'description', NEW.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member)
-            DO UPDATE SET state = excluded.state, value = excluded.value;
-    END IF;
+BEGIN 
+        DELETE FROM mqlite_celery
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+        DELETE FROM mqlite_celery
+         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
     RETURN NULL;
 END
 $function$;
 
-CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = ANY (ARRAY['active'::text, 'scheduled'::text, 'deferred'::text])))) EXECUTE FUNCTION mqlite_celery_ended();
+CREATE OR REPLACE FUNCTION public.mqlite_celery_deleted()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+BEGIN 
+        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+                json_build_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                       'role', OLD.reply_to, 'reason', 'Deleted', 'error_class', OLD.error_class,
+                       'description', OLD.dead_letter_description), OLD.body)
+            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+    RETURN NULL;
+END
+$function$;
 
-CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (new.state = 'dead_lettered'::text) AND (old.state <> 'dead_lettered'::text) AND (new.dead_letter_reason <> 'TaskFailed'::text))) EXECUTE FUNCTION mqlite_celery_ended();
+CREATE OR REPLACE FUNCTION public.mqlite_celery_died()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+BEGIN 
+        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+                json_build_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                       'role', OLD.reply_to, 'reason', NEW.dead_letter_reason, 'error_class', NEW.error_class,
+                       'description', NEW.dead_letter_description), OLD.body)
+            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+    RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_celery_redriven()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+BEGIN 
+        DELETE FROM mqlite_celery
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+        DELETE FROM mqlite_celery
+         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+    RETURN NULL;
+END
+$function$;
+
+CREATE TRIGGER mqlite_celery_copied AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = 'dead_lettered'::text))) EXECUTE FUNCTION mqlite_celery_copied();
+
+CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = ANY (ARRAY['active'::text, 'scheduled'::text, 'deferred'::text])))) EXECUTE FUNCTION mqlite_celery_deleted();
+
+CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (new.state = 'dead_lettered'::text) AND (old.state <> 'dead_lettered'::text) AND (new.dead_letter_reason <> 'TaskFailed'::text))) EXECUTE FUNCTION mqlite_celery_died();
+
+CREATE TRIGGER mqlite_celery_redriven AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = 'dead_lettered'::text))) EXECUTE FUNCTION mqlite_celery_redriven();

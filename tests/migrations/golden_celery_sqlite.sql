@@ -13,23 +13,51 @@ CREATE TABLE mqlite_celery (
 
 CREATE INDEX mqlite_celery_due ON mqlite_celery (expires_at) WHERE expires_at IS NOT NULL;
 
+CREATE TRIGGER mqlite_celery_copied AFTER DELETE ON mqlite_messages WHEN OLD.content_type = 'application/vnd.django-mqlite.celery+json' AND OLD.state = 'dead_lettered'
+    BEGIN 
+        DELETE FROM mqlite_celery
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+        DELETE FROM mqlite_celery
+         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+    END;
+
 CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON mqlite_messages WHEN OLD.content_type = 'application/vnd.django-mqlite.celery+json' AND OLD.state IN ('active', 'scheduled', 'deferred')
     BEGIN 
-        INSERT INTO mqlite_celery (kind, name, state, number, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), 'Deleted', OLD.id, 0,
-                json_object('queue', OLD.queue, 'role', OLD.reply_to, 'error_class', OLD.error_class,
+        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+                json_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                       'role', OLD.reply_to, 'reason', 'Deleted', 'error_class', OLD.error_class,
                        'description', OLD.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member)
-            DO UPDATE SET state = excluded.state, value = excluded.value;
+            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
     END;
 
 CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON mqlite_messages WHEN OLD.content_type = 'application/vnd.django-mqlite.celery+json' AND NEW.state = 'dead_lettered' AND OLD.state <> 'dead_lettered'
            AND NEW.dead_letter_reason <> 'TaskFailed'
     BEGIN 
-        INSERT INTO mqlite_celery (kind, name, state, number, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), NEW.dead_letter_reason, OLD.id, 0,
-                json_object('queue', OLD.queue, 'role', OLD.reply_to, 'error_class', NEW.error_class,
+        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+                json_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                       'role', OLD.reply_to, 'reason', NEW.dead_letter_reason, 'error_class', NEW.error_class,
                        'description', NEW.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member)
-            DO UPDATE SET state = excluded.state, value = excluded.value;
+            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+    END;
+
+CREATE TRIGGER mqlite_celery_redriven AFTER UPDATE OF state ON mqlite_messages WHEN OLD.content_type = 'application/vnd.django-mqlite.celery+json' AND OLD.state = 'dead_lettered'
+    BEGIN 
+        DELETE FROM mqlite_celery
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+        DELETE FROM mqlite_celery
+         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
     END;

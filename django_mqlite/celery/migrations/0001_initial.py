@@ -7,21 +7,53 @@ from ...migrations._vendor_sql import RunBesideQueue
 
 IS_CELERY = "OLD.content_type = 'application/vnd.django-mqlite.celery+json'"
 
-# The tracer has already recorded the end of a task that is a dead letter with this reason.
-DIED = f"""{IS_CELERY} AND NEW.state = 'dead_lettered' AND OLD.state <> 'dead_lettered'
-           AND NEW.dead_letter_reason <> 'TaskFailed'"""
-
-# The deletion of a locked message is its completion.
-DELETED = f"{IS_CELERY} AND OLD.state IN ('active', 'scheduled', 'deferred')"
+WAS_DEAD = f"{IS_CELERY} AND OLD.state = 'dead_lettered'"
 
 # A deletion keeps the message's body, which names its chord and the links after it.
 NOTE = """
-        INSERT INTO mqlite_celery (kind, name, state, number, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), {reason}, OLD.id, 0,
-                {json}('queue', OLD.queue, 'role', OLD.reply_to, 'error_class', {row}.error_class,
+        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+                {json}('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                       'role', OLD.reply_to, 'reason', {reason}, 'error_class', {row}.error_class,
                        'description', {row}.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member)
-            DO UPDATE SET state = excluded.state, value = excluded.value;"""
+            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;"""
+
+# A redriven task is pending again. A redrive into another queue or with another body stores a copy
+# and then deletes the dead letter.
+IS_REDRIVEN = """EXISTS (
+               SELECT 1 FROM mqlite_messages AS m
+                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL)"""
+
+FORGET = f"""
+        DELETE FROM mqlite_celery
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND {IS_REDRIVEN};
+        DELETE FROM mqlite_celery
+         WHERE kind = 'result' AND name = OLD.correlation_id AND {IS_REDRIVEN};"""
+
+
+def triggers(json: str) -> dict[str, tuple[str, str, str]]:
+    """Return the event, the condition and the statements of each trigger."""
+    return {
+        # The tracer has already recorded the end of a dead letter with the reason TaskFailed.
+        "mqlite_celery_died": (
+            "UPDATE OF state",
+            f"""{IS_CELERY} AND NEW.state = 'dead_lettered' AND OLD.state <> 'dead_lettered'
+           AND NEW.dead_letter_reason <> 'TaskFailed'""",
+            NOTE.format(json=json, reason="NEW.dead_letter_reason", row="NEW"),
+        ),
+        # The deletion of a locked message is its completion.
+        "mqlite_celery_deleted": (
+            "DELETE",
+            f"{IS_CELERY} AND OLD.state IN ('active', 'scheduled', 'deferred')",
+            NOTE.format(json=json, reason="'Deleted'", row="OLD"),
+        ),
+        "mqlite_celery_redriven": ("UPDATE OF state", WAS_DEAD, FORGET),
+        "mqlite_celery_copied": ("DELETE", WAS_DEAD, FORGET),
+    }
+
+
+TRIGGERS = list(triggers(""))
 
 INDEX = "CREATE INDEX mqlite_celery_due ON mqlite_celery (expires_at) WHERE expires_at IS NOT NULL"
 
@@ -41,16 +73,14 @@ SQLITE = [
     ) STRICT
     """,
     INDEX,
-    f"""
-    CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON mqlite_messages WHEN {DIED}
-    BEGIN {NOTE.format(reason="NEW.dead_letter_reason", json="json_object", row="NEW")}
+    *(
+        f"""
+    CREATE TRIGGER {name} AFTER {event} ON mqlite_messages WHEN {condition}
+    BEGIN {statements}
     END
-    """,
-    f"""
-    CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON mqlite_messages WHEN {DELETED}
-    BEGIN {NOTE.format(reason="'Deleted'", json="json_object", row="OLD")}
-    END
-    """,
+    """
+        for name, (event, condition, statements) in triggers("json_object").items()
+    ),
 ]
 
 POSTGRESQL = [
@@ -70,25 +100,24 @@ POSTGRESQL = [
             autovacuum_analyze_threshold = 1000, autovacuum_analyze_scale_factor = 0.05)
     """,
     INDEX,
-    f"""
-CREATE FUNCTION mqlite_celery_ended() RETURNS trigger LANGUAGE plpgsql
+    *(
+        sql
+        for name, (event, condition, statements) in triggers("json_build_object").items()
+        for sql in (
+            f"""
+CREATE FUNCTION {name}() RETURNS trigger LANGUAGE plpgsql
 {PINNED} AS $$
-BEGIN
-    IF TG_OP = 'DELETE' THEN {NOTE.format(reason="'Deleted'", json="json_build_object", row="OLD")}
-    ELSE {NOTE.format(reason="NEW.dead_letter_reason", json="json_build_object", row="NEW")}
-    END IF;
+BEGIN {statements}
     RETURN NULL;
 END
 $$
     """,
-    f"""
-    CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON mqlite_messages FOR EACH ROW
-      WHEN ({DIED}) EXECUTE FUNCTION mqlite_celery_ended()
+            f"""
+    CREATE TRIGGER {name} AFTER {event} ON mqlite_messages FOR EACH ROW
+      WHEN ({condition}) EXECUTE FUNCTION {name}()
     """,
-    f"""
-    CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON mqlite_messages FOR EACH ROW
-      WHEN ({DELETED}) EXECUTE FUNCTION mqlite_celery_ended()
-    """,
+        )
+    ),
 ]
 
 DROP_TABLE = "DROP TABLE mqlite_celery"
@@ -118,12 +147,8 @@ class Migration(migrations.Migration):
         RunBesideQueue(
             sql={"sqlite": SQLITE, "postgresql": POSTGRESQL},
             reverse_sql={
-                "sqlite": [
-                    "DROP TRIGGER mqlite_celery_died",
-                    "DROP TRIGGER mqlite_celery_deleted",
-                    DROP_TABLE,
-                ],
-                "postgresql": ["DROP FUNCTION mqlite_celery_ended CASCADE", DROP_TABLE],
+                "sqlite": [*(f"DROP TRIGGER {name}" for name in TRIGGERS), DROP_TABLE],
+                "postgresql": [*(f"DROP FUNCTION {name} CASCADE" for name in TRIGGERS), DROP_TABLE],
             },
             state_operations=[RECORD],
         ),
