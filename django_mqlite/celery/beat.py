@@ -17,6 +17,7 @@ from django.apps import apps
 
 from ..schedules import Schedule
 from ..schedules.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
+from ..timing import epoch_ms
 from ..utils.validation import NAME
 from .exceptions import NotSupported
 from .project import import_tasks, is_broker_of
@@ -35,10 +36,12 @@ class CronOnWeekdays(Cron):
         return f"{super().text} if the day of the week is {_field(self.weekdays, range(7))}"
 
     def _from(self, ms: int) -> Iterator[int]:
-        zone = ZoneInfo(self.timezone)
-        for tick in super()._from(ms):
-            if datetime.fromtimestamp(tick // 1000, zone).isoweekday() % 7 in self.weekdays:
+        while (tick := next(super()._from(ms), None)) is not None:
+            at, ms = datetime.fromtimestamp(tick // 1000, ZoneInfo(self.timezone)), tick
+            if at.isoweekday() % 7 in self.weekdays:
                 yield tick
+            else:  # skip the rest of the day
+                ms = max(tick, epoch_ms(at.replace(hour=23, minute=59)))
 
 
 def runs_own_beat(app: Any) -> bool:

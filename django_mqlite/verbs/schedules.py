@@ -270,5 +270,5 @@ def _refuse_declared(name: str, action: str) -> None:
     if name in all_schedules():
         raise ValueError(
             f"Schedule {name!r} is declared in the project's code: {action} it in "
-            "MQLITE['SCHEDULES'] or at its @periodic."
+            "MQLITE['SCHEDULES'], at its @periodic or in Celery's beat_schedule."
         )
