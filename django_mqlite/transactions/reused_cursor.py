@@ -5,8 +5,6 @@ Creating and wrapping a cursor costs about as much as all other Python code of a
 
 from typing import Any
 
-import psycopg
-
 
 class ReusedCursor:
     """A cursor of the driver. It prepares its statements only on a service's direct connection.
@@ -15,6 +13,8 @@ class ReusedCursor:
     """
 
     def __init__(self, driver: Any, *, is_service: bool) -> None:
+        import psycopg  # noqa: PLC0415 - the checks import this module on SQLite too
+
         self.driver = driver
         self._prepares = is_service and is_direct(driver)
         self.cursor: Any = psycopg.Cursor(driver) if self._prepares else driver.cursor()

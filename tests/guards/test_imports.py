@@ -91,6 +91,19 @@ import django_mqlite.worker.process
 print(*sys.modules)
 """
 
+WITHOUT_PSYCOPG = """
+import sys
+
+sys.modules["psycopg"] = None
+import django
+from django.core.management import call_command
+
+django.setup()
+call_command("check", databases=["default"])
+import django_mqlite.management.commands.runworker
+call_command("mqlite", "stats")
+"""
+
 
 def run(code, database):
     """Run the code in a new process of the test project, and return its output."""
@@ -157,6 +170,12 @@ def test_worker_imports_at_its_start_what_the_verbs_import_later(database):
 
     assert "verbs.routing" in deferred
     assert deferred - imported == set()
+
+
+def test_sqlite_project_needs_no_psycopg(database):
+    database.queue("jobs")
+
+    assert "jobs" in run(WITHOUT_PSYCOPG, database)
 
 
 def test_every_check_is_in_the_registry():
