@@ -4,8 +4,9 @@ One Django project changes only its database, its apps, its broker and its resul
 add 1 to a number. Every result is checked, and so is that each task ran once. A cell has the median
 and the spread of the rounds. `scripts/postgresql/celery_project/` has the project and the timing.
 
-Celery's default pool has one process per core. The solo pool runs one task at a time, without the
-cost of a pool. runworker has its default of 8 threads.
+Celery's default pool has one process per core. The solo pool runs one task at a time, and is faster
+than processes or threads for tasks this short. runworker has its default of 8 threads. CONN_MAX_AGE
+is None, except in the row with Django's default of 0.
 
 SQLite and PostgreSQL sync each task and each result to the disk. Redis, with its default settings,
 syncs none of them, so a crash of Redis can lose Celery's tasks and results.
@@ -28,7 +29,6 @@ CONTENDERS = {
     "celery": ("Celery on Redis", "redis", CELERY),
     "sqlite": ("SQLite", "sqlite", RUNWORKER),
     "solo": ("Celery on Redis, solo pool", "redis", f"{CELERY} --pool=solo"),
-    "threads": ("Celery on Redis, 8 threads", "redis", f"{CELERY} --pool=threads --concurrency=8"),
     "postgresql": ("PostgreSQL", "postgresql", RUNWORKER),
     "postgresql-0": ("PostgreSQL, CONN_MAX_AGE = 0", "postgresql-0", RUNWORKER),
 }

@@ -21,6 +21,7 @@ from benchmarks.__main__ import (
     run_all,
     scenarios,
 )
+from benchmarks.peers import postgresql_celery
 from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
 from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
 from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
@@ -387,3 +388,14 @@ def test_measured_workflows_return_the_expected_values(subprocesses, monkeypatch
         figures = servers.run("workflows", command)
 
     assert set(DECIMALS) - set(figures) == {"10,000 children, s", "10,000 children, MB"}
+
+
+@pytest.mark.exhaustive
+def test_measured_celery_tasks_run_once_with_their_results(subprocesses, monkeypatch):
+    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    name, *arguments = postgresql_celery.CONTENDERS["postgresql"]
+
+    with running_servers(redis=False) as servers:
+        figures = servers.run(name, [sys.executable, "-m", "celery_project", *arguments])
+
+    assert set(figures) == set(postgresql_celery.DECIMALS)
