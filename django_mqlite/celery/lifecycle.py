@@ -7,25 +7,37 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from threading import Lock
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import signals
 from celery.fixups.django import DjangoFixup
 
 from ..logs import stderr_handler
 from ..utils.foreign_code import get_logger
-from ..worker.shutdown import Shutdown
 from .project import celery_app, import_tasks, is_broker_of
+
+if TYPE_CHECKING:
+    from ..worker.shutdown import Shutdown
 
 logger = get_logger("django_mqlite.worker")
 
 NEVER_SENT = (
-    "after_setup_logger", "after_setup_task_logger", "beat_embedded_init", "beat_init",
-    "eventlet_pool_apply", "eventlet_pool_postshutdown", "eventlet_pool_preshutdown",
-    "eventlet_pool_started", "heartbeat_sent", "setup_logging", "task_rejected", "task_unknown",
-    "user_preload_options", "worker_before_create_process",
+    "after_setup_logger", "after_setup_task_logger", "beat_embedded_init", "eventlet_pool_apply",
+    "eventlet_pool_postshutdown", "eventlet_pool_preshutdown", "eventlet_pool_started",
+    "heartbeat_sent", "setup_logging", "task_rejected", "task_unknown",
+    "worker_before_create_process",
 )  # fmt: skip
-"""The names in `celery.signals` whose receivers runworker never calls."""
+"""The names in `celery.signals` that are never sent. `celery beat` still sends beat_init."""
+
+
+def uncalled_receivers() -> list[str]:
+    """Describe the project's receivers of the signals that are never sent."""
+    return [
+        f"the receiver {getattr(receiver, '__name__', type(receiver).__name__)} of {name}"
+        for name in NEVER_SENT
+        for receiver in getattr(signals, name)._live_receivers(None)  # noqa: SLF001
+        if not str(getattr(receiver, "__module__", "")).startswith(("celery.", "django_mqlite."))
+    ]
 
 
 @dataclass(frozen=True)
@@ -37,7 +49,7 @@ class Worker:
 
 
 @contextmanager
-def serving(name: str, shutdown: Shutdown) -> Iterator[None]:
+def serving(name: str, shutdown: "Shutdown") -> Iterator[None]:
     """Send the signals of a worker's start before the block, and those of its end after it."""
     app = celery_app()
     if not is_broker_of(app):
