@@ -1,51 +1,84 @@
-"""Celery's remote control: revoke() discards a task, and the other commands are refused."""
+"""Celery's remote control: revoke() discards a task, and the other commands are refused.
 
-import json
+A task that cannot be discarded, because it is running or has not been sent yet, gets a *mark*. The
+worker refuses the next message of a marked task, and the sweep then deletes the mark.
+"""
+
+from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
+from celery.utils.functional import maybe_list
+from django.db import connections
+from kombu import serialization
+
+from .. import timing
 from ..message import CELERY
 from ..models import Message
-from ..transactions import after_commit, write_transaction
-from ..types import UNFINISHED, State
+from ..transactions import after_commit, write_lock, write_transaction
+from ..types import UNFINISHED, NewMessage, State
+from ..utils.validation import checked_text
+from ..verbs.discard import discard_rows
 from ..verbs.support.decorator import verb
-from . import store
+from . import envelope, store
 from .exceptions import NotSupported
-from .runs import write
+from .runs import execute, write
 from .sweep import sweep
 
 REVOCATION_MS = 30 * 86_400_000
-"""The time for which a revocation waits for a task that has not been sent yet."""
+"""The time for which a mark applies to a retry, or to a task that follows another."""
+
+NEW_CALL_MS = 3 * 3_600_000
+"""The time for which it also applies to a new call with the same id, as in Celery's worker."""
 
 
 def run_command(published: dict[str, Any]) -> None:
     """Run the command that Celery has broadcast to its workers. Raises NotSupported."""
-    if "json" not in published["content_type"]:
-        raise NotSupported("Commands must be JSON: set CELERY_TASK_SERIALIZER = 'json'.")
-    command = json.loads(published["body"])
-    if command["method"] != "revoke" or "reply_to" in command or command.get("destination"):
+    kind = envelope.json_type_of(published)
+    command = serialization.loads(published["body"], kind, published["content_encoding"])
+    if command["method"] != "revoke" or any(map(command.get, ("ticket", "destination", "pattern"))):
         raise NotSupported(
             f"Celery's command {command['method']!r} is not supported. The only one is revoke(), "
             "without a reply or a destination. Use the admin or `manage.py mqlite` instead."
         )
-    ids, terminate = command["arguments"]["task_id"], command["arguments"].get("terminate")
-    ids = list(map(str, ids if isinstance(ids, list) else [ids]))
-    write(partial(revoke, Message.objects.database, ids, terminate=bool(terminate)))
+    arguments = command["arguments"]
+    ids = [checked_text(str(id), "task_id") for id in maybe_list(arguments["task_id"]) or ()]
+    write(partial(revoke, Message.objects.database, ids, terminate=arguments.get("terminate")))
 
 
 @verb(retries=True)
-def revoke(using: str, task_ids: list[str], *, terminate: bool) -> None:
+def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
     """Discard the waiting messages of the tasks, and with `terminate` the running ones too."""
     messages = Message.objects.db_manager(using)
     stoppable = [state for state in UNFINISHED if terminate or state != State.LOCKED]
+    discarded = 0
     with write_transaction(using) as (connection, now):
         for task_id in task_ids:
             rows = store.MESSAGES.all(connection, name=task_id, type=CELERY)
-            ids = [id for id, state in rows if state in UNFINISHED]
-            if ids and messages.discard_in_states(ids, stoppable):
+            if ids := [id for id, state in rows if state in UNFINISHED]:
+                discarded += (count := discard_rows(messages, ids, stoppable))
+                if count == len(ids):
+                    continue
+            elif rows and max(rows)[1] == State.DEAD_LETTERED:  # a mark would hit its redrive
                 continue
             store.PUT.run(
-                connection, kind="revoked", name=task_id, state=None, value="", now=now,
+                connection, kind="revoked", name=task_id, state=None, value=str(now), now=now,
                 expires_at=now + REVOCATION_MS,
             )  # fmt: skip
-        after_commit(using, partial(sweep, using, limit=len(task_ids)))
+        if discarded:
+            after_commit(using, partial(sweep, using, limit=discarded))
+
+
+@verb
+def apply_mark(using: str, new: NewMessage) -> NewMessage:
+    """Return the message to store. If its task is marked, the worker will refuse it at once."""
+    connection, row = connections[using], {"kind": "revoked", "name": new.correlation_id}
+    # On SQLite, a transaction that has read cannot wait for the write lock.
+    with nullcontext() if connection.get_autocommit() else write_lock(using):
+        marked_at = store.GET.text(connection, **row, now=0)
+    if marked_at is None:
+        return new
+    if new.reply_to is None and timing.now_ms() - int(marked_at) > NEW_CALL_MS:
+        execute(store.DELETE, **row)
+        return new
+    return new._replace(reply_to=new.reply_to or envelope.NEXT, delay_ms=0)

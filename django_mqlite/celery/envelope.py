@@ -13,9 +13,10 @@ from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu import serialization
 from kombu.compression import decompress
-from kombu.utils.json import dumps
+from kombu.utils.json import dumps, loads
 
 from ..message import CELERY, MessageOptions
+from ..timing import MAX_DURATION_MS
 from .exceptions import NotSupported
 
 JSON = "application/json"
@@ -28,16 +29,24 @@ REDIS_PRIORITIES = {"priority_steps", "queue_order_strategy"}
 """The transport options of a project that has used priorities on Redis, where 0 is the highest."""
 
 
-def from_published(published: dict[str, Any]) -> dict[str, Any]:
-    """Return the envelope for what Celery has published. Raises NotSupported."""
-    headers, body, kind = dict(published["headers"]), published["body"], published["content_type"]
-    if "json" not in kind:
+def json_type_of(published: dict[str, Any]) -> str:
+    """Return the content type of what Celery has published. Raises NotSupported."""
+    if "json" not in (kind := str(published["content_type"])):
         raise NotSupported(
-            f"Tasks are stored only as JSON, never as pickle, and this one is {kind}. Set "
+            f"django-mqlite accepts only JSON, never pickle, and this message is {kind}. Set "
             "CELERY_TASK_SERIALIZER = 'json', and remove any serializer= option."
         )
-    if "id" not in headers:
-        raise NotSupported("Celery's protocol 1 is not supported: remove CELERY_TASK_PROTOCOL.")
+    return kind
+
+
+def from_published(published: dict[str, Any]) -> dict[str, Any]:
+    """Return the envelope for what Celery has published. Raises NotSupported."""
+    headers, body, kind = dict(published["headers"]), published["body"], json_type_of(published)
+    if not headers.keys() >= {"id", "task"}:
+        raise NotSupported(
+            "mqlite:// accepts only tasks in Celery's protocol 2. Remove CELERY_TASK_PROTOCOL to "
+            "stop using protocol 1, and send other messages with django_mqlite.enqueue()."
+        )
     if compression := headers.pop("compression", None):
         body = decompress(body, compression)
     args, kwargs, embed = json.loads(body)
@@ -66,7 +75,7 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
     delay = max(0.0, seconds_until(headers.get("eta"), app) or 0)
     if (expires := seconds_until(headers.get("expires"), app)) is not None:
         delay = max(0.0, min(delay, expires))
-        options["ttl"] = max(0.001, expires - delay)
+        options["ttl"] = min(max(0.001, expires - delay), MAX_DURATION_MS / 1000)
     if delay:
         options["delay"] = timedelta(milliseconds=math.ceil(delay * 1000))
     if limit := (headers.get("timelimit") or [None])[0] or app.conf.task_time_limit:
@@ -89,11 +98,7 @@ def encode(envelope: dict[str, Any]) -> bytes:
 
 def request_of(body: bytes, queue: str, *, redelivered: bool = False) -> dict[str, Any]:
     """Return the request for Celery's tracer. Raises an error for a body that is no envelope."""
-    envelope = serialization.loads(body, JSON, "utf-8", accept=None)
-    if (kind := envelope["content_type"]) != JSON:
-        if "json" not in kind:
-            raise NotSupported(f"The task is stored as {kind}, not as JSON.")
-        envelope = serialization.loads(body, kind, "utf-8", accept=[kind])
+    envelope = _decode(body)
     properties = envelope["properties"]
     if not isinstance(envelope["headers"]["id"], str):
         envelope["headers"]["id"] = str(envelope["headers"]["id"])
@@ -113,6 +118,17 @@ def request_of(body: bytes, queue: str, *, redelivered: bool = False) -> dict[st
             "redelivered": redelivered,
         },
     }
+
+
+def _decode(body: bytes) -> Any:
+    """Decode an envelope. Only the serializer that has encoded the arguments may decode them."""
+    envelope = json.loads(body)
+    if (kind := json_type_of(envelope)) == JSON:
+        return serialization.loads(body, JSON, "utf-8")
+    parts = ("args", "kwargs", "embed")
+    call = json.dumps([envelope.pop(name) for name in parts])
+    values = serialization.loads(call, kind, "utf-8", accept=[kind])
+    return {**loads(json.dumps(envelope)), **dict(zip(parts, values, strict=True))}
 
 
 def of_join(request: Context) -> bytes:

@@ -4,11 +4,14 @@ from contextlib import suppress
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from celery import current_app, signals
+from celery import _state, current_app, signals
 from celery.fixups.django import DjangoFixup
 
 from ..handlers.discovery import task_modules
+from ..utils.foreign_code import get_logger
 from ..utils.validation import checked_name
+
+logger = get_logger("django_mqlite.worker")
 
 SCHEME = "mqlite://"
 
@@ -17,6 +20,9 @@ _import_errors: WeakKeyDictionary[Any, list[Exception]] = WeakKeyDictionary()
 
 def celery_app() -> Any:
     """Return Celery's current app."""
+    if _state.default_app is None:
+        # They may import the project's app. Without one, Celery makes a fallback the default.
+        task_modules()
     return current_app._get_current_object()  # noqa: SLF001
 
 
@@ -45,12 +51,14 @@ def import_tasks(app: Any) -> list[Exception]:
 def _collect(errors: list[Exception], function: Any, /, *args: Any, **kwargs: Any) -> None:
     try:
         function(*args, **kwargs)
-    except Exception as error:  # noqa: BLE001 - the other modules' tasks can still run
+    except Exception as error:  # the other modules' tasks can still run
+        logger.exception("a module of Celery tasks cannot be imported; correct it and restart")
         errors.append(error)
 
 
 def routed_queues() -> set[str]:
     """Return the queues that `migrate` creates and workers serve."""
+    task_modules()  # they may import the project's app
     app = celery_app()
     return set(filter(is_queue_name, named_queues(app))) if is_broker_of(app) else set()
 
@@ -65,6 +73,9 @@ def named_queues(app: Any) -> set[Any]:
     entries = (entry for entry in (app.conf.beat_schedule or {}).values() if hasattr(entry, "get"))
     names.update(_queue_in(entry.get("options")) for entry in entries)
     names.update(map(queue_of, list(app.tasks.values())))
+    for queue in list(app.amqp.queues.values()):
+        if queue.exchange and queue.exchange.type == "fanout" and queue.auto_delete:
+            names -= {queue.name, queue.alias}  # a Broadcast has a new name in each process
     return names
 
 
@@ -74,10 +85,10 @@ def _queue_in(route: Any) -> Any:
 
 
 def queue_of(task: Any) -> str | None:
-    """Return the queue of a call without arguments, or None if a router needs them."""
+    """Return the queue of a call without arguments, or None if its route names no queue."""
     options = {"queue": queue} if (queue := getattr(task, "queue", None)) else {}
-    with suppress(Exception):  # a router is the project's code
-        return str(_queue_in(task.app.amqp.router.route(options, task.name, (), {}, task)))
+    with suppress(Exception):  # a router is the project's code, and may need the arguments
+        return str(task.app.amqp.router.route(options, task.name, (), {}, task)["queue"].name)
     return None
 
 

@@ -1,21 +1,32 @@
 """Celery's broker `mqlite://`: a Kombu transport that publishes in the caller's transaction."""
 
+import re
 from functools import partial
 from typing import Any, NoReturn
 
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import connections
 from kombu.transport import base
-from kombu.transport.virtual.exchange import TopicExchange
 
 from ..handlers.middleware import without_middleware
 from ..message import CELERY_RETRY, MessageOptions
 from ..models import Message
+from ..types import NewMessage
+from ..utils.validation import checked_name
 from ..verbs.enqueue import new_messages_of
+from ..verbs.support.base import require_queue
 from . import envelope
-from .control import run_command
+from .control import apply_mark, run_command
 from .exceptions import NotSupported
-from .project import celery_app
+from .project import celery_app, is_broker_of
 from .runs import current_run, write
 from .sending import current_call
+
+POOL_SIZE = 1_000
+"""Kombu's producers. With Celery's ten, threads that wait for SQLite's write lock would take them
+all, and the thread that holds the lock could not send its next task."""
+
+WILDCARDS = {"*": r"\.[^.]+", "#": r"(?:\..*)?"}
 
 
 class Channel(base.StdChannel):
@@ -30,14 +41,20 @@ class Channel(base.StdChannel):
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
         app = celery_app()
-        if not exchange:
-            publish(message, routing_key, app)
-        elif exchange.endswith(".pidbox"):
-            run_command(message)
-        elif exchange != app.conf.event_exchange:
-            publish(message, _bound_queue(exchange, routing_key, app), app)
-        elif routing_key != "task.sent":  # it follows a stored task; a check reports the setting
-            raise NotSupported("Celery's events are not supported: use signals instead.")
+        try:
+            if exchange.endswith(".pidbox"):
+                run_command(message)
+            elif exchange != app.conf.event_exchange:
+                publish(message, _bound_queue(exchange, routing_key, app), app)
+            elif (
+                routing_key != "task.sent"
+            ):  # it follows a stored task; a check reports the setting
+                raise NotSupported("Celery's events are not supported: use signals instead.")
+        except SynchronousOnlyOperation as error:
+            raise SynchronousOnlyOperation(
+                "Celery writes to the database, so it cannot be called in an event loop. Use "
+                "sync_to_async(), for example: await sync_to_async(task.delay)(*args)"
+            ) from error
 
     def queue_declare(self, queue: str, *, passive: bool = False, **_: Any) -> tuple[str, int, int]:
         if passive:
@@ -64,6 +81,10 @@ class Transport(base.Transport):
     connection_errors = channel_errors = ()  # type: ignore[assignment]
 
     def establish_connection(self) -> "Transport":
+        app = celery_app()
+        for pool in (app.pool, app.producer_pool) if is_broker_of(app) else ():
+            if pool.limit and pool.limit < POOL_SIZE:
+                pool.resize(POOL_SIZE)
         return self
 
     def close_connection(self, connection: Any) -> None:
@@ -74,9 +95,11 @@ class Transport(base.Transport):
 
 
 def _bound_queue(exchange: str, routing_key: str, app: Any) -> str:
-    """Return the one queue of the settings that is bound to the exchange with this key."""
+    """Return the one queue to which the exchange routes this key. Raises NotSupported."""
+    if not exchange:
+        return checked_name(routing_key)
     names = {
-        str(queue.name)
+        queue.name
         for queue in list(app.amqp.queues.values())
         for binding in (queue, *queue.bindings)
         if binding.exchange and binding.exchange.name == exchange and _matches(binding, routing_key)
@@ -86,18 +109,16 @@ def _bound_queue(exchange: str, routing_key: str, app: Any) -> str:
             f"A task must be routed to exactly one queue, but exchange {exchange!r} routes the key "
             f"{routing_key!r} to {len(names)}. Name a queue instead; broadcasts are not supported."
         )
-    return names.pop()
+    return checked_name(names.pop())
 
 
 def _matches(binding: Any, routing_key: str) -> bool:
-    if binding.exchange.type == "topic":
-        topics: Any = TopicExchange(None)
-        return bool(
-            topics.lookup(
-                [topics.prepare_bind("q", "", binding.routing_key, None)], "", routing_key, None
-            )
-        )
-    return bool(binding.exchange.type == "direct" and binding.routing_key == routing_key)
+    """Return whether the binding has this key. In a topic, `*` is one word and `#` any number."""
+    if binding.exchange.type != "topic":
+        return bool(binding.exchange.type == "direct" and binding.routing_key == routing_key)
+    words = binding.routing_key.split(".")
+    pattern = "".join(WILDCARDS.get(word) or re.escape(f".{word}") for word in words)
+    return re.fullmatch(pattern, f".{routing_key}") is not None
 
 
 def publish(published: dict[str, Any], queue: str, app: Any) -> None:
@@ -128,4 +149,11 @@ def _succeeds(headers: dict[str, Any], request: dict[str, Any]) -> bool:
 def _prepared(queue: str, contents: dict[str, Any], options: MessageOptions) -> partial[Message]:
     """Validate the message and run the middleware now; return the function that stores it."""
     (new,) = new_messages_of(queue, [envelope.encode(contents)], options, middleware=True)
-    return partial(without_middleware(Message.objects).enqueue, queue, new)
+    if new.reply_to and (run := current_run.get()) and queue != run.message.queue:
+        require_queue(connections[run.using], queue)  # while the task can still fail
+    return partial(_store, new)
+
+
+def _store(new: NewMessage) -> Message:
+    messages = without_middleware(Message.objects)
+    return messages.enqueue(new.queue, apply_mark(messages.database, new))

@@ -116,10 +116,6 @@ class DiscardVerbs(Verbs[M]):
             queue, state, error_class=error_class, task=task_path(connection, task)
         )
 
-    def discard_in_states(self, ids: Sequence[int], states: Collection[str]) -> int:
-        """Discard those of the messages that are in one of these states; return their number."""
-        return self._discard(ids, states)
-
     @verb(retries=True)
     def _discard(
         self,
@@ -128,19 +124,29 @@ class DiscardVerbs(Verbs[M]):
         last_error: str | None = None,
         queue: str | None = None,
     ) -> int:
-        using = self.database
-        with write_transaction(using) as (connection, now):
-            store = for_connection(connection)
-            discarded = store.discard.discard(
-                ids, states, now=now, last_error=last_error, queue=queue
+        return discard_rows(self, ids, states, last_error=last_error, queue=queue)
+
+
+def discard_rows(
+    messages: Verbs[M],
+    ids: Sequence[int],
+    states: Collection[str],
+    *,
+    last_error: str | None = None,
+    queue: str | None = None,
+) -> int:
+    """Discard those of the messages that are in one of `states`; return their number."""
+    using = messages.database
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        discarded = store.discard.discard(ids, states, now=now, last_error=last_error, queue=queue)
+        for message, description in discarded:
+            send_dead_letter_after_commit(
+                using, message, messages.model, reason="Discarded", description=description
             )
-            for message, description in discarded:
-                send_dead_letter_after_commit(
-                    using, message, self.model, reason="Discarded", description=description
-                )
-            if discarded:
-                ring_after_commit(connection)
-        return len(discarded)
+        if discarded:
+            ring_after_commit(connection)
+    return len(discarded)
 
 
 def change_unfinished(
