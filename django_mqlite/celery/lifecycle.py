@@ -30,11 +30,11 @@ NEVER_SENT = (
 """The names in `celery.signals` that are never sent. `celery beat` still sends beat_init."""
 
 
-def uncalled_receivers() -> list[str]:
-    """Describe the project's receivers of the signals that are never sent."""
+def uncalled_receivers(*more: str) -> list[str]:
+    """Describe the project's receivers of the signals that are never sent, and of `more`."""
     return [
         f"the receiver {getattr(receiver, '__name__', type(receiver).__name__)} of {name}"
-        for name in NEVER_SENT
+        for name in (*NEVER_SENT, *more)
         for receiver in getattr(signals, name)._live_receivers(None)  # noqa: SLF001
         if not str(getattr(receiver, "__module__", "")).startswith(("celery.", "django_mqlite."))
     ]
