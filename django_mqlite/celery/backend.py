@@ -53,10 +53,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     def as_text(self, value: Any) -> str:
         """Return the value as JSON. Raises EncodeError, which fails the task that returned it."""
         encoded = self.encode(value)
-        text = encoded.decode() if isinstance(encoded, bytes) else str(encoded)
-        if (size := len(text.encode())) > (limit := get_settings().max_body_bytes):
-            raise EncodeError(str(MessageTooLarge(size, limit)))
-        return text
+        return encoded.decode() if isinstance(encoded, bytes) else str(encoded)
 
     def _store_result(
         self,
@@ -70,10 +67,16 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         task_id = str(task_id)
         meta = self._get_result_meta(result, state, traceback, request)
         value = self.as_text({**meta, "task_id": task_id})
+        limit = get_settings().max_body_bytes
+        # The limit is for the return value, not for an exception, the arguments or the children.
+        is_large = len(value.encode()) > limit
+        has_value = state not in states.EXCEPTION_STATES
+        if is_large and has_value and (size := len(self.as_text(result).encode())) > limit:
+            raise EncodeError(str(MessageTooLarge(size, limit)))
         run = current_run.get()
         if run is not None and task_id == run.request["id"]:
-            is_strict_json = "NaN" not in value and "Infinity" not in value
-            if state == states.SUCCESS and run.is_collecting and is_strict_json:
+            fits_message = not (is_large or "NaN" in value or "Infinity" in value)
+            if state == states.SUCCESS and run.is_collecting and fits_message:
                 run.outcome = Completion(result=value, retain_ms=self._keep_ms)
                 if run.has_state:
                     write(partial(execute, store.DELETE, kind="result", name=task_id))
@@ -120,6 +123,21 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     set_chord_size = chords.set_chord_size
     add_to_chord = chords.add_to_chord
     on_chord_part_return = chords.on_chord_part_return
+
+    def mark_as_failure(
+        self,
+        task_id: str,
+        exc: Any,
+        traceback: Any = None,
+        request: Any = None,
+        *args: Any,
+        **kw: Any,
+    ) -> None:
+        """Store a failure, also for the nested canvases that were to follow the task."""
+        links = getattr(request, "chain", None) or ()
+        canvases = [link for link in links if link.get("subtask_type") in chords.CANVASES]
+        chords.fail_unsent(self, canvases, exc, kw.get("state", states.FAILURE))
+        super().mark_as_failure(task_id, exc, traceback, request, *args, **kw)
 
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any

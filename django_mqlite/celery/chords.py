@@ -4,6 +4,7 @@ Each member stores its outcome with its completion. The last one also enqueues t
 that calls the chord's body or its errbacks.
 """
 
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -11,19 +12,18 @@ from celery import signature, states
 from celery._state import pop_current_task, push_current_task
 from celery.app.task import Context
 from celery.exceptions import ChordError
-from celery.result import GroupResult, allow_join_result, result_from_tuple
-from celery.utils.functional import _regen
+from celery.result import GroupResult
+from celery.utils.functional import _regen, maybe_list
 from django.db import Error, connections
 
 from .. import timing
 from ..handlers.middleware import without_middleware
 from ..message import CELERY
 from ..models import Message
-from ..transactions import write_transaction
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from . import envelope, store
-from .runs import Run, current_run, execute, write
+from .runs import Run, current_run, execute, transaction, write
 
 if TYPE_CHECKING:
     from .backend import ResultBackend
@@ -36,6 +36,8 @@ UNSENT_CHORD_MS = 30 * 86_400_000
 LAST = 2**62
 """The position of a member that has none."""
 
+CANVASES = ("chain", "group", "chord")
+
 
 def apply_chord(backend: "ResultBackend", header_result_args: Any, body: Any, **_: Any) -> None:
     """Begin a chord. A frozen chord that is applied again has the same id."""
@@ -43,9 +45,13 @@ def apply_chord(backend: "ResultBackend", header_result_args: Any, body: Any, **
     nested = None
     # A generator is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
-        nested = backend.as_text(backend.app.GroupResult(*header_result_args).as_tuple())
+        nested = backend.as_text(_ids(results))
     values = {"name": str(group_id), "value": nested, "expires_at": _unsent_until()}
     write(partial(execute, store.OPEN_CHORD, store.DELETE, kind="part", **values))
+
+
+def _ids(results: Any) -> list[Any]:
+    return [_ids(r.results) if isinstance(r, GroupResult) else str(r.id) for r in results]
 
 
 def set_chord_size(backend: "ResultBackend", group_id: str, chord_size: int) -> None:
@@ -59,19 +65,49 @@ def add_to_chord(backend: "ResultBackend", group_id: str, result: Any) -> None:
 
 
 def on_chord_part_return(
-    backend: "ResultBackend", request: Any, state: str, result: Any, **_: Any
+    backend: "ResultBackend", request: Any, state: str, result: Any, called: Any = (), **_: Any
 ) -> None:
-    """Count a member. One that ends again, after a redrive, only replaces its failure."""
-    if not (request.group and request.id):
+    """Count a member. One that ends again, after a redrive, only replaces its failure.
+
+    `called` are the errbacks that an inner chord has called. Celery copies them from the outer one.
+    """
+    if not (request.group and request.id) or getattr(request, "subtask_type", None) in CANVASES:
         return
     part = {
         "name": str(request.group),
         "member": str(request.id),
         "number": LAST if request.group_index is None else request.group_index,
         "state": state,
-        "value": backend.as_text([backend.encode_result(result, state)]),
+        "value": backend.as_text([backend.encode_result(result, state), called]),
     }
     write(partial(_count, part, request, backend.app))
+
+
+def fail_unsent(
+    backend: "ResultBackend", signatures: Any, error: BaseException, state: str, called: Any = ()
+) -> None:
+    """Fail the tasks of signatures that will never be sent, and count them in their chords.
+
+    Celery misses the tasks in a nested canvas, so a chord around that would wait forever.
+    """
+    for task in _tasks_in(signatures):
+        options = task["options"]
+        request = Context(options, id=options.get("task_id"), group=options.get("group_id"))
+        if request.id:
+            backend.store_result(request.id, error, state)
+        if request.chord:
+            on_chord_part_return(backend, request, state, error, called)
+
+
+def _tasks_in(signatures: Any) -> Iterator[Any]:
+    for item in signatures or ():
+        if (kind := item.get("subtask_type")) not in CANVASES:
+            yield item
+        elif kind != "chord":
+            yield from _tasks_in(item["kwargs"]["tasks"])
+        elif item["kwargs"]["body"]:
+            yield from _tasks_in([item["kwargs"]["body"]])
+        yield from _tasks_in(item["options"].get("chain"))
 
 
 def _unsent_until() -> int:
@@ -79,7 +115,7 @@ def _unsent_until() -> int:
 
 
 def _count(part: dict[str, Any], request: Any, app: Any) -> None:
-    with write_transaction(Message.objects.database) as (connection, _):
+    with transaction() as (connection, _):
         if not store.ADD_PART.run(connection, **part):
             store.REPLACE_PART.run(connection, **part)
         elif store.COUNT.value(connection, name=part["name"], count=1, expires_at=_unsent_until()):
@@ -103,13 +139,17 @@ def join(run: Run, app: Any) -> None:
     """Send the body of a chord whose members have all ended, or fail it."""
     request, backend = run.request, app.backend
     body, name = signature(request["chain"][0], app=app), request["group"]
+    connection = connections[run.using]
+    parts = store.PARTS.all(connection, name=name)
+    if (chord := store.FULL_CHORD.one(connection, name=name)) is None:
+        return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True
     # Celery derives the body's parent, root and priority from the task that is running.
     member = app.tasks.get(request["task"]) or app.tasks["celery.accumulate"]
     push_current_task(member)
     member.request_stack.push(Context(request, id=request["parent_id"], called_directly=False))
     try:
-        _call_body(body, name, backend, run)
+        _call_body(body, parts, chord[0], backend, run)
     finally:
         member.request_stack.pop()
         pop_current_task()
@@ -117,10 +157,9 @@ def join(run: Run, app: Any) -> None:
         write(partial(execute, store.DELETE, kind=kind, name=name))
 
 
-def _call_body(body: Any, name: str, backend: "ResultBackend", run: Run) -> None:
-    connection = connections[run.using]
-    parts = store.PARTS.all(connection, name=name)
-    nested = store.GET.text(connection, kind="chord", name=name, now=0)
+def _call_body(
+    body: Any, parts: list[tuple[Any, ...]], nested: str | None, backend: "ResultBackend", run: Run
+) -> None:
     try:
         try:
             body.delay(_results(parts, nested, backend))
@@ -129,21 +168,26 @@ def _call_body(body: Any, name: str, backend: "ResultBackend", run: Run) -> None
         except Exception as error:
             raise ChordError(f"Callback error: {error!r}") from error
     except ChordError as error:
-        logger.warning("chord %r has failed with %s", name, type(error.__cause__).__name__)
+        cause = type(error.__cause__).__name__
+        logger.warning("chord %r has failed with %s", run.request["group"], cause)
         run.writes.clear()
+        errbacks = maybe_list(body.options.get("link_error")) or []
+        called = [errback for *_, value in parts for errback in backend.decode(value)[1]]
+        fail_unsent(backend, [body], error, states.FAILURE, errbacks)
+        body.options["link_error"] = [errback for errback in errbacks if errback not in called]
         backend.chord_error_from_stack(body, error)
 
 
 def _results(parts: list[tuple[Any, ...]], nested: str | None, backend: "ResultBackend") -> Any:
-    results = []
+    """Return the members' results in the header's shape. Raises ChordError if one has failed."""
+    results = {}
     for member, state, value in parts:
-        (result,) = backend.decode(value)
+        results[member], _ = backend.decode(value)
         if state in states.PROPAGATE_STATES:
-            error = backend.exception_to_python(result)
+            error = backend.exception_to_python(results[member])
             raise ChordError(f"Dependency {member} raised {error!r}") from error
-        results.append(result)
-    if nested is None:
-        return results
-    with allow_join_result():
-        header = result_from_tuple(backend.decode(nested), backend.app)
-        return header.join_native(timeout=backend.app.conf.result_chord_join_timeout)
+
+    def in_shape(ids: Any) -> Any:
+        return results[ids] if isinstance(ids, str) else list(map(in_shape, ids))
+
+    return in_shape(backend.decode(nested) if nested else results)

@@ -1,0 +1,248 @@
+"""Chains, groups and chords. tests/celery_suite runs Celery's own tests of them on a worker."""
+
+import pytest
+from celery import chain, chord, group
+from celery.exceptions import ChordError
+from kombu.exceptions import EncodeError
+
+from django_mqlite.celery.models import Record
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.testing import drain
+
+pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header")
+
+
+@pytest.fixture(autouse=True)
+def _no_chord_is_left(app):
+    yield
+    assert not Record.objects.filter(kind__in=["chord", "part"]).exists()
+
+
+@pytest.fixture
+def echo(task):
+    @task
+    def echo(value):
+        return value
+
+    return echo
+
+
+@pytest.fixture
+def calls():
+    return []
+
+
+@pytest.fixture
+def note(task, calls):
+    """A task that records its argument. As an errback it is sent, with the id of the task."""
+
+    @task
+    def note(value):
+        calls.append(value)
+
+    return note
+
+
+@pytest.fixture
+def small_bodies(settings):
+    settings.MQLITE = {"MAX_BODY_BYTES": 5_000}
+
+
+def outcome(canvas):
+    result = canvas.delay()
+    drain()
+    return result.get()
+
+
+def test_chord_keeps_the_order_of_its_header(echo):
+    header = [echo.s(n).set(priority=n) for n in range(5)]  # the last one runs first
+
+    assert outcome(chord(header, echo.s())) == [0, 1, 2, 3, 4]
+
+
+def test_header_may_be_a_generator(add, total):
+    assert outcome(chord((add.s(n, n) for n in range(4)), total.s())) == 12
+
+
+def test_nested_groups_keep_their_shape(add, echo):
+    inner = chord([echo.s(1), echo.s(2)], group(echo.s(), echo.si(3)))
+    header = [echo.s(10) | group(add.s(1), add.s(2)), echo.s(0), inner]
+
+    assert outcome(chord(header, echo.s())) == [[11, 12], 0, [[1, 2], 3]]
+
+
+def test_nested_header_passes_on_results_that_are_not_stored(task, echo):
+    @task(ignore_result=True)
+    def double(number):
+        return 2 * number
+
+    header = [echo.s(1) | group(double.s(), double.si(2)), double.s(3)]
+
+    assert outcome(chord(header, echo.s())) == [[2, 4], 6]
+
+
+def test_join_does_not_wait_for_a_result_that_has_expired(app, add, echo, clock):
+    app.conf.result_expires = 60
+    app.conf.result_chord_join_timeout = 0.01
+    header = [echo.s(1) | group(add.s(1), add.s(2)), echo.s(0).set(countdown=3_600)]
+    result = chord(header, echo.s()).delay()
+    drain()
+
+    clock.advance(7_200_000)
+    drain()
+
+    assert result.get() == [[2, 3], 0]
+
+
+def test_group_may_be_the_body(echo, total):
+    assert outcome(chord([echo.s(1), echo.s(2)], group(total.s(), echo.s()))) == [3, [1, 2]]
+
+
+def test_member_can_add_to_its_chord(task, echo, total):
+    @task(bind=True)
+    def spawn(self):
+        self.add_to_chord(echo.s(10))
+        self.add_to_chord(group(echo.s(100), echo.s(1_000)) | total.s())
+        return 1
+
+    assert outcome(chord([spawn.s()], total.s())) == 1_111
+
+
+def test_replaced_member_counts_once_with_the_new_result(task, add, echo):
+    @task(bind=True)
+    def spread(self, number):
+        return self.replace(group(add.s(number, 1), add.s(number, 2)))
+
+    assert outcome(chord([spread.s(10) | echo.s(), spread.s(20)], echo.s())) == [[11, 12], [21, 22]]
+
+
+def test_frozen_chord_can_be_applied_again(echo, note, calls):
+    canvas = chord([echo.s(1), echo.s(2)], note.s())
+    canvas.freeze()
+
+    outcome(canvas)
+    outcome(canvas)
+
+    assert calls == [[1, 2], [1, 2]]
+
+
+def test_chord_applied_again_before_its_join_gets_every_result(task, echo, note, calls):
+    @task
+    def repeat():
+        canvas.delay()
+
+    canvas = chord([echo.s(1), echo.s(2)], note.s())
+    canvas.freeze()
+    canvas.delay()
+    repeat.delay()  # runs between the members and their join
+
+    drain()
+
+    assert calls == [[1, 2]]
+
+
+def test_failed_chord_calls_each_style_of_errback_once(task, echo, fail, note, calls):
+    @task
+    def inline(request, error, traceback):
+        calls.append((request.id, type(error)))
+
+    body = echo.s().on_error(inline.s()).on_error(note.s()).on_error(note.si("immutable"))
+    result = chord([fail.s(), echo.s(1), fail.s()], body).delay()
+
+    drain()
+
+    assert calls == [(result.id, ChordError), result.id, "immutable"]
+
+
+FAILING_MEMBERS = {
+    "chord": lambda ok, fail: chord([fail, ok()], ok()),
+    "chord with a group as its body": lambda ok, fail: chord([fail], group(ok(), ok())),
+    "chord with a chord as its body": lambda ok, fail: chord([fail], chord([ok()], ok())),
+    "chain that ends in a group": lambda ok, fail: chain(fail, group(ok(), ok())),
+}
+
+
+@pytest.mark.parametrize("member", FAILING_MEMBERS.values(), ids=FAILING_MEMBERS)
+def test_failure_in_a_nested_canvas_fails_the_outer_chord(member, echo, fail, note, calls):
+    header = [member(lambda: echo.si(1), fail.si()), note.si("last").set(priority=-1)]
+    result = chord(header, echo.s().on_error(note.si("errback"))).delay()
+
+    drain()
+
+    assert isinstance(result.result, ChordError)
+    assert calls == ["last", "errback"]
+
+
+def test_errback_of_nested_chords_is_called_once(echo, fail, note, calls):
+    canvas = chord([chord([chord([fail.s()], echo.s())], echo.s()), echo.s(1)], echo.s())
+    result = canvas.on_error(note.si("errback")).delay()
+
+    drain()
+
+    assert (result.state, calls) == ("FAILURE", ["errback"])
+
+
+def test_failed_link_fails_the_group_after_it(echo, fail):
+    result = (fail.s() | group(echo.s(), echo.s())).delay()
+
+    drain()
+
+    assert [member.state for member in result.results] == ["FAILURE", "FAILURE"]
+
+
+def test_body_that_is_too_large_to_send_fails_its_chord(small_bodies, task, echo, note, calls):
+    @task
+    def text():
+        return "x" * 3_000
+
+    result = chord([text.s(), text.s()], echo.s().on_error(note.s())).delay()
+
+    drain()
+
+    with pytest.raises(ChordError, match="MessageTooLarge"):
+        result.get()
+    assert calls == [result.id]
+
+
+def test_body_with_an_unknown_queue_can_be_redriven(make_queue, echo):
+    result = chord([echo.s(1)], echo.s().set(queue="late")).delay()
+    drain()
+    assert isinstance(result.result, ChordError)
+
+    make_queue("late")
+    DeadLetter.objects.redrive([DeadLetter.objects.get().pk])
+    drain()
+
+    assert echo.AsyncResult(result.id).get() == [1]
+
+
+def test_result_above_the_size_limit_fails_its_task(small_bodies, task):
+    @task
+    def text():
+        return "x" * 5_000
+
+    with pytest.raises(EncodeError, match="5,000"):
+        outcome(text.s())
+
+
+def test_large_exception_still_fails_its_chord(small_bodies, task, echo):
+    @task
+    def complain():
+        raise ValueError("x" * 6_000)
+
+    result = chord([complain.s()], echo.s()).delay()
+
+    drain()
+
+    assert type(result.parent.results[0].result) is ValueError
+    assert result.state == "FAILURE"
+
+
+def test_many_children_do_not_count_as_the_result(small_bodies, task, echo):
+    @task
+    def fan_out():
+        group(echo.s(n).set(task_id=f"{n:0100}", countdown=60) for n in range(50)).delay()
+        return "sent"
+
+    assert outcome(fan_out.s()) == "sent"
+    assert Message.objects.filter(state="scheduled").count() == 50
