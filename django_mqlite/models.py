@@ -276,6 +276,9 @@ class Message(GuardedModel):
     is_suspended = False
     """True if the delivery ended because its workflow waits: neither a success nor a failure."""
 
+    has_retry = False
+    """True if another message retries the task, so that completing this one is no success."""
+
     is_settled_for_good = False
     """True if the handler has committed the outcome that it returns, so nothing can undo it."""
 

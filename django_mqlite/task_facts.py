@@ -10,7 +10,7 @@ from enum import StrEnum
 from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
-from .message import TASK, decode
+from .message import CELERY, TASK, decode
 from .message.typed_json import has_notes, plain_value
 from .timing import moment
 from .types import State
@@ -112,6 +112,12 @@ class TaskFacts(CallFacts):
 def is_task(message: "Message") -> bool:
     """Return whether the message is a task."""
     return message.content_type == TASK
+
+
+def shown_result(message: "Message") -> Any:
+    """Return the message's result; of Celery's record of a success, only the return value."""
+    is_record = message.content_type == CELERY and isinstance(message.result, dict)
+    return message.result.get("result") if is_record else message.result
 
 
 def call_facts(message: "Message") -> CallFacts:

@@ -57,7 +57,7 @@ FIELDS = {
     "shown_progress": ("progress",),
     "last_error": ("error_class",),
     "completed": ("finished_at",),
-    "listed_result": ("result",),
+    "listed_result": ("result", "content_type"),
     "error": ("error_class", "dead_letter_description"),
     "died": ("finished_at",),
 }

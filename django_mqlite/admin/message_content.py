@@ -24,10 +24,11 @@ from django.utils.translation import gettext
 
 from ..conf import get_settings
 from ..formatting import format_progress
-from ..message import decode
+from ..message import CELERY, decode
+from ..message.task_properties import CELERY_OWN
 from ..message.typed_json import plain_value
 from ..models import Message
-from ..task_facts import is_task
+from ..task_facts import is_task, shown_result
 from ..utils.foreign_code import call_guarded, get_logger
 from .formatting import readable_body, readable_json
 from .masking import KeyMask
@@ -67,7 +68,7 @@ class ContentView:
         return self._shown(self._masked_body, "body")
 
     def result(self) -> str | None:
-        result = plain_value(self._message.result)
+        result = plain_value(shown_result(self._message))
         return self._shown(lambda: readable_json(self._masked(result)), "result")
 
     def value(self, name: str, value: Any) -> str | None:
@@ -89,6 +90,8 @@ class ContentView:
 
     def properties(self) -> str:
         """Return the properties, which everyone may see, masked by key."""
+        if self._message.reply_to in CELERY_OWN and not self.is_unmasked:
+            return gettext("hidden")  # those of a report quote an error
         return _unless_too_deep(lambda: readable_json(self._masked(self._message.properties)))
 
     def _shown(self, masked_by_key: Callable[[], str], part: Part) -> str | None:
@@ -114,7 +117,8 @@ class ContentView:
     @cached_property
     def _mask(self) -> KeyMask:
         task = (self._message.subject or "") if is_task(self._message) else None
-        return KeyMask(self._keys, self._data, task=task)
+        is_celery = self._message.content_type == CELERY
+        return KeyMask(self._keys, self._data, task=task, is_celery=is_celery)
 
     @cached_property
     def _data(self) -> Any:

@@ -15,11 +15,12 @@ from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import MqliteError
 from ..handlers.middleware import without_middleware
-from ..message import is_json, is_text
+from ..message import CELERY, is_json, is_text
 from ..models import DeadLetter, Message, Subscription
 from ..transactions import write_transaction
 from ..types import State
 from .action_feedback import warn_of_gone
+from .masking import CELERY_REPRS
 from .message_content import content_of
 from .model_admin import BaseAdmin, log
 
@@ -83,13 +84,27 @@ def initial_body(message: Message) -> dict[str, str] | None:
     """Return the initial values of a form to edit the body, or None if it is not text."""
     try:
         if is_json(message.content_type):
-            text = json.dumps(message.data, ensure_ascii=False, indent=2)
+            data = message.data
+            if message.content_type == CELERY:
+                data = {"args": data["args"], "kwargs": data["kwargs"]}
+            text = json.dumps(data, ensure_ascii=False, indent=2)
             return {"format": "json", "body": text}
         if is_text(message.content_type):
             return {"format": "text", "body": message.data}
-    except (ValueError, RecursionError):
+    except (LookupError, TypeError, ValueError, RecursionError):
         pass
     return None
+
+
+def _edited(letter: Message, data: Any) -> Any:
+    """Return the new data. Of a Celery task, only the arguments change: the rest names tasks."""
+    if letter.content_type != CELERY:
+        return data
+    types = {key: type(value) for key, value in data.items()} if isinstance(data, dict) else None
+    if types != {"args": list, "kwargs": dict}:
+        raise ValueError(gettext('Enter an object with the array "args" and the object "kwargs".'))
+    headers = dict(letter.data.get("headers", ())) | dict.fromkeys(CELERY_REPRS)
+    return {**letter.data, **data, "headers": headers}
 
 
 def may_edit(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> bool:
@@ -122,8 +137,9 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
     form = BodyForm(request.POST or None, initial=initial_body(letter))
     if request.method == "POST" and form.is_valid():
         try:
+            data = _edited(letter, form.cleaned_data["data"])
             with write_transaction(Message.objects.database):
-                copy = DeadLetter.objects.redrive_with(id, form.cleaned_data["data"])
+                copy = DeadLetter.objects.redrive_with(id, data)
                 if copy is not None:
                     text = f"Redriven with an edited body as #{copy.pk}."
                     log(request, [Message(pk=id, queue=letter.queue)], CHANGE, text)

@@ -16,6 +16,7 @@ from .. import timing
 from ..fields import EpochMillisecondsField
 from ..formatting import debounce_limit, format_duration, format_time, is_debounced, state_label
 from ..formatting.message_fields import Section, View, shown_fields
+from ..message import CELERY
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
 from ..task_facts import NotATask, is_task, task_facts
@@ -75,6 +76,8 @@ class MessageRows(BaseAdmin):
                 fieldsets.append((heading, {"fields": rows, "classes": [css_class]}))
             if section is Section.FAILURES and obj is not None and _is_readable_task(obj):
                 fieldsets.append((_("Task"), {"fields": [*TASK_ROWS], "classes": [""]}))
+            elif section is Section.FAILURES and obj is not None and obj.content_type == CELERY:
+                fieldsets.append((_("Task"), {"fields": ["task_call"], "classes": [""]}))
         return fieldsets
 
     def _row_of(self, name: str) -> str:

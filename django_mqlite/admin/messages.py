@@ -20,12 +20,11 @@ from django.utils.translation import gettext_lazy as _
 
 from ..exceptions import QueueNotFound
 from ..extensions import role_extensions
-from ..message import TASK
 from ..models import Message
 from ..types import Page
 from ..utils.validation import MAX_INTEGER, clamped
 from ..verbs.find import PARTS, RETRYING
-from ..verbs.support.task_names import is_path
+from ..verbs.support.task_names import IS_TASK, is_whole_name
 from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
 from .filters import (
     CONTAINS,
@@ -239,7 +238,7 @@ class BaseMessageAdmin(MessageColumns):
         if has_other_filters and self.fixed_state and not values[CONTAINS]:
             return super().find(request, queryset, position)
         task = request.GET.get("task") or None
-        if task and not is_path(task):
+        if task and not is_whole_name(Message.objects.connection, task):
             return Page(ids=(), next=None)
         is_partial = has_other_filters or self.is_restricted(request)
         if state in PARTS and (values["group"] or text):
@@ -275,7 +274,7 @@ class BaseMessageAdmin(MessageColumns):
         if not term:
             return queryset, False
         matches = Q(message_id=term) | Q(correlation_id=term)
-        matches |= Q(subject__in=searched_tasks_of(request).paths, content_type=TASK)
+        matches |= Q(subject__in=searched_tasks_of(request).paths) & IS_TASK
         matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)
         digits = term.removeprefix("#")
         if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):

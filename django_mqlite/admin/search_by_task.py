@@ -5,9 +5,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.http import HttpRequest
 
-from ..message import TASK
 from ..models import Message
-from ..verbs.support.task_names import NamedTasks, searched_tasks, tasks_named
+from ..verbs.support.task_names import (
+    IS_TASK,
+    NamedTasks,
+    is_whole_name,
+    searched_tasks,
+    tasks_named,
+)
 
 if TYPE_CHECKING:
     from .messages import BaseMessageAdmin
@@ -46,7 +51,7 @@ def task_choices(
     """
     given, removed = request.GET.get("task", ""), {PAGE_VAR: None}
     name = given.strip()
-    if name.isidentifier():
+    if name.isidentifier() and not is_whole_name(Message.objects.connection, name):
         paths = tasks_named(Message.objects.connection, name)
     elif name != given:  # a path that was pasted with spaces
         paths = [name]
@@ -64,5 +69,5 @@ def task_choices(
 def _is_visible(model_admin: "BaseMessageAdmin", request: HttpRequest, path: str) -> bool:
     if not model_admin.hides_rows(request):
         return True
-    messages = model_admin.get_queryset(request).filter(subject=path, content_type=TASK)
+    messages = model_admin.get_queryset(request).filter(IS_TASK, subject=path)
     return model_admin.viewable(request, messages).exists()

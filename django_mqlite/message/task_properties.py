@@ -20,6 +20,9 @@ REPLY_TO = "workflow:"
 CELERY_RETRY = "celery:retry"
 """The `reply_to` of the message that a Celery task's retry() has sent."""
 
+CELERY_OWN = ("celery:join", "celery:report")
+"""The `reply_to` of the Celery app's messages that end a chord or report a failure."""
+
 
 def stored_timeout_ms(value: object) -> int | None:
     """Return the timeout that a task's property `timeout_ms` stores, or None if it is not valid."""

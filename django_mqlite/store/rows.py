@@ -175,6 +175,8 @@ class MessageStatus(NamedTuple):
     limit_key: str | None
     turn: int | None
     debounce_until: int
+    content_type: str | None = None
+    reply_to: str | None = None
 
 
 class KeyStatus(NamedTuple):

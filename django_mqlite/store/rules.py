@@ -1,5 +1,6 @@
 """The numbers, conditions and column lists that every store uses."""
 
+from ..message import CELERY, TASK
 from ..types import TEXT_OPTIONS
 
 SCHEMA = "1"
@@ -7,6 +8,9 @@ SCHEMA = "1"
 
 UNFINISHED = "state IN ('active', 'locked', 'deferred', 'scheduled')"
 """The condition of the partial indexes on unfinished messages, which a statement must repeat."""
+
+TASK_TYPES = f"('{TASK}', '{CELERY}')"
+"""The content types of the messages whose subject names a task."""
 
 TAKES_TURNS = "(fair OR max_in_flight_per_key > 0 OR key_rate_count > 0)"
 """The condition that a queue's messages take turns: see common/turns.py."""

@@ -15,6 +15,8 @@ from ..extensions import role_extensions
 from ..formatting import format_duration, format_in_flight, format_rate, format_time, short_error
 from ..handlers import get_handlers, kind_content_types, open_queues, queues_of_tasks
 from ..limits import UNLIMITED, QueueLimits
+from ..message import CELERY, CELERY_RETRY
+from ..message.task_properties import CELERY_OWN
 from ..store import for_connection
 from ..store.rows import LastSettlement, MessageStatus
 from ..store.rules import RECEIPT_LIFE_MS
@@ -350,12 +352,15 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
 
 def _not_due(message: MessageStatus, now: int) -> Explanation:
     words = {"due": format_time(message.visible_at, now=now)}
+    is_celery = message.content_type == CELERY
     if message.delivery_count > 0:
         code = "backing_off"
         text = _(
             "is retried at %(due)s: delivery %(delivery_count)d of %(max_delivery_count)d failed "
             "with %(error)s"
         )
+        if is_celery and message.reply_to not in CELERY_OWN:
+            text += _("; a task that has started runs again only with acks_late")
         words["error"] = short_error(message.error_class, message.error_message) or _(
             "no recorded error"
         )
@@ -365,11 +370,18 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
             "was postponed without counting the delivery, and is due at %(due)s; the worker's log "
             "has the cause"
         )
+        if is_celery:
+            text = _(
+                "is due at %(due)s: it was postponed by its rate_limit, by Reject(requeue=True), "
+                "or by a worker that does not have the task"
+            )
     elif message.has_failed:
         code, text = "redrive_paced", _("was redriven at a limited rate and is due at %(due)s")
     elif message.debounce_until:
         code, text, words, facts = debounce_reason(message, now)
         return _explanation(message, code, text, words, **facts)
+    elif is_celery and message.reply_to == CELERY_RETRY:
+        code, text = "backing_off", _("is retried at %(due)s: the task has called retry()")
     else:
         code, text = "not_due", _("is not due before %(due)s")
     return _explanation(message, code, text, words, visible_at=iso(message.visible_at))

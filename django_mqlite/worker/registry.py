@@ -65,8 +65,9 @@ class WorkerEntry:
             return
         task = (message.subject, message.id) if message.content_type in kind_content_types else None
         now = ended_ms or timing.now_ms()
+        state = State.SCHEDULED if message.has_retry else message.state
         self._ended.append(
-            (message.queue, message.state, message.visible_at, message.claimed_at, now, task)
+            (message.queue, state, message.visible_at, message.claimed_at, now, task)
         )
         if len(self._ended) >= TALLY_BATCH:
             self._add_ended()

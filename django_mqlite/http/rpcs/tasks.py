@@ -12,7 +12,7 @@ from django.dispatch import receiver
 from ...exceptions import DuplicateConflict
 from ...handlers import get_known_tasks
 from ...handlers.known_tasks import Enqueue, KnownTask
-from ...message import FROM_OUTSIDE, ORIGIN
+from ...message import FROM_OUTSIDE, ORIGIN, TASK
 from ...models import Message
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
 from ...types import patterns_of
@@ -101,8 +101,14 @@ def _task_named(name: str, key: Key) -> KnownTask:
         raise invalid_argument("task is empty: send a dotted path such as 'shop.tasks.add'.")
     tasks = _known_tasks()
     if checked_text(name, "task") not in tasks:
-        allowed = [path for path in tasks if key.allows("call", path)]
+        paths = (path for path, task in tasks.items() if task.content_type == TASK)
+        allowed = [path for path in paths if key.allows("call", path)]
         raise Refusal(404, "not_found", f"There is no task {name!r}.{_advice(name, allowed)}")
+    if tasks[name].content_type != TASK:
+        raise invalid_argument(
+            f"{name!r} is a Celery task, which cannot be called over HTTP. Call a function with "
+            "@task that sends it."
+        )
     return tasks[name]
 
 

@@ -20,6 +20,7 @@ from django_mqlite.formatting import (
 )
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
+from django_mqlite.task_facts import shown_result
 from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
 from django_mqlite.utils.validation import MAX_TEXT
@@ -103,7 +104,7 @@ def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
         yield from _block("properties", _pretty(message.properties))
     yield from _body_text(message)
     if message.result is not None:
-        yield from _block("result", _pretty(message.result))
+        yield from _block("result", _pretty(shown_result(message)))
     for error in stored_failures(message.errors):
         yield from _failure(error)
 

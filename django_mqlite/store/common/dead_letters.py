@@ -4,7 +4,6 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from ...message import TASK
 from ...types import ErrorCount
 from ..rows import Finish, Redelivery
 from ..rules import TEXT_VALUES, TEXTS
@@ -114,7 +113,6 @@ class DeadLetters(Subject, Protocol):
             reason=reason,
             error_class=error_class,
             task=task,
-            content_type=TASK,
             limit=limit,
         )
         return list(map(Finish._make, rows))

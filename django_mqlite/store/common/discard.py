@@ -3,7 +3,6 @@
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
-from ...message import TASK
 from ..rows import Released
 from ..statement import Statement
 from .subject import Subject
@@ -69,11 +68,6 @@ class Discard(Subject, Protocol):
         They are sorted, so that a limit leaves out the messages that arrived after a confirmation.
         """
         rows = self.UNFINISHED_IDS_OF_CLASS.all(
-            self.connection,
-            queue=queue,
-            state=state,
-            error_class=error_class,
-            task=task,
-            content_type=TASK,
+            self.connection, queue=queue, state=state, error_class=error_class, task=task
         )
         return sorted(id for (id,) in rows)

@@ -109,12 +109,7 @@ class Find(Subject, Protocol):
         The subjects begin at `lowest`. The second value is the next `lowest`, or None at the end.
         """
         rows = self.TASK_PATHS.all(
-            self.connection,
-            suffix=f".{name}",
-            lowest=lowest,
-            limit=limit,
-            content_type=TASK,
-            sample=SAMPLE,
+            self.connection, suffix=f".{name}", lowest=lowest, limit=limit, sample=SAMPLE
         )
         last = next((subject for subject, is_last, _ in rows if is_last), None)
         paths = {subject for subject, _, is_task in rows if is_task}
@@ -136,13 +131,13 @@ class Find(Subject, Protocol):
     def task_ids_among(self, ids: Sequence[int], criteria: Criteria, limit: int) -> list[int]:
         """Return what task_ids() returns, among these ids."""
         arrays = {"ids": self.array(ids), "tasks": self.array(criteria.tasks)}
-        values = criteria._asdict() | arrays | {"content_type": TASK}
+        values = criteria._asdict() | arrays
         rows = self.TASK_IDS_AMONG.all(self.connection, **values)
         return sorted((id for (id,) in rows), reverse=True)[:limit]
 
     def task_ids_by_subject(self, criteria: Criteria, limit: int) -> list[int]:
         """Return what task_ids() returns, from the index of the subjects."""
-        values = criteria._asdict() | {"content_type": TASK, "limit": limit, "tasks": None}
+        values = criteria._asdict() | {"limit": limit, "tasks": None}
         ids = [
             id
             for path in criteria.tasks

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from ...message import TASK
 from ...types import State
 from ...utils.lazy_dataclass import dataclass
 from ...utils.validation import MAX_INTEGER
@@ -116,9 +115,8 @@ class Lists:
         identifiers = Section(self.by_identifier, values | {"number": number})
         # A task's own path is left to the section of the tasks, so that it is not read twice.
         lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
-        others = {"lowest": lowest, "content_type": TASK}
         tasks = Section(None, values, by_id=True)
-        return [identifiers, tasks, Section(self.by_subject, values | others)]
+        return [identifiers, tasks, Section(self.by_subject, values | {"lowest": lowest})]
 
     def _section_ids(
         self, connection: Connection, section: Section, offset: int, *, limit: int

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
+from ..rules import M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, PostgreSQL
 from .locks import LINES, UNIQUE_KEYS, lock_rows
@@ -209,14 +209,14 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
         return super().purge(ids)
 
     # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
-    NEXT_BATCH = Statement("""
+    NEXT_BATCH = Statement(f"""
         SELECT finished_at, id FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
            AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
            AND (%(reason)s::text IS NULL OR dead_letter_reason = %(reason)s::text)
            AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
            AND (%(task)s::text IS NULL
-                OR subject || '' = %(task)s::text AND content_type = %(content_type)s)
+                OR subject || '' = %(task)s::text AND content_type IN {TASK_TYPES})
          ORDER BY finished_at, id
          LIMIT %(limit)s
     """)

@@ -2,7 +2,7 @@
 
 from ..common import discard as common
 from ..common.leases import NO_LEASE
-from ..rules import UNFINISHED
+from ..rules import TASK_TYPES, UNFINISHED
 from ..statement import Statement
 from .base import PostgreSQL
 from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
@@ -62,6 +62,6 @@ class Discard(PostgreSQL, common.Discard):
          WHERE queue = %(queue)s AND {UNFINISHED}
            AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
            AND (%(task)s::text IS NULL
-                OR subject = %(task)s::text AND content_type = %(content_type)s)
+                OR subject = %(task)s::text AND content_type IN {TASK_TYPES})
            AND (%(state)s::text IS NULL OR state = %(state)s::text)
     """)

@@ -21,7 +21,8 @@ class Explain(PostgreSQL, common.Explain):
                     -> 'message')::text,
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                strpos(m.properties::text, '"{ROLE}"') > 0, m.limit_key, m.turn,
-               CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END
+               CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
+               m.content_type, m.reply_to
           FROM mqlite_messages AS m
           JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s

@@ -3,9 +3,9 @@
 import json
 from collections.abc import Sequence
 
-from ...message import TASK
 from ..common import find as common
 from ..rows import Criteria, MessageRow, Position
+from ..rules import TASK_TYPES
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 
@@ -15,7 +15,7 @@ IS_LATER = """coalesce((SELECT enqueued_at >= %(at)s FROM mqlite_messages
                           ORDER BY id LIMIT 1), true)"""
 
 # A plain message matches only if its subject is the text of the search.
-MATCHES_AS_TASK = """(content_type = %(content_type)s OR subject = %(text)s::text)
+MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s::text)
            AND (%(queue)s::text IS NULL OR queue = %(queue)s)
            AND (%(group)s::text IS NULL OR group_id = %(group)s)
            AND (%(state)s::text IS NULL OR state = %(state)s
@@ -187,10 +187,10 @@ class Find(PostgreSQL, common.Find):
 
     # Served by mqlite_messages_subject (subject): the beginning of the subject, case-sensitive. The
     # greatest code point ends the range.
-    SUBJECT_IDS = Statement("""
+    SUBJECT_IDS = Statement(f"""
         SELECT id FROM mqlite_messages
          WHERE subject >= %(lowest)s AND subject < %(text)s || chr(1114111)
-           AND (subject <> ALL(%(tasks)s::text[]) OR content_type IS DISTINCT FROM %(content_type)s)
+           AND (subject <> ALL(%(tasks)s::text[]) OR coalesce(content_type, '') NOT IN {TASK_TYPES})
            AND (%(queue)s::text IS NULL OR queue = %(queue)s)
            AND (%(state)s::text IS NULL OR state = %(state)s)
            AND (%(group)s::text IS NULL OR group_id = %(group)s)
@@ -201,7 +201,7 @@ class Find(PostgreSQL, common.Find):
 
     # Served by mqlite_messages_subject, with one search for each different subject. The open range
     # of the sample keeps the planner from scanning the table, or sorting all rows of the subject.
-    TASK_PATHS = Statement("""
+    TASK_PATHS = Statement(f"""
         WITH RECURSIVE subjects(name, number) AS (
             SELECT (SELECT subject FROM mqlite_messages WHERE subject >= %(lowest)s
                      ORDER BY subject LIMIT 1), 1
@@ -215,7 +215,7 @@ class Find(PostgreSQL, common.Find):
                                       FROM (SELECT subject, content_type FROM mqlite_messages
                                              WHERE subject >= name
                                              ORDER BY subject LIMIT %(sample)s) AS sample
-                                     WHERE subject = name AND content_type = %(content_type)s)
+                                     WHERE subject = name AND content_type IN {TASK_TYPES})
           FROM (SELECT name, number,
                        right('.' || name, length(%(suffix)s::text)) = %(suffix)s AS has_name
                   FROM subjects) AS compared
@@ -269,7 +269,7 @@ class Find(PostgreSQL, common.Find):
         """Try the newest messages first: a task that has many usually fills the page there."""
         tasks = self.array(criteria.tasks)
         if tasks and self.HAS_MANY.value(self.connection, tasks=tasks, many=MANY):
-            values = criteria._asdict() | {"tasks": tasks, "content_type": TASK, "limit": limit}
+            values = criteria._asdict() | {"tasks": tasks, "limit": limit}
             rows = self.RECENT_TASK_IDS.all(self.connection, **values, recent=RECENT)
             if len(rows) == limit:
                 return [id for (id,) in rows]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
+from ..rules import M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, SQLite
 
@@ -149,13 +149,13 @@ class DeadLetters(SQLite, common.DeadLetters):
     """)
 
     # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
-    NEXT_BATCH = Statement("""
+    NEXT_BATCH = Statement(f"""
         SELECT finished_at, id FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
            AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
            AND (%(reason)s IS NULL OR dead_letter_reason = %(reason)s)
            AND (%(error_class)s IS NULL OR error_class = %(error_class)s)
-           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type = %(content_type)s)
+           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})
          ORDER BY finished_at, id
          LIMIT %(limit)s
     """)

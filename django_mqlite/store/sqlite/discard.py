@@ -2,13 +2,13 @@
 
 from ..common import discard as common
 from ..common.leases import NO_LEASE
-from ..rules import UNFINISHED
+from ..rules import TASK_TYPES, UNFINISHED
 from ..statement import Statement
 from .base import SQLite
 from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
 
-SELECTED = """(%(error_class)s IS NULL OR error_class = %(error_class)s)
-           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type = %(content_type)s)"""
+SELECTED = f"""(%(error_class)s IS NULL OR error_class = %(error_class)s)
+           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})"""
 
 
 class Discard(SQLite, common.Discard):

@@ -16,7 +16,8 @@ class Explain(SQLite, common.Explain):
                CAST(json_extract({ERRORS}, '$[#-1].message') AS TEXT),
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                instr(m.properties, '"{ROLE}"') > 0, m.limit_key, m.turn,
-               CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END
+               CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
+               m.content_type, m.reply_to
           FROM mqlite_messages AS m
          CROSS JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s

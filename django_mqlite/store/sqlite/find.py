@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from ..common import find as common
 from ..rows import MessageRow
+from ..rules import TASK_TYPES
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 
@@ -14,7 +15,7 @@ IS_LATER = """coalesce((SELECT enqueued_at FROM mqlite_messages
                                     ORDER BY id LIMIT 1) >= %(at)s, 1)"""
 
 # A plain message matches only if its subject is the text of the search.
-MATCHES_AS_TASK = """(content_type = %(content_type)s OR subject = %(text)s)
+MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s)
            AND (%(queue)s IS NULL OR queue = %(queue)s)
            AND (%(group)s IS NULL OR group_id = %(group)s)
            AND (%(state)s IS NULL OR state = %(state)s
@@ -172,11 +173,11 @@ class Find(SQLite, common.Find):
 
     # Served by mqlite_messages_subject (subject): the beginning of the subject, case-sensitive. The
     # greatest code point ends the range.
-    SUBJECT_IDS = Statement("""
+    SUBJECT_IDS = Statement(f"""
         SELECT id FROM mqlite_messages
          WHERE subject >= %(lowest)s AND subject < %(text)s || char(1114111)
            AND (subject NOT IN (SELECT value FROM json_each(%(tasks)s))
-                OR content_type IS NOT %(content_type)s)
+                OR coalesce(content_type, '') NOT IN {TASK_TYPES})
            AND (%(queue)s IS NULL OR queue = %(queue)s)
            AND (%(state)s IS NULL OR state = %(state)s)
            AND (%(group)s IS NULL OR group_id = %(group)s)
@@ -186,7 +187,7 @@ class Find(SQLite, common.Find):
     """)
 
     # Served by mqlite_messages_subject, with one search for each different subject.
-    TASK_PATHS = Statement("""
+    TASK_PATHS = Statement(f"""
         WITH RECURSIVE subjects(name, number) AS (
             SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject >= %(lowest)s), 1
              UNION ALL
@@ -198,7 +199,7 @@ class Find(SQLite, common.Find):
                                       FROM (SELECT content_type FROM mqlite_messages
                                              WHERE subject = name
                                              ORDER BY id DESC LIMIT %(sample)s)
-                                     WHERE content_type = %(content_type)s)
+                                     WHERE content_type IN {TASK_TYPES})
           FROM (SELECT name, number,
                        substr('.' || name, -length(%(suffix)s)) = %(suffix)s AS has_name
                   FROM subjects)

@@ -3,14 +3,14 @@
 A name is compared with the stored subjects and the tasks of the task modules; it is never imported.
 """
 
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.lookups import Exact
 
 from ...handlers import get_known_tasks, kind_content_types
-from ...message import TASK
+from ...message import CELERY, TASK
 from ...store import for_connection
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_text, is_dotted_path, suggestion_sentence
@@ -18,6 +18,9 @@ from .base import get_model
 
 MAX_SUBJECTS = 5_000
 """Maximum number of different subjects that one statement compares with a short name."""
+
+IS_TASK = models.Q(content_type__in=(TASK, CELERY))
+"""The condition for the messages whose subject names a task."""
 
 
 class AnyTask(Protocol):
@@ -39,7 +42,7 @@ def searched_tasks(connection: BaseDatabaseWrapper, text: str | None) -> NamedTa
 
     A project without a task backend pays nothing for this.
     """
-    if not (text and is_dotted_path(text) and TASK in kind_content_types):
+    if not (text and is_dotted_path(text) and kind_content_types):
         return NamedTasks()
     find = for_connection(connection).find
     if "." in text:
@@ -71,6 +74,19 @@ def is_path(name: str) -> bool:
     return "." in name and "*" not in name and "%" not in name
 
 
+def is_whole_name(connection: BaseDatabaseWrapper, name: str) -> bool:
+    """Return whether the name is a path, or that of a Celery task, which may be any text."""
+    if is_path(name) or CELERY not in kind_content_types:
+        return is_path(name)
+    stored, _ = for_connection(connection).find.task_paths(name, lowest=name, limit=1)
+    return name in stored or name in get_known_tasks()
+
+
+def name_of(task: Any) -> Any:
+    """Return the path of a Task or the name of a Celery task; return other values unchanged."""
+    return task.name if hasattr(task, "apply_async") else getattr(task, "module_path", task)
+
+
 def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> str | None:
     """Return the path of a Task, of a path or of a short name; None for None.
 
@@ -79,12 +95,14 @@ def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> st
     """
     if task is None:
         return None
-    name = getattr(task, "module_path", task)
+    name = name_of(task)
     if not isinstance(name, str):
         raise TypeError(f"task must be a Task, its path or its short name, not {safe_repr(task)}")
     name = checked_text(name, "task")
     if is_path(name):
         _refuse_misspelled_path(connection, name)
+        return name
+    if is_whole_name(connection, name):
         return name
     if not name.isidentifier():
         raise ValueError(f"task must be a path or a short name without wildcards, not {name!r}.")
@@ -118,4 +136,4 @@ def of_task(path: str) -> models.Q:
     The expression rules out the index of the subjects, which has all of the task's results.
     """
     subject = models.Func("subject", template="(%(expressions)s || '')")
-    return models.Q(Exact(subject, path), content_type=TASK)
+    return models.Q(Exact(subject, path)) & IS_TASK

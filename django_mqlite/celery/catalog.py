@@ -1,0 +1,69 @@
+"""Celery's tasks, described for the admin, the commands and the schedules that have only a name."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from inspect import Signature
+from typing import Any
+
+from ..handlers.known_tasks import Enqueue, KnownTask
+from ..message import CELERY
+from ..utils.foreign_code import signature_of
+from .project import celery_app, import_tasks, is_broker_of, queue_of
+from .sending import sender_of
+
+BUILT_IN = "celery."
+"""The prefix of Celery's own tasks. Some of them call any task that an argument names."""
+
+OPTIONS = {"queue_name": "queue", "priority": "priority"}
+"""The options of a schedule, with their names in apply_async()."""
+
+
+def known_tasks() -> Iterator[KnownTask]:
+    """Yield the registered tasks, except Celery's own."""
+    app = celery_app()
+    if not is_broker_of(app):
+        return
+    import_tasks(app)
+    for name, task in list(app.tasks.items()):
+        if (signature := _signature_of(task)) is not None:
+            yield KnownTask(
+                path=name,
+                queue=queue_of(task) or app.conf.task_default_queue,
+                function=task.run,
+                signature=signature,
+                typed_arguments=False,
+                schedulable=False,
+                prepare=partial(_prepare, task, signature),
+                content_type=CELERY,
+            )
+
+
+def signature_named(name: str) -> Signature | None:
+    """Return the signature of one of known_tasks(), without describing the others."""
+    app = celery_app()
+    if not is_broker_of(app):
+        return None
+    import_tasks(app)
+    return _signature_of(app.tasks[name]) if name in app.tasks else None
+
+
+def _signature_of(task: Any) -> Signature | None:
+    with suppress(TypeError, ValueError):  # `run` may be any callable
+        return None if task.name.startswith(BUILT_IN) else signature_of(task.run)
+    return None
+
+
+def _prepare(
+    task: Any,
+    signature: Signature,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    options: Mapping[str, Any],
+) -> Enqueue:
+    if refused := sorted(options.keys() - OPTIONS):
+        raise ValueError(f"{task.name!r} is a Celery task, which has no option {refused[0]!r}.")
+    if task.typing:
+        signature.bind(*args, **kwargs)
+    renamed = {OPTIONS[name]: value for name, value in options.items()}
+    return sender_of(task.app, task.name, args, kwargs, renamed)
