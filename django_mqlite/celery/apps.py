@@ -1,7 +1,8 @@
 """The app config, and the hooks that it adds to the core. They import their code on first use."""
 # ruff: noqa: PLC0415
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from inspect import Signature
 from typing import TYPE_CHECKING, Any
 
 from django.apps import AppConfig
@@ -15,6 +16,7 @@ from ..message import CELERY
 from ..schedules import Schedule
 
 if TYPE_CHECKING:
+    from ..handlers.known_tasks import KnownTask
     from ..models import Message
 
 try:
@@ -45,6 +47,9 @@ class CeleryConfig(AppConfig):
                 content_type=CELERY,
                 handler_of=_handler_of,
                 queues=_queues,
+                known_tasks=_known_tasks,
+                signature_named=_signature_named,
+                call_of=_call_of,
                 schedules=_schedules,
                 has_broken_modules=_has_broken_modules,
             )
@@ -102,3 +107,21 @@ def _check(**_: Any) -> list[CheckMessage]:
     from .checks import check_celery
 
     return check_celery()
+
+
+def _known_tasks() -> Iterator["KnownTask"]:
+    from .catalog import known_tasks
+
+    return known_tasks()
+
+
+def _signature_named(name: str) -> Signature | None:
+    from .catalog import signature_named
+
+    return signature_named(name)
+
+
+def _call_of(message: "Message") -> Mapping[str, Any]:
+    from .envelope import request_of
+
+    return request_of(bytes(message.body), message.queue)

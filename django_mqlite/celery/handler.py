@@ -161,6 +161,7 @@ def _trace(run: Run) -> None:
         raise
     except Reject:  # by a hook, after the commit
         return
+    run.message.has_retry = info is not None and info.state == states.RETRY
     if info is not None and info.state == states.REJECTED:
         _reject(run, info.retval)
 
