@@ -6,7 +6,7 @@ from celery.exceptions import ChordError
 from kombu.exceptions import EncodeError
 
 from django_mqlite.celery.models import Record
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.models import Message
 from django_mqlite.testing import drain
 
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header")
@@ -204,16 +204,9 @@ def test_body_that_is_too_large_to_send_fails_its_chord(small_bodies, task, echo
     assert calls == [result.id]
 
 
-def test_body_with_an_unknown_queue_can_be_redriven(make_queue, echo):
-    result = chord([echo.s(1)], echo.s().set(queue="late")).delay()
-    drain()
-    assert isinstance(result.result, ChordError)
-
-    make_queue("late")
-    DeadLetter.objects.redrive([DeadLetter.objects.get().pk])
-    drain()
-
-    assert echo.AsyncResult(result.id).get() == [1]
+def test_body_with_an_unknown_queue_fails_its_chord(echo):
+    with pytest.raises(ChordError, match="no queue 'missing'"):
+        outcome(chord([echo.s(1)], echo.s().set(queue="missing")))
 
 
 def test_result_above_the_size_limit_fails_its_task(small_bodies, task):

@@ -92,7 +92,7 @@ def main() -> int:
     options, for_pytest = parser.parse_known_args()
     arguments = [*for_pytest, *(f"t/integration/{name}" for name in options.files)]
     if not options.redis:
-        arguments += ["-p", f"{__package__}.worker"]
+        arguments += ["-p", f"{__package__}.worker", "--runxfail"]  # ignore Celery's xfail marks
     with TemporaryDirectory(prefix="celery-suite-") as name, ThreadPoolExecutor(64) as pool:
         run = partial(run_shard, download(Path(name)), arguments, options.shards)
         parts = list(pool.map(run, range(options.shards)))

@@ -12,6 +12,7 @@ FAILURES = {
         "It publishes an object that is not JSON, which only RabbitMQ ignores. It is an expected "
         "failure on Redis too."
     ),
+    "test_redis_subscribed_channels_leak": "It counts Redis's channels, and fails on Redis too.",
     "test_simple_chord_with_a_delay_in_group_save": "It skips itself: it patches another backend.",
 }
 """The names of tests, with * as a wildcard, and the reasons why they cannot pass."""
