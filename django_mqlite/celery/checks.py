@@ -13,6 +13,7 @@ from ..checks.settings import handlers_can_be_read
 from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import safe_repr
 from .beat import read_entries, runs_own_beat
+from .lifecycle import uncalled_receivers
 from .project import SCHEME, celery_app, import_tasks, is_broker_of, is_queue_name, named_queues
 from .settings import ineffective_settings, name_of
 
@@ -161,10 +162,12 @@ def _check_ignored(app: Any) -> Iterator[CheckMessage]:
         for option in ("Request", "Strategy")
         if getattr(task, option) != getattr(Task, option)
     ]
+    unused += uncalled_receivers() if runs_own_beat(app) else uncalled_receivers("beat_init")
     if unused:
         yield Warning(
             f"Workers never call this Celery code: {', '.join(unused)}.",
-            hint="Move it to a task's before_start() or on_failure(), or to a receiver of a task "
-            "signal. If it is not needed here, add 'mqlite.W042' to SILENCED_SYSTEM_CHECKS.",
+            hint="Use a task's before_start() or on_failure(), a signal such as task_failure or "
+            "worker_ready, or LOGGING instead. If the code is not needed here, add 'mqlite.W042' "
+            "to SILENCED_SYSTEM_CHECKS.",
             id="mqlite.W042",
         )

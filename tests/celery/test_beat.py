@@ -303,7 +303,7 @@ def test_crontab_ticks_when_celery_would(app, declare, zone, cases):
         fields = [random_field(chance, *limit) for limit in limits]
         declare(schedule=crontab(*fields))
         ticks = all_schedules()["sum"].ticks
-        at = datetime(2030, 1, 1, tzinfo=UTC) + timedelta(seconds=chance.randrange(10**8))
+        at = datetime(2030, 1, 1, tzinfo=app.timezone) + timedelta(seconds=chance.randrange(10**8))
         for _ in range(3):
             own = crontab(*fields, nowfun=lambda at=at: at, app=app)
             expected = at + own.remaining_estimate(at)

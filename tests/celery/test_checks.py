@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import celery
 import pytest
-from celery import Celery
+from celery import Celery, signals
 from celery.schedules import crontab
 from django.core.checks import run_checks
 from kombu import Exchange, Queue
@@ -132,7 +132,9 @@ def test_settings_of_another_backend_and_of_beat_take_effect(project):
 
 
 def test_effective_settings_exist():
-    assert EFFECTIVE - {*NAMES} <= {"task_retry_on_worker_lost"}  # since Celery 5.7
+    since_5_7 = {"task_repr_maxlevels", "task_retry_on_worker_lost"}
+
+    assert EFFECTIVE - {*NAMES} <= since_5_7
 
 
 FANOUT = Queue("all", Exchange("all", "fanout"))
@@ -212,3 +214,26 @@ def test_celery_queues_do_not_make_tasks_of_another_backend_look_served(app, set
     settings.TASKS = {}
 
     assert (queues_of_kinds(), queues_of_backends()) == ({"celery"}, set())
+
+
+@pytest.mark.parametrize(
+    ("signal", "scheduler", "is_reported"),
+    [
+        ("setup_logging", {}, True),
+        ("beat_init", {}, True),
+        ("beat_init", {"beat_scheduler": "redbeat.RedBeatScheduler"}, False),
+        ("worker_ready", {}, False),
+    ],
+)
+def test_receiver_that_is_never_called_is_reported(app, signal, scheduler, is_reported):
+    def configure(**_):
+        pass
+
+    app.conf.update(scheduler)
+    getattr(signals, signal).connect(configure)
+    try:
+        text = messages().get("W042", "")
+    finally:
+        getattr(signals, signal).disconnect(configure)
+
+    assert (f"the receiver configure of {signal}" in text) == is_reported
