@@ -116,7 +116,7 @@ def _refusal(run: Run, app: Any, unfinished: Mapping[str, Any] | None) -> Reject
             return _lost(cause)
     if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
         return Rejection(reason="TTLExpired", description="its time to live was over")
-    is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT)
+    is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT) or message.errors is not None
     if is_later and records().get("revoked", request["id"]) is not None:
         return Rejection(reason="Discarded", description="the task was revoked")
     return None

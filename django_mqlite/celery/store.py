@@ -50,6 +50,20 @@ RESULT = Statement(f"""
 """)
 """The stored results of a task. The one with the highest id counts."""
 
+BATCH = [f"name{number}" for number in range(100)]
+
+RESULTS = Statement(f"""
+    WITH tasks (task) AS (VALUES {", ".join(f"(%({name})s)" for name in BATCH)})
+    SELECT task, id, CAST(result AS TEXT) FROM tasks CROSS JOIN mqlite_messages
+     WHERE correlation_id = task AND content_type || '' = %(type)s
+       AND result IS NOT NULL AND kept_until + 0 > %(now)s
+     UNION ALL
+    SELECT task, 0, value FROM tasks CROSS JOIN mqlite_celery
+     WHERE kind = 'result' AND name = task AND member = ''
+       AND coalesce(expires_at > %(now)s, true)
+""")
+"""The same for a batch of tasks."""
+
 FORGET = Statement(f"""
     UPDATE mqlite_messages SET result = NULL
      WHERE id IN (SELECT id {OF_TASK} AND result IS NOT NULL)

@@ -20,7 +20,7 @@ from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
 from .foreign import record
 from .lifecycle import Worker
-from .runs import Run, current_run
+from .runs import Run, current_run, write_records
 from .time_limits import call_within_limits
 
 logger = get_logger("django_mqlite.worker")
@@ -183,6 +183,7 @@ def mark_as_failure(
         return
     run.writes.clear()  # the task's body has returned, but its result could not be sent on
     run.error = exc
+    write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
     run.outcome = Rejection(reason=TASK_FAILED, description=f"{type(exc).__name__}: {text_of(exc)}")
     errbacks = (request.errbacks or []) if kwargs.get("call_errbacks", True) else []
     inline = [errback for errback in errbacks if _is_inline(errback, backend.app)]
