@@ -1,0 +1,149 @@
+"""The admin masks the arguments of Celery's tasks wherever it shows them."""
+
+import html
+import json
+
+import pytest
+from celery import chain, chord, group
+from django.contrib.auth.models import Permission
+
+from django_mqlite import handlers
+from django_mqlite.admin.masking import MASK
+from django_mqlite.admin.message_content import ContentView
+from django_mqlite.celery.sweep import sweep
+from django_mqlite.message import CELERY
+from django_mqlite.models import Message
+from django_mqlite.testing import drain
+
+SECRET = "§!x"
+"""Too short to be searched for in texts, so each place has to be masked by its structure."""
+
+MESSAGES = "/admin/django_mqlite/message/"
+
+
+@pytest.fixture(autouse=True)
+def _masked(settings):
+    settings.MQLITE = {"ADMIN_MASKED_KEYS": ["password"]}
+
+
+@pytest.fixture
+def login(task):
+    @task(bind=True, autoretry_for=(OSError,))
+    def login(self, user, password, remember=False):
+        return {"user": user, "password": password}
+
+    return login
+
+
+def shown(message):
+    return ContentView(message, permitted=True).body()
+
+
+def newest():
+    return Message.objects.latest("pk")
+
+
+def test_arguments_are_masked_by_the_names_of_the_parameters(login, admin_client):
+    login.delay("ann", SECRET, True)
+    login.delay("bob", password=SECRET)
+    first, second = Message.objects.order_by("pk")
+
+    assert json.loads(shown(first))["args"] == ["ann", MASK, True]
+    assert json.loads(shown(second))["kwargs"] == {"password": MASK}
+    for message in (first, second):
+        for view in ("change", "body"):
+            text = admin_client.get(f"{MESSAGES}{message.pk}/{view}/").content.decode()
+            assert "!x" not in text
+            assert MASK in text
+    page = html.unescape(admin_client.get(f"{MESSAGES}{first.pk}/change/").text)
+    assert f'login(\n    "ann",\n    "{MASK}",\n    true,\n)' in page
+
+
+CANVASES = {
+    "immutable link": lambda add, login: add.s(1, 2) | login.si("ann", SECRET),
+    "partial link": lambda add, login: add.s(1, 2) | login.s(SECRET),
+    "keyword": lambda add, login: add.s(1, 2) | login.s(password=SECRET),
+    "callback": lambda add, login: add.s(1, 2).set(link=login.s(SECRET)),
+    "errback": lambda add, login: add.s(1, 2).on_error(login.s(SECRET)),
+    "chord body": lambda add, login: chord([add.s(1, 2), add.s(3, 4)], login.s(SECRET)),
+    "nested": lambda add, login: chain(
+        add.s(1, 2), group(login.s(SECRET), login.s(SECRET) | login.s(SECRET)), login.s(SECRET)
+    ),
+    "starmap": lambda add, login: login.starmap([("ann", SECRET)]),
+    "chunks": lambda add, login: add.s(1, 2).set(link=login.chunks([("ann", SECRET)], 1)),
+    "own repr": lambda add, login: add.s(1, 2) | login.s(SECRET).set(argsrepr=f"({SECRET})"),
+}
+
+
+@pytest.mark.parametrize("canvas", CANVASES.values(), ids=CANVASES)
+def test_arguments_of_later_calls_are_masked_in_every_message(add, login, canvas):
+    canvas(add, login).delay()
+
+    messages = drain()
+
+    assert b"!x" in bytes(messages[0].body)
+    assert [message.subject for message in messages if "!x" in shown(message)] == []
+
+
+def test_immutable_signature_shows_its_other_arguments(add, login):
+    (add.s(1, 2) | login.si("ann", SECRET)).delay()
+
+    body = json.loads(shown(newest()))
+
+    assert (body["args"], body["embed"]["chain"][0]["args"]) == ([1, 2], ["ann", MASK])
+
+
+def test_positional_arguments_of_an_unknown_task_are_masked(app, login, monkeypatch):
+    app.send_task("elsewhere", ["ann", SECRET])
+    assert json.loads(shown(newest()))["args"] == [MASK, MASK]
+
+    login.delay("ann", SECRET)
+    monkeypatch.delitem(handlers._kinds, CELERY)  # the app has been removed
+    assert json.loads(shown(newest()))["args"] == [MASK, MASK]
+
+
+def test_result_is_the_masked_return_value(app, login, admin_client):
+    app.conf.result_extended = True
+    login.delay("ann", SECRET)
+    drain()
+
+    result = ContentView(newest(), permitted=True).result()
+
+    assert newest().result["args"] == ["ann", SECRET]
+    assert json.loads(result) == {"user": "ann", "password": MASK}
+    listing = admin_client.get(MESSAGES, {"state": "completed"}).text
+    assert "!x" not in listing
+    assert MASK in listing
+
+
+def test_error_that_quotes_an_argument_is_masked_and_cannot_be_edited(task, admin_client):
+    @task
+    def refused(user, password):
+        raise ValueError(f"{password} is wrong")
+
+    refused.delay("ann", "hunter2")
+    (letter,) = drain()
+
+    for path in (f"{MESSAGES}{letter.pk}/change/", "/admin/django_mqlite/deadletter/"):
+        text = admin_client.get(path).text
+        assert f"{MASK} is wrong" in text
+        assert "hunter2" not in text
+    assert admin_client.get(f"{MESSAGES}{letter.pk}/edit/").status_code == 403
+
+
+def test_report_hides_the_error_from_a_user_without_view_body(login, client, django_user_model):
+    user = django_user_model.objects.create_user("staff", is_staff=True)
+    user.user_permissions.add(Permission.objects.get(codename="view_message"))
+    client.force_login(user)
+    login.delay("ann", SECRET)
+    (message,) = Message.objects.claim("celery")
+    message.reject("Rejected", "hunter2 is wrong")
+
+    sweep("default", limit=10)
+
+    report = newest()
+    assert report.subject == "celery.report"
+    assert "!x" not in shown(report)
+    page = client.get(f"{MESSAGES}{report.pk}/change/").text
+    assert "celery.report(…)" in page
+    assert "hunter2" not in page
