@@ -15,6 +15,7 @@ from kombu import serialization
 from .. import timing
 from ..message import CELERY
 from ..models import Message
+from ..schema import migrating
 from ..transactions import after_commit, write_lock, write_transaction
 from ..types import UNFINISHED, NewMessage, State
 from ..utils.validation import checked_text
@@ -22,7 +23,7 @@ from ..verbs.discard import discard_rows
 from ..verbs.support.decorator import verb
 from . import envelope, store
 from .exceptions import NotSupported
-from .runs import execute, write
+from .runs import records, write, write_records
 from .sweep import sweep
 
 REVOCATION_MS = 30 * 86_400_000
@@ -61,10 +62,7 @@ def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
                     continue
             elif rows and max(rows)[1] == State.DEAD_LETTERED:  # a mark would hit its redrive
                 continue
-            store.PUT.run(
-                connection, kind="revoked", name=task_id, state=None, value=str(now), now=now,
-                expires_at=now + REVOCATION_MS,
-            )  # fmt: skip
+            store.Records(connection, now).put("revoked", task_id, str(now), REVOCATION_MS)
         if discarded:
             after_commit(using, partial(sweep, using, limit=discarded))
 
@@ -72,13 +70,15 @@ def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
 @verb
 def apply_mark(using: str, new: NewMessage) -> NewMessage:
     """Return the message to store. If its task is marked, the worker will refuse it at once."""
-    connection, row = connections[using], {"kind": "revoked", "name": new.correlation_id}
+    connection, task_id = connections[using], str(new.correlation_id)
+    if connection in migrating:  # the app's table may not exist yet
+        return new
     # On SQLite, a transaction that has read cannot wait for the write lock.
     with nullcontext() if connection.get_autocommit() else write_lock(using):
-        marked_at = store.GET.text(connection, **row, now=0)
+        marked_at = records().get("revoked", task_id)
     if marked_at is None:
         return new
     if new.reply_to is None and timing.now_ms() - int(marked_at) > NEW_CALL_MS:
-        execute(store.DELETE, **row)
+        write_records(lambda records: records.delete("revoked", task_id))
         return new
     return new._replace(reply_to=new.reply_to or envelope.NEXT, delay_ms=0)
