@@ -22,6 +22,7 @@ from ..transactions.django_internals import is_in_test_case
 from ..types import Completion
 from . import chords, store
 from .exceptions import NotSupported
+from .results import is_storable, stored_results
 from .runs import current_run, execute, write
 
 FIRST_POLL = 0.005
@@ -88,13 +89,8 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         row = {"kind": kind, "name": name, "state": state, "value": value}
         write(partial(execute, store.PUT, expires_at=timing.now_ms() + self._keep_ms, **row))
 
-    def _stored_result(self, task_id: str) -> str | None:
-        connection = connections[Message.objects.database]
-        rows = store.RESULT.all(connection, name=str(task_id), type=CELERY, now=timing.now_ms())
-        return str(max(rows)[1]) if rows else None
-
     def _get_task_meta_for(self, task_id: str) -> Meta:
-        value = self._stored_result(task_id)
+        value = stored_results([task_id]).get(str(task_id))
         meta: Meta = (
             self.decode_result(value) if value else {"status": states.PENDING, "result": None}
         )
@@ -112,6 +108,8 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         return result
 
     def _restore_group(self, group_id: str) -> Meta | None:
+        if not is_storable(str(group_id)):
+            return None
         connection = connections[Message.objects.database]
         value = store.GET.text(connection, kind="group", name=str(group_id), now=timing.now_ms())
         return {"result": result_from_tuple(self.decode(value), self.app)} if value else None
@@ -178,8 +176,9 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     def _take_finished(
         self, unfinished: dict[str, str | None], on_message: Callable[[Meta], object] | None
     ) -> Iterator[tuple[str, Meta]]:
+        stored = stored_results(unfinished)
         for task_id, before in list(unfinished.items()):
-            value = unfinished[task_id] = self._stored_result(task_id)
+            value = unfinished[task_id] = stored.get(str(task_id))
             if value is None or value == before:
                 continue
             meta = self.decode_result(value)
