@@ -3,9 +3,12 @@
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.support import postgresql
@@ -21,6 +24,34 @@ DATABASES = {{"default": {database!r}}}
 INSTALLED_APPS += ["django_mqlite"]
 TASKS = {{"default": {{"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}}}
 """
+
+CELERY_SETTINGS = """
+DATABASES = {{"default": {database!r}}}
+INSTALLED_APPS += ["django_mqlite", "django_mqlite.celery", "tests.neighbors.sums"]
+CELERY_BROKER_URL = "mqlite://"
+MQLITE = {{"QUEUES": {{"celery": {{"lock_duration": 5}}}}}}  # for the tasks that kill their worker
+"""
+
+CELERY_APP = """
+import os
+
+from celery import Celery
+
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings")
+app = Celery("mysite")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+app.autodiscover_tasks()
+"""
+
+
+def end(process: Worker) -> None:
+    """Kill the process and its descendants."""
+    with suppress(psutil.NoSuchProcess):
+        family = psutil.Process(process.pid).children(recursive=True)
+        process.kill()
+        for descendant in family:
+            with suppress(psutil.NoSuchProcess):
+                descendant.kill()
 
 
 @dataclass(frozen=True)
@@ -63,6 +94,33 @@ class Project:
         """Add the queue to the file with the settings."""
         self.append(settings, QUEUE_SETTINGS.format(database=self.database))
 
+    def install_celery(self, *apps: str, **settings: object) -> None:
+        """Create and migrate the project of Celery's guide for Django, with these additions."""
+        self.run("-m", "django", "startproject", "mysite", ".")
+        self.append("mysite/celery.py", CELERY_APP)
+        self.append("mysite/__init__.py", "from .celery import app as celery_app\n")
+        self.append("mysite/settings.py", CELERY_SETTINGS.format(database=self.database))
+        self.append("mysite/settings.py", f"INSTALLED_APPS += {list(apps)}\n")
+        for name, value in settings.items():
+            self.append("mysite/settings.py", f"{name} = {value!r}\n")
+        self.run("manage.py", "migrate")
+
+    @contextmanager
+    def running(self, *arguments: str) -> Iterator[Worker]:
+        """Run Python with these arguments during the block, and print its output."""
+        process = self.start(*arguments)
+        try:
+            yield process
+        finally:
+            end(process)
+            print(process.output)
+
+    def play(self, scenario: str) -> None:
+        """Call `run` of a module of scenarios/, or the function in "module:function"."""
+        module, _, function = scenario.partition(":")
+        call = f"from tests.neighbors.scenarios.{module} import {function or 'run'} as run; run()"
+        self.run("manage.py", "shell", "--no-imports", "--command", call)
+
     def make_migrations(self, *apps: str) -> None:
         """Write the migrations of these apps into the project, and not into the repository."""
         modules = {app: f"mysite.{app}_migrations" for app in apps}
@@ -70,17 +128,12 @@ class Project:
         self.run("manage.py", "makemigrations", *apps)
 
     def visit(self, scenario: str, *worker_arguments: str) -> str:
-        """Run the module of scenarios/ beside a worker, and return the worker's log."""
-        worker = self.start("manage.py", "runworker", *worker_arguments)
-        try:
+        """Play the scenario beside a worker, and return the worker's log."""
+        with self.running("manage.py", "runworker", *worker_arguments) as worker:
             worker.wait_ready()
-            call = f"from tests.neighbors.scenarios.{scenario} import run; run()"
-            self.run("manage.py", "shell", "--no-imports", "--command", call)
+            self.play(scenario)
             worker.terminate()
             assert worker.exit_code() == 0
-        finally:
-            worker.kill()
-            print(worker.output)
         return worker.output
 
 

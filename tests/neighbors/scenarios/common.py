@@ -17,9 +17,9 @@ def logged_in(host="localhost"):
     return client
 
 
-def wait_for_worker():
+def wait_for_worker(queue="default"):
     """Wait until every task has ended; fail if one has become a dead letter."""
-    calls = Message.objects.filter(queue="default")
+    calls = Message.objects.filter(queue=queue)
     unfinished = calls.exclude(state__in=["completed", "dead_lettered"])
     wait_until(lambda: not unfinished.exists(), "the worker to run every task")
     failed = list(calls.filter(state="dead_lettered").values_list("subject", "errors"))

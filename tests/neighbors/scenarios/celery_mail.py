@@ -1,0 +1,109 @@
+"""Mail through django-celery-email and django-post-office, to an SMTP server on loopback."""
+
+import email
+import email.policy
+from contextlib import contextmanager
+
+import pytest
+from aiosmtpd.controller import Controller
+from django.conf import settings
+from django.core import mail
+from django.db import transaction
+
+from django_mqlite import timing
+from django_mqlite.exceptions import MessageTooLarge
+from django_mqlite.models import Message
+from tests.support.waiting import wait_until
+
+from .common import wait_for_worker
+
+HTML, TEXT, BINARY = "<p>Grüße, <b>Zoë</b></p>", "naïve;1\nfaçade;2\n", bytes(range(256)) * 400
+
+
+class Inbox:
+    def __init__(self):
+        self.mails = []
+        self.refused = set()
+
+    async def handle_DATA(self, server, session, envelope):  # noqa: N802
+        content = envelope.content.replace(b"\r\n", b"\n")
+        received = email.message_from_bytes(content, policy=email.policy.default)
+        if received["subject"] in self.refused:
+            return "451 Try again later"
+        self.mails.append(received)
+        return "250 OK"
+
+    def take_subjects(self):
+        subjects = sorted(received["subject"] for received in self.mails)
+        self.mails.clear()
+        return subjects
+
+
+@contextmanager
+def smtp_server():
+    server = Controller(Inbox(), hostname=settings.EMAIL_HOST, port=settings.EMAIL_PORT)
+    server.start()
+    try:
+        yield server.handler
+    finally:
+        server.stop()
+
+
+def letter(subject):
+    return mail.EmailMultiAlternatives(subject, "Grüße", "shop@example.com", ["zoe@example.com"])
+
+
+def send_with_attachments(inbox):
+    sent = letter("Ihre Bestellung für 5 €")
+    sent.attach_alternative(HTML, "text/html")
+    sent.attach("order.csv", TEXT, "text/csv")
+    sent.attach("order.bin", BINARY, "application/octet-stream")
+    sent.send()
+    wait_for_worker("celery")
+    (received,) = inbox.mails
+    assert received.get_body(["plain"]).get_content().strip() == "Grüße"
+    assert received.get_body(["html"]).get_content().strip() == HTML
+    attachments = {part.get_filename(): part.get_content() for part in received.iter_attachments()}
+    assert attachments == {"order.csv": TEXT, "order.bin": BINARY}
+    assert inbox.take_subjects() == [sent.subject]
+
+
+def roll_back(inbox):
+    with transaction.atomic():
+        letter("rolled back").send()
+        transaction.set_rollback(True)
+    with transaction.atomic():
+        letter("committed").send()
+    wait_for_worker("celery")
+    assert inbox.take_subjects() == ["committed"]
+
+
+def celery_email():
+    with smtp_server() as inbox:
+        send_with_attachments(inbox)
+        roll_back(inbox)
+
+        # One task sends the three, and calls retry(throw=False) for each that is refused.
+        inbox.refused = {"a", "c"}
+        mail.get_connection().send_messages(list(map(letter, "abc")))
+        retries = Message.objects.filter(state="scheduled")
+        wait_until(lambda: retries.count() == 2, "two retries")
+        assert inbox.take_subjects() == ["b"]
+        inbox.refused = set()
+        retries.update(visible_at=timing.now())  # instead of three minutes
+        wait_for_worker("celery")
+        assert inbox.take_subjects() == ["a", "c"]
+
+        large = letter("large")
+        large.attach("large.bin", bytes(800_000), "application/octet-stream")
+        with pytest.raises(MessageTooLarge, match="MAX_BODY_BYTES"):
+            large.send()
+
+
+def post_office():
+    from post_office.models import STATUS, Email  # noqa: PLC0415 - installed only here
+
+    with smtp_server() as inbox:
+        send_with_attachments(inbox)
+        roll_back(inbox)
+        assert list(Email.objects.values_list("status", flat=True)) == [STATUS.sent] * 2

@@ -1,0 +1,1 @@
+"""An app with Celery tasks, which autodiscover_tasks() finds."""
