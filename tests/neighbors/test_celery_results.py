@@ -9,7 +9,8 @@ from tests.support.shop import free_port
 pytestmark = pytest.mark.exhaustive
 
 OPTIONS = {"CELERY_RESULT_EXTENDED": True, "CELERY_TASK_TRACK_STARTED": True}
-SUPERVISED = ("--processes", "2")  # the supervisor replaces a worker that a task kills
+SUPERVISED = ("--processes", "2", "--threads", "1")
+"""A task that kills its worker ends no other task, and the supervisor starts a new worker."""
 
 
 @pytest.fixture

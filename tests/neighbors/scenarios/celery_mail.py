@@ -10,7 +10,6 @@ from django.conf import settings
 from django.core import mail
 from django.db import transaction
 
-from django_mqlite import timing
 from django_mqlite.exceptions import MessageTooLarge
 from django_mqlite.models import Message
 from tests.support.waiting import wait_until
@@ -90,7 +89,8 @@ def celery_email():
         wait_until(lambda: retries.count() == 2, "two retries")
         assert inbox.take_subjects() == ["b"]
         inbox.refused = set()
-        retries.update(visible_at=timing.now())  # instead of three minutes
+        for retry in retries:
+            Message.objects.run_now(retry.pk)  # instead of in three minutes
         wait_for_worker("celery")
         assert inbox.take_subjects() == ["a", "c"]
 

@@ -43,10 +43,11 @@ def run():
     assert chord([tasks.add.s(n, n) for n in range(100)])(tasks.total.s()).get(**WAIT) == 9_900
 
     for member, cause in ((tasks.fail, "KeyError"), (tasks.die, "WorkerLostError")):
-        header = [tasks.add.s(1, 1), member.s().set(countdown=1)]
+        header = [tasks.add.s(1, 1), member.s()]
         error = error_of(chord(header)(tasks.total.s().on_error(tasks.errback.s())))
         assert isinstance(error, ChordError)
         assert cause in str(error)
+    wait_until(lambda: len(tasks.notes()) >= 3, "the errbacks")
     wait_idle()
     assert tasks.notes() == ["total", "ChordError", "ChordError"]
 

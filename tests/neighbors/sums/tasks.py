@@ -76,5 +76,6 @@ def before_commit(**_):
 
 
 @signals.task_success.connect
-def after_commit(**_):
-    die_if_requested("die after the commit")
+def after_commit(sender, **_):
+    if sender.name != total.name:
+        die_if_requested("die after the commit")
