@@ -24,7 +24,11 @@ def test_django_celery_beat_is_the_only_sender_of_ticks(project):
 
 
 def test_commands_work_without_the_setting_tasks(project):
-    project.install_celery("django_celery_results", CELERY_RESULT_BACKEND="django-db")
+    project.install_celery(
+        "django_celery_results",
+        CELERY_RESULT_BACKEND="django-db",
+        SILENCED_SYSTEM_CHECKS=["mqlite.W001"],  # about the machine's SQLite
+    )
 
     assert "no issues" in project.run("manage.py", "check")
     with project.running("manage.py", "rundev", f"127.0.0.1:{free_port()}") as rundev:

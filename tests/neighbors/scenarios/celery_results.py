@@ -71,7 +71,8 @@ def kill_with_django_db():
 
 def kill_with_redis():
     assert chord_with_kill(tasks.add, "after") == ("SUCCESS", 1)
-    assert chord_with_kill(tasks.add, "before") == ("SUCCESS", 1)
+    # The body is not lost. As in Celery, Redis sends it again if its own claim has expired.
+    assert chord_with_kill(tasks.add, "before") in {("SUCCESS", 1), ("SUCCESS", 2)}
 
 
 def rows_of_django_db():
