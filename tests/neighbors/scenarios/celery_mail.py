@@ -107,3 +107,13 @@ def post_office():
         send_with_attachments(inbox)
         roll_back(inbox)
         assert list(Email.objects.values_list("status", flat=True)) == [STATUS.sent] * 2
+
+
+def burst():
+    subjects = sorted(map(str, range(100)))
+    with smtp_server() as inbox:
+        with transaction.atomic():  # the tasks are sent at once, after the commit
+            for subject in subjects:
+                letter(subject).send()
+        wait_for_worker("mail")
+        assert inbox.take_subjects() == subjects
