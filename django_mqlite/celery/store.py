@@ -15,6 +15,7 @@ ended    a trigger's note that a task has ended outside Celery's tracer; `name` 
 
 from typing import Any, NamedTuple
 
+from ..message import CELERY
 from ..store.statement import Connection, Statement
 
 INSERT = "INSERT INTO mqlite_celery"
@@ -48,7 +49,6 @@ RESULT = Statement(f"""
      WHERE kind = 'result' AND name = %(name)s AND member = ''
        AND coalesce(expires_at > %(now)s, true)
 """)
-"""The stored results of a task. The one with the highest id counts."""
 
 BATCH = [f"name{number}" for number in range(100)]
 
@@ -86,13 +86,13 @@ FULL_CHORD = Statement("""
      WHERE kind = 'chord' AND name = %(name)s AND member = '' AND number >= total
 """)
 
+# The row's lock orders the members.
 COUNT = Statement(f"""
     {INSERT} AS old (kind, name, number, expires_at)
     VALUES ('chord', %(name)s, %(count)s, %(expires_at)s)
     {UPSERT} number = old.number + excluded.number
     RETURNING number = total
 """)
-"""Add to a chord's count and return whether it is full. The row's lock orders the members."""
 
 ADD_PART = Statement(f"""
     {INSERT} (kind, name, member, number, state, value)
@@ -155,10 +155,54 @@ class Records(NamedTuple):
         PUT.run(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
 
     def delete(self, kind: str, name: str) -> None:
+        """Delete a row, and with a chord its parts."""
         DELETE.run(self.connection, kind=kind, name=name)
+        if kind == "chord":
+            self.delete("part", name)
 
     def expire(self, kind: str, name: str, after_ms: int) -> None:
         EXPIRE.run(self.connection, kind=kind, name=name, at=self.now + after_ms)
+
+    def messages(self, task_id: str) -> list[tuple[Any, ...]]:
+        """Return the id and the state of each message of the task."""
+        return MESSAGES.all(self.connection, name=task_id, type=CELERY)
+
+    def result(self, task_id: str) -> str | None:
+        """Return the result of the task's newest successful message, or else its stored state."""
+        rows = RESULT.all(self.connection, name=task_id, type=CELERY, now=self.now)
+        return str(max(rows)[1]) if rows else None
+
+    def forget(self, task_id: str) -> None:
+        FORGET.run(self.connection, name=task_id, type=CELERY)
+        self.delete("result", task_id)
+
+    def open_chord(self, name: str, shape: str | None, keep_ms: int) -> None:
+        """Begin a chord, which expires unless size_chord() follows."""
+        OPEN_CHORD.run(self.connection, name=name, value=shape, expires_at=self.now + keep_ms)
+        self.delete("part", name)
+
+    def size_chord(self, name: str, total: int) -> None:
+        SIZE_CHORD.run(self.connection, name=name, total=total)
+
+    def count_members(self, name: str, count: int) -> bool:
+        """Add to a chord's count and return whether it is full.
+
+        If the chord has already ended, its new row expires at once, with any late parts.
+        """
+        return bool(COUNT.value(self.connection, name=name, count=count, expires_at=0))
+
+    def add_part(self, part: dict[str, Any]) -> bool:
+        """Count a member, or replace its failure; return whether it has filled the chord."""
+        if ADD_PART.run(self.connection, **part):
+            return self.count_members(part["name"], 1)
+        REPLACE_PART.run(self.connection, **part)
+        return False
+
+    def full_chord(self, name: str) -> tuple[list[tuple[Any, ...]], str | None] | None:
+        """Return the parts and the shape of a chord, or None unless all members have ended."""
+        parts = PARTS.all(self.connection, name=name)
+        chord = FULL_CHORD.one(self.connection, name=name)
+        return None if chord is None else (parts, chord[0])
 
     def due(self, limit: int) -> list[tuple[Any, ...]]:
         """Return the kind and name of expired rows, with the value and body of each note."""
