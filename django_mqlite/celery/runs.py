@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from celery.exceptions import Reject
 from django.db import Error, InterfaceError, OperationalError, connections
@@ -29,6 +29,7 @@ from ..verbs.support.decorator import verb
 from ..worker.database_errors import DatabaseErrors
 from .store import Records
 
+T = TypeVar("T")
 Write = Callable[[], object]
 
 
@@ -102,16 +103,16 @@ class Run:
             _reconnecting(self.using, write_if_held)
 
 
-def _reconnecting(using: str, action: Write) -> None:
-    """Repeat a transaction for up to a minute while the database is busy or cannot be reached."""
+def _reconnecting(using: str, action: Callable[[], T]) -> T:
+    """Repeat the action for up to a minute while the database is busy or cannot be reached."""
     errors = DatabaseErrors(using)
     while True:
         try:
-            action()
+            return action()
         except (InterfaceError, OperationalError) as error:
+            if connections[using].in_atomic_block:
+                raise
             time.sleep(errors.failed(error))
-        else:
-            return
 
 
 @verb(retries=True)
@@ -148,6 +149,12 @@ def running(run: Run | None) -> Iterator[None]:
         yield
     finally:
         current_run.reset(token)
+
+
+def read(query: Callable[[], T]) -> T:
+    """Run a query. The server may have closed the connection during a long task."""
+    run = current_run.get()
+    return _reconnecting(run.using, query) if run is not None and run.is_collecting else query()
 
 
 def write(action: Write) -> None:
