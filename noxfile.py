@@ -172,6 +172,16 @@ def django_suite(session: nox.Session, django: str) -> None:
     session.run("python", "-m", "tests.django_suite", "--short", "--files")
 
 
+@nox.session(name="celery-suite", python=NEWEST[0], venv_backend=CONDA, tags=["all"])
+def celery_suite(session: nox.Session) -> None:
+    """Run Celery's tests of chains, groups and chords on the worker, with both databases."""
+    session.conda_install("redis-server", channel="conda-forge")
+    install(session, NEWEST[1])
+    session.install("--no-compile", "celery[redis]~=5.7.0", "pydantic", "pytest-timeout")
+    for engine in ({}, POSTGRESQL):
+        session.run("python", "-m", "tests.celery_suite", *session.posargs, env=engine)
+
+
 @nox.session(name="random", python=False, tags=["all"])
 @nox.parametrize("target", ["model", "fuzz", "crash"], ids=["model", "fuzz", "crash"])
 def long_random_runs(session: nox.Session, target: str) -> None:
