@@ -1,0 +1,172 @@
+"""AsyncResult and GroupResult with the result backend mqlite://."""
+
+from datetime import timedelta
+
+import pytest
+from celery import group
+from celery.exceptions import TimeoutError as CeleryTimeoutError
+from django.db import transaction
+
+from django_mqlite.celery.models import Record
+from django_mqlite.exceptions import TransactionRefused
+from django_mqlite.models import Message
+from django_mqlite.testing import drain
+
+
+@pytest.mark.parametrize("id", ["unknown", "a\0b", "\ud800", "x" * 5_000], ids=range(4))
+def test_unknown_id_is_pending(app, id):
+    assert app.AsyncResult(id).state == "PENDING"
+    assert app.GroupResult.restore(id) is None
+
+
+def test_running_task_shows_its_states(app, task):
+    seen = []
+
+    @task(bind=True, track_started=True)
+    def work(self):
+        seen.append(app.AsyncResult(self.request.id).state)
+        self.update_state(state="PROGRESS", meta={"done": 1})
+        progress = app.AsyncResult(self.request.id)
+        seen.extend([progress.state, progress.info])
+
+    result = work.delay()
+    drain(raise_errors=True)
+
+    assert seen == ["STARTED", "PROGRESS", {"done": 1}]
+    assert result.state == "SUCCESS"
+    assert not Record.objects.exists()
+
+
+def test_failure_has_its_error_and_traceback(fail):
+    result = fail.delay()
+
+    drain()
+
+    assert repr(result.get(propagate=False)) == "KeyError('boom')"
+    assert 'raise KeyError("boom")' in result.traceback
+
+
+def test_ignored_result_leaves_nothing(task):
+    @task(ignore_result=True)
+    def quiet():
+        return 1
+
+    result = quiet.delay()
+
+    assert len(drain()) == 1
+    assert result.state == "PENDING"
+    assert not Message.objects.exists()
+
+
+def test_extended_result_describes_the_call(app, add):
+    app.conf.result_extended = True
+    result = add.delay(1, b=2)
+
+    drain()
+
+    assert (result.name, result.args, result.kwargs) == ("add", [1], {"b": 2})
+    assert (result.queue, result.retries) == ("celery", 0)
+    assert result.date_done.tzinfo is not None
+
+
+def test_result_has_the_tasks_that_it_sent(task, add):
+    @task
+    def parent():
+        add.delay(1, 2)
+
+    result = parent.delay()
+    drain()
+
+    assert [child.get() for child in result.children] == [3]
+
+
+def test_forget_deletes_only_its_own_result(app, add, fail):
+    kept, *forgotten = add.delay(1, 1), add.delay(1, 2), fail.delay()
+    drain()
+
+    for result in forgotten:
+        result.forget()
+
+    assert [app.AsyncResult(result.id).state for result in forgotten] == ["PENDING"] * 2
+    assert kept.get() == 2
+
+
+def test_saved_group_is_restored_until_deleted(app, add):
+    result = group(add.s(n, n) for n in range(3)).delay()
+    result.save()
+    drain()
+
+    assert app.GroupResult.restore(result.id).get() == [0, 2, 4]
+    result.delete()
+    assert app.GroupResult.restore(result.id) is None
+
+
+def test_results_expire_and_are_deleted(app, add, fail, clock):
+    app.conf.result_expires = timedelta(hours=1)
+    results = group(add.s(1, 2), fail.s()).delay()
+    results.save()
+    drain()
+
+    clock.advance(3599)
+    assert [app.AsyncResult(result.id).state for result in results] == ["SUCCESS", "FAILURE"]
+    clock.advance(2)
+    assert [app.AsyncResult(result.id).state for result in results] == ["PENDING"] * 2
+    drain()
+    assert not Record.objects.exists()
+
+
+def test_results_without_expiry_are_kept(app, add, fail, clock):
+    app.conf.result_expires = None
+    results = [add.delay(1, 2), fail.delay()]
+    drain()
+
+    clock.advance(timedelta(days=3650))
+
+    assert [result.state for result in results] == ["SUCCESS", "FAILURE"]
+
+
+def test_get_refuses_to_wait_inside_atomic(add):
+    with transaction.atomic(), pytest.raises(TransactionRefused, match="after the transaction"):
+        add.delay(1, 2).get()
+
+
+def test_get_in_a_test_case_names_drain(add):
+    with pytest.raises(TransactionRefused, match=r"drain\(\)"):
+        group(add.s(1, 2)).delay().get()
+
+
+def test_finished_result_can_be_read_inside_atomic(add):
+    result = add.delay(1, 2)
+    drain()
+
+    with transaction.atomic():
+        assert result.get() == 3
+
+
+@pytest.mark.django_db(transaction=True)
+def test_get_waits_and_reports_each_state(app, add):
+    result, seen = add.delay(1, 2), []
+
+    def on_message(meta):
+        seen.append(meta["status"])
+        drain()
+
+    with pytest.raises(CeleryTimeoutError):
+        result.get(timeout=0.01)
+    app.backend.store_result(result.id, None, "PROGRESS")
+
+    assert result.get(on_message=on_message, timeout=30) == 3
+    assert seen == ["PROGRESS", "SUCCESS"]
+
+
+def test_group_is_polled_in_few_queries(app, add, django_assert_max_num_queries):
+    results = app.ResultSet([app.AsyncResult(str(n)) for n in range(500)])
+    add.apply_async((1, 2), task_id="0")
+    app.backend.mark_as_done("499", 4)
+    drain()
+    finished = {}
+
+    with django_assert_max_num_queries(6), pytest.raises(CeleryTimeoutError):
+        results.get(timeout=0, callback=finished.__setitem__)
+
+    assert finished == {"0": 3, "499": 4}

@@ -1,0 +1,142 @@
+"""The private and undocumented APIs of Celery and Kombu that django_mqlite.celery uses."""
+
+import inspect
+import re
+
+import pytest
+from celery import Celery, _state, current_app
+from celery.app import trace
+from celery.app.backends import BACKEND_ALIASES, by_url
+from celery.app.task import Context, Task
+from celery.backends.base import BaseBackend
+from celery.utils.dispatch import Signal
+from celery.utils.functional import _regen, arity_greater, regen
+from kombu.transport import TRANSPORT_ALIASES, resolve_transport
+
+
+@pytest.fixture
+def app():
+    return Celery(broker="memory://", backend="cache+memory://", fixups=[], set_as_current=False)
+
+
+def parameters(function):
+    return list(inspect.signature(function).parameters)
+
+
+# apps.py
+
+
+def test_aliases_name_a_transport_and_a_backend(monkeypatch, app):
+    monkeypatch.setitem(TRANSPORT_ALIASES, "other", "kombu.transport.base:Transport")
+    monkeypatch.setitem(BACKEND_ALIASES, "other", "celery.backends.base:BaseBackend")
+
+    assert resolve_transport("other").__module__ == "kombu.transport.base"
+    assert by_url("other://", app.loader)[0] is BaseBackend
+
+
+# project.py and lifecycle.py
+
+
+def test_current_app_falls_back_to_the_default_app(monkeypatch, app):
+    monkeypatch.setattr(_state._tls, "current_app", None)
+    monkeypatch.setattr(_state, "default_app", app)
+
+    assert current_app._get_current_object() is app
+
+
+def test_live_receivers_are_those_of_the_sender(app):
+    signal = Signal()
+
+    def ours(**_):
+        pass
+
+    signal.connect(ours, sender=app)
+    signal.connect(lambda **_: None, sender="another", weak=False)
+
+    assert list(signal._live_receivers(app)) == [ours]
+
+
+def test_route_table_has_names_and_patterns(app):
+    app.conf.task_routes = {"name": "a", re.compile("pattern"): "b"}
+
+    (table,) = app.amqp.routes
+
+    assert (table.map, list(table.patterns.values())) == ({"name": "a"}, ["b"])
+
+
+# tracer.py, foreign.py and sweep.py
+
+
+def test_tracer_takes_a_class_that_handles_each_ending():
+    assert "Info" in parameters(trace.build_tracer)
+    assert parameters(trace.TraceInfo.handle_retry)[:4] == ["self", "task", "req", "store_errors"]
+    for name in ("handle_ignore", "handle_reject", "handle_failure"):
+        assert parameters(getattr(trace.TraceInfo, name))[:3] == ["self", "task", "req"]
+
+
+def test_stack_protection_keeps_the_request_of_a_called_task(app):
+    @app.task(bind=True, shared=False, lazy=False)
+    def own_id(self):
+        return self.request.id
+
+    trace._install_stack_protection()
+    own_id.push_request(id="outer")
+
+    assert Task.__call__(own_id) == "outer"
+
+
+def test_errback_with_several_parameters_is_called_inline(app):
+    seen = []
+
+    @app.task(shared=False, lazy=False)
+    def errback(request, error, traceback):
+        seen.append((request.id, error, traceback))
+
+    app.backend._call_task_errbacks(Context(id="id", errbacks=[errback.s()]), "error", "text")
+
+    assert arity_greater(errback.__header__, 1)
+    assert seen == [("id", "error", "text")]
+
+
+# backend.py and chords.py
+
+
+def test_backend_delegates_to_its_private_methods(app):
+    calls = []
+    names = ["store_result", "get_task_meta_for", "forget"]
+    names += ["save_group", "restore_group", "delete_group"]
+    methods = {f"_{n}": lambda *_, n=n, **__: calls.append(n) or {"result": 1} for n in names}
+    backend = type("Backend", (BaseBackend,), methods)(app)
+
+    backend.store_result("id", 1, "SUCCESS")
+    backend.get_task_meta("id")
+    backend.forget("id")
+    backend.save_group("id", None)
+    backend.restore_group("id")
+    backend.delete_group("id")
+
+    assert calls == names
+    assert backend._get_result_meta(1, "SUCCESS", None, None)["result"] == 1
+    assert backend._ensure_not_eager() is None
+
+
+def test_result_caches_a_final_state(app):
+    result = app.AsyncResult("id")
+
+    result._maybe_set_cache({"status": "SUCCESS", "result": 3})
+
+    assert result.result == 3
+
+
+def test_pushed_task_is_the_current_one(app):
+    task = app.tasks["celery.accumulate"]
+
+    _state.push_current_task(task)
+    current = app.current_task
+    _state.pop_current_task()
+
+    assert (current, app.current_task) == (task, None)
+
+
+def test_generator_of_a_header_becomes_a_regen():
+    assert isinstance(regen(iter([])), _regen)
