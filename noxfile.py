@@ -29,6 +29,10 @@ LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 PARTITION_TESTS = "tests/crash/test_partition.py"
 
 NEIGHBORS = ("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0")
+CELERY_NEIGHBORS = (
+    *("django-celery-email~=3.0.0", "django-post-office~=3.13.0", "aiosmtpd~=1.4"),
+    *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
+)
 
 ENGINE_TESTS = [
     *("tests/conformance", "tests/engine", "tests/migrations", "tests/releases", "tests/store"),
@@ -113,7 +117,17 @@ def neighbors(session: nox.Session, django: str) -> None:
     session.install("--no-compile", *NEIGHBORS, f"Django~={django}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
-        pytest(session, "tests/neighbors", "--no-skips", env=environment)
+        pytest(session, "tests/neighbors", "-k", "not test_celery_", "--no-skips", env=environment)
+
+
+@nox.session(name="celery-neighbors", python=OLDEST[0], tags=["all"])
+def celery_neighbors(session: nox.Session) -> None:
+    """Run Celery's Django apps with a real worker. Two of them do not support the newest Django."""
+    install(session, OLDEST[1])
+    session.install("--no-compile", *CELERY_NEIGHBORS, f"Django~={OLDEST[1]}.0")
+    for engine in ({}, POSTGRESQL):
+        environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
+        pytest(session, "tests/neighbors", "-k", "test_celery_", "--no-skips", env=environment)
 
 
 @nox.session(tags=["all"])

@@ -2,6 +2,7 @@
 # ruff: noqa: PLC0415
 
 from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager
 from inspect import Signature
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +19,7 @@ from ..schedules import Schedule
 if TYPE_CHECKING:
     from ..handlers.known_tasks import KnownTask
     from ..models import Message
+    from ..worker.shutdown import Shutdown
 
 try:
     from celery.app.backends import BACKEND_ALIASES
@@ -61,6 +63,11 @@ class CeleryConfig(AppConfig):
         from .sweep import sweep
 
         return sweep(using, limit=limit)
+
+    def serving(self, name: str, shutdown: "Shutdown") -> AbstractContextManager[None]:
+        from .lifecycle import serving
+
+        return serving(name, shutdown)
 
 
 def _finish_flush(*, using: str, **options: object) -> None:

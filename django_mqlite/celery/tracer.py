@@ -18,7 +18,7 @@ from ..types import Abandonment, Rejection
 from ..utils.error_text import text_of
 from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
-from .foreign import record
+from .foreign import is_external, record
 from .lifecycle import Worker
 from .runs import Run, current_run, write_records
 from .time_limits import call_within_limits
@@ -40,6 +40,8 @@ def trace_run(run: Run) -> Any:
     if "mark_as_done" not in vars(backend):
         for hook in (mark_as_done, mark_as_failure, mark_as_retry):
             setattr(backend, hook.__name__, partial(hook, backend))
+        if is_external(backend):  # like Celery's worker, do not subscribe to the results of others
+            backend.on_task_call = lambda *_: None
     if signals.task_received.receivers:
         _send_received(run)
     return _tracer_of(task)(request["id"], request["args"], request["kwargs"], request)

@@ -27,11 +27,16 @@ class External(CacheBackend):
         super().__init__(app, backend="memory")
         self.in_transaction = set()
 
-    def set(self, key, value):
+    def connect(self, *_):
         self.in_transaction.add(in_callers_transaction(connection.alias))
         if self.outages:
             self.outages -= 1
             raise ConnectionError("the server is down")
+
+    on_task_call = connect  # Redis subscribes to the result
+
+    def set(self, key, value):
+        self.connect()
         super().set(key, value)
 
 
