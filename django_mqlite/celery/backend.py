@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from typing import Any
 
 from celery import states
@@ -15,15 +14,14 @@ from kombu.exceptions import EncodeError
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import MessageTooLarge, TransactionRefused
-from ..message import CELERY
 from ..models import Message
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
 from ..types import Completion
-from . import chords, store
+from . import chords
 from .exceptions import NotSupported
 from .results import is_storable, stored_results
-from .runs import current_run, execute, write
+from .runs import current_run, read, records, write_records
 
 FIRST_POLL = 0.005
 """Seconds between the first reads of get(). The pause then grows to its `interval`."""
@@ -74,48 +72,40 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         has_value = state not in states.EXCEPTION_STATES
         if is_large and has_value and (size := len(self.as_text(result).encode())) > limit:
             raise EncodeError(str(MessageTooLarge(size, limit)))
-        run = current_run.get()
+        run, write = current_run.get(), write_records
         if run is not None and task_id == run.request["id"]:
             fits_message = not (is_large or "NaN" in value or "Infinity" in value)
             if state == states.SUCCESS and run.is_collecting and fits_message:
                 run.outcome = Completion(result=value, retain_ms=self._keep_ms)
                 if run.has_state:
-                    write(partial(execute, store.DELETE, kind="result", name=task_id))
+                    write_records(lambda rows: rows.delete("result", task_id))
                 return
-            run.has_state = True
-        self._put("result", task_id, value, state)
-
-    def _put(self, kind: str, name: str, value: str, state: str | None = None) -> None:
-        row = {"kind": kind, "name": name, "state": state, "value": value}
-        write(partial(execute, store.PUT, expires_at=timing.now_ms() + self._keep_ms, **row))
+            run.has_state, write = True, run.write_state
+        write(lambda rows: rows.put("result", task_id, value, self._keep_ms, state))
 
     def _get_task_meta_for(self, task_id: str) -> Meta:
-        value = stored_results([task_id]).get(str(task_id))
+        value = read(lambda: stored_results([task_id])).get(str(task_id))
         meta: Meta = (
             self.decode_result(value) if value else {"status": states.PENDING, "result": None}
         )
         return meta
 
     def _forget(self, task_id: str) -> None:
-        write(
-            partial(
-                execute, store.FORGET, store.DELETE, kind="result", name=str(task_id), type=CELERY
-            )
-        )
+        write_records(lambda rows: rows.forget(str(task_id)))
 
     def _save_group(self, group_id: str, result: Any) -> Any:
-        self._put("group", str(group_id), self.as_text(result.as_tuple()))
+        value = self.as_text(result.as_tuple())
+        write_records(lambda rows: rows.put("group", str(group_id), value, self._keep_ms))
         return result
 
     def _restore_group(self, group_id: str) -> Meta | None:
         if not is_storable(str(group_id)):
             return None
-        connection = connections[Message.objects.database]
-        value = store.GET.text(connection, kind="group", name=str(group_id), now=timing.now_ms())
+        value = records().get("group", str(group_id))
         return {"result": result_from_tuple(self.decode(value), self.app)} if value else None
 
     def _delete_group(self, group_id: str) -> None:
-        write(partial(execute, store.DELETE, kind="group", name=str(group_id)))
+        write_records(lambda rows: rows.delete("group", str(group_id)))
 
     apply_chord = chords.apply_chord
     set_chord_size = chords.set_chord_size

@@ -14,16 +14,16 @@ from celery.app.task import Context
 from celery.exceptions import ChordError
 from celery.result import GroupResult
 from celery.utils.functional import _regen, maybe_list
-from django.db import Error, connections
+from django.db import Error
 
-from .. import timing
 from ..handlers.middleware import without_middleware
 from ..message import CELERY
 from ..models import Message
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
-from . import envelope, store
-from .runs import Run, current_run, execute, transaction, write
+from . import envelope
+from .runs import Run, current_run, records, write_records
+from .store import Records
 
 if TYPE_CHECKING:
     from .backend import ResultBackend
@@ -46,8 +46,7 @@ def apply_chord(backend: "ResultBackend", header_result_args: Any, body: Any, **
     # A generator is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
         nested = backend.as_text(_ids(results))
-    values = {"name": str(group_id), "value": nested, "expires_at": _unsent_until()}
-    write(partial(execute, store.OPEN_CHORD, store.DELETE, kind="part", **values))
+    write_records(lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS))
 
 
 def _ids(results: Any) -> list[Any]:
@@ -56,12 +55,12 @@ def _ids(results: Any) -> list[Any]:
 
 def set_chord_size(backend: "ResultBackend", group_id: str, chord_size: int) -> None:
     """Store the number of members. Celery does this before it sends the last one."""
-    write(partial(execute, store.SIZE_CHORD, name=str(group_id), total=chord_size))
+    write_records(lambda rows: rows.size_chord(str(group_id), chord_size))
 
 
 def add_to_chord(backend: "ResultBackend", group_id: str, result: Any) -> None:
     """Wait for one more member."""
-    write(partial(execute, store.COUNT, name=str(group_id), count=-1, expires_at=_unsent_until()))
+    write_records(lambda rows: rows.count_members(str(group_id), -1))
 
 
 def on_chord_part_return(
@@ -80,7 +79,8 @@ def on_chord_part_return(
         "state": state,
         "value": backend.as_text([backend.encode_result(result, state), called]),
     }
-    write(partial(_count, part, request, backend.app))
+    queue = (request.delivery_info or {}).get("routing_key") or _queue_of_run(backend.app)
+    write_records(partial(_count, part, request, queue))
 
 
 def fail_unsent(
@@ -110,17 +110,9 @@ def _tasks_in(signatures: Any) -> Iterator[Any]:
         yield from _tasks_in(item["options"].get("chain"))
 
 
-def _unsent_until() -> int:
-    return timing.now_ms() + UNSENT_CHORD_MS
-
-
-def _count(part: dict[str, Any], request: Any, app: Any) -> None:
-    with transaction() as (connection, _):
-        if not store.ADD_PART.run(connection, **part):
-            store.REPLACE_PART.run(connection, **part)
-        elif store.COUNT.value(connection, name=part["name"], count=1, expires_at=_unsent_until()):
-            queue = (request.delivery_info or {}).get("routing_key") or _queue_of_run(app)
-            enqueue_own(queue, envelope.of_join(request), envelope.JOIN)
+def _count(part: dict[str, Any], request: Any, queue: str, rows: Records) -> None:
+    if rows.add_part(part):
+        enqueue_own(queue, envelope.of_join(request), envelope.JOIN, id=f"{request.group}:join")
 
 
 def _queue_of_run(app: Any) -> str:
@@ -128,10 +120,20 @@ def _queue_of_run(app: Any) -> str:
     return str(app.conf.task_default_queue) if run is None else run.message.queue
 
 
-def enqueue_own(queue: str, body: bytes, role: str, properties: str | None = None) -> None:
+def enqueue_own(
+    queue: str, body: bytes, role: str, properties: str | None = None, id: str | None = None
+) -> None:
     """Enqueue a join or a report. Its contents have passed the size limit before."""
     subject = role.replace(":", ".")
-    new = NewMessage(queue, body, CELERY, reply_to=role, subject=subject, properties=properties)
+    new = NewMessage(
+        queue,
+        body,
+        CELERY,
+        reply_to=role,
+        subject=subject,
+        properties=properties,
+        correlation_id=id,
+    )
     without_middleware(Message.objects).enqueue(queue, new)
 
 
@@ -139,9 +141,7 @@ def join(run: Run, app: Any) -> None:
     """Send the body of a chord whose members have all ended, or fail it."""
     request, backend = run.request, app.backend
     body, name = signature(request["chain"][0], app=app), request["group"]
-    connection = connections[run.using]
-    parts = store.PARTS.all(connection, name=name)
-    if (chord := store.FULL_CHORD.one(connection, name=name)) is None:
+    if (chord := records().full_chord(name)) is None:
         return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True
     # Celery derives the body's parent, root and priority from the task that is running.
@@ -149,12 +149,11 @@ def join(run: Run, app: Any) -> None:
     push_current_task(member)
     member.request_stack.push(Context(request, id=request["parent_id"], called_directly=False))
     try:
-        _call_body(body, parts, chord[0], backend, run)
+        _call_body(body, *chord, backend, run)
     finally:
         member.request_stack.pop()
         pop_current_task()
-    for kind in ("chord", "part"):
-        write(partial(execute, store.DELETE, kind=kind, name=name))
+    write_records(lambda rows: rows.delete("chord", name))
 
 
 def _call_body(

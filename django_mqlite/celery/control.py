@@ -13,7 +13,6 @@ from django.db import connections
 from kombu import serialization
 
 from .. import timing
-from ..message import CELERY
 from ..models import Message
 from ..schema import migrating
 from ..transactions import after_commit, write_lock, write_transaction
@@ -55,7 +54,7 @@ def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
     discarded = 0
     with write_transaction(using) as (connection, now):
         for task_id in task_ids:
-            rows = store.MESSAGES.all(connection, name=task_id, type=CELERY)
+            rows = store.Records(connection, now).messages(task_id)
             if ids := [id for id, state in rows if state in UNFINISHED]:
                 discarded += (count := discard_rows(messages, ids, stoppable))
                 if count == len(ids):

@@ -14,13 +14,11 @@ from celery.backends.base import DisabledBackend
 from django.db import connections, router
 from kombu.exceptions import EncodeError
 
-from .. import timing
 from ..models import Message
 from ..transactions import after_commit
 from ..utils.foreign_code import get_logger
-from . import store
 from .backend import ResultBackend
-from .runs import Abort, Run, current_run, execute, write
+from .runs import Abort, Run, current_run, read, records, write, write_records
 
 logger = get_logger("django_mqlite.worker")
 
@@ -48,7 +46,7 @@ def record(backend: Any, call: Callable[[], object]) -> None:
         write(call)
     elif run is None:
         call()
-    elif Message.objects.filter(pk=run.message.pk, lock_token=run.message.lock_token).exists():
+    elif read(lambda: records().is_held(run.message.pk, run.message.lock_token)):
         _record_externally(run, call)
 
 
@@ -68,12 +66,12 @@ def _record_externally(run: Run, call: Callable[[], object]) -> None:
 
 def _count_once(backend: Any, request: Any, state: str, result: Any, **options: Any) -> None:
     """Count a chord's member, unless it was counted as a failure before it was redriven."""
-    row = {"kind": "counted", "name": f"{request.group}:{request.id}"}
-    if store.GET.one(connections[Message.objects.database], now=0, **row) is not None:
+    name = f"{request.group}:{request.id}"
+    if records().get("counted", name) is not None:
         return
     type(backend).on_chord_part_return(backend, request, state, result, **options)
     if state in states.PROPAGATE_STATES:
-        execute(store.PUT, state=None, value="", expires_at=timing.now_ms() + COUNTED_MS, **row)
+        write_records(lambda rows: rows.put("counted", name, "", COUNTED_MS))
 
 
 def _call_errbacks_after_commit(backend: Any, *args: Any) -> None:

@@ -15,7 +15,7 @@ from ..handlers.retries import NOT_RETRIED, RetryPolicy, postpone
 from ..message import CELERY_RETRY
 from ..models import Message
 from ..types import Abandonment, HandlerResult, Outcome, Rejection
-from ..utils.error_text import describe_error, is_interruption, stored_failures, text_of
+from ..utils.error_text import describe_error, is_interruption, stored_failures
 from ..utils.foreign_code import is_interrupt
 from . import chords, envelope
 from .limits import rate_delay_ms
@@ -26,8 +26,6 @@ from .tracer import trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
 """The worker raises these two after a task has run. Other errors precede its start."""
-
-REJECTED_DELAY_MS = 1_000
 
 TIMEOUT = "builtins.TimeoutError"
 
@@ -162,14 +160,3 @@ def _trace(run: Run) -> None:
     except Reject:  # by a hook, after the commit
         return
     run.message.has_retry = info is not None and info.state == states.RETRY
-    if info is not None and info.state == states.REJECTED:
-        _reject(run, info.retval)
-
-
-def _reject(run: Run, reject: Any) -> None:
-    run.successors.clear()
-    if reject.requeue:
-        run.outcome = Abandonment(delay_ms=REJECTED_DELAY_MS, counts=False)
-    else:
-        run.outcome = Rejection(reason="Rejected", description=text_of(reject.reason or ""))
-        run.error = reject

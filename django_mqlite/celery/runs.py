@@ -21,7 +21,6 @@ from django.db.transaction import atomic
 from .. import timing
 from ..exceptions import LockLost, MqliteError, TransactionLeftOpen
 from ..models import Message
-from ..store.statement import Statement
 from ..transactions import in_callers_transaction, is_in_transaction, write_transaction
 from ..types import Completion, HandlerResult, Outcome, State
 from ..verbs.settle import Settlement, restoring_states, settle
@@ -188,10 +187,3 @@ def transaction() -> Iterator[Records]:
     is_open = connections[using].in_atomic_block
     with atomic(using, savepoint=False) if is_open else write_transaction(using):
         yield records()
-
-
-def execute(*statements: Statement, **values: object) -> None:
-    """Run statements of the store in one transaction, or in the current one."""
-    with transaction() as rows:
-        for statement in statements:
-            statement.run(rows.connection, now=rows.now, **values)

@@ -51,9 +51,10 @@ RESULT = Statement(f"""
 """)
 
 BATCH = [f"name{number}" for number in range(100)]
+BATCH_ROWS = ", ".join(f"(%({name})s)" for name in BATCH)
 
 RESULTS = Statement(f"""
-    WITH tasks (task) AS (VALUES {", ".join(f"(%({name})s)" for name in BATCH)})
+    WITH tasks (task) AS (VALUES {BATCH_ROWS})
     SELECT task, id, CAST(result AS TEXT) FROM tasks CROSS JOIN mqlite_messages
      WHERE correlation_id = task AND content_type || '' = %(type)s
        AND result IS NOT NULL AND kept_until + 0 > %(now)s
@@ -62,7 +63,7 @@ RESULTS = Statement(f"""
      WHERE kind = 'result' AND name = task AND member = ''
        AND coalesce(expires_at > %(now)s, true)
 """)
-"""The same for a batch of tasks."""
+"""The stored results of a batch of tasks. For each, the one with the highest id counts."""
 
 FORGET = Statement(f"""
     UPDATE mqlite_messages SET result = NULL
@@ -79,11 +80,6 @@ OPEN_CHORD = Statement(f"""
 SIZE_CHORD = Statement("""
     UPDATE mqlite_celery SET total = %(total)s, expires_at = NULL
      WHERE kind = 'chord' AND name = %(name)s AND member = ''
-""")
-
-FULL_CHORD = Statement("""
-    SELECT value FROM mqlite_celery
-     WHERE kind = 'chord' AND name = %(name)s AND member = '' AND number >= total
 """)
 
 # The row's lock orders the members.
@@ -107,6 +103,8 @@ REPLACE_PART = Statement("""
 
 PARTS = Statement("""
     SELECT member, state, value FROM mqlite_celery WHERE kind = 'part' AND name = %(name)s
+       AND EXISTS (SELECT 1 FROM mqlite_celery
+                    WHERE kind = 'chord' AND name = %(name)s AND member = '' AND number >= total)
      ORDER BY number, member
 """)
 
@@ -167,11 +165,6 @@ class Records(NamedTuple):
         """Return the id and the state of each message of the task."""
         return MESSAGES.all(self.connection, name=task_id, type=CELERY)
 
-    def result(self, task_id: str) -> str | None:
-        """Return the result of the task's newest successful message, or else its stored state."""
-        rows = RESULT.all(self.connection, name=task_id, type=CELERY, now=self.now)
-        return str(max(rows)[1]) if rows else None
-
     def forget(self, task_id: str) -> None:
         FORGET.run(self.connection, name=task_id, type=CELERY)
         self.delete("result", task_id)
@@ -201,8 +194,7 @@ class Records(NamedTuple):
     def full_chord(self, name: str) -> tuple[list[tuple[Any, ...]], str | None] | None:
         """Return the parts and the shape of a chord, or None unless all members have ended."""
         parts = PARTS.all(self.connection, name=name)
-        chord = FULL_CHORD.one(self.connection, name=name)
-        return None if chord is None else (parts, chord[0])
+        return (parts, self.get("chord", name)) if parts else None
 
     def due(self, limit: int) -> list[tuple[Any, ...]]:
         """Return the kind and name of expired rows, with the value and body of each note."""

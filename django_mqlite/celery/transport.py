@@ -19,7 +19,7 @@ from . import envelope
 from .control import apply_mark, run_command
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
-from .runs import current_run, write
+from .runs import current_run, read, write
 from .sending import current_call
 
 POOL_SIZE = 1_000
@@ -150,7 +150,7 @@ def _prepared(queue: str, contents: dict[str, Any], options: MessageOptions) -> 
     """Validate the message and run the middleware now; return the function that stores it."""
     (new,) = new_messages_of(queue, [envelope.encode(contents)], options, middleware=True)
     if new.reply_to and (run := current_run.get()) and queue != run.message.queue:
-        require_queue(connections[run.using], queue)  # while the task can still fail
+        read(partial(require_queue, connections[run.using], queue))  # while the task can still fail
     return partial(_store, new)
 
 

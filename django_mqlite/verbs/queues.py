@@ -11,8 +11,9 @@ from .. import timing
 from ..conf import check_consistent, get_settings, queue_columns, queue_config
 from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
-from ..handlers import queues_of_backends, queues_of_kinds
+from ..handlers import kind_content_types, queues_of_backends, queues_of_kinds
 from ..limits import QueueLimits, Rate
+from ..message import CELERY
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import (
@@ -26,7 +27,7 @@ from ..types import (
 )
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer, checked_name, checked_text
-from .support.base import M, Verbs, require_queue
+from .support.base import M, Verbs, get_model, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
 
@@ -320,10 +321,19 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
                 store.queues.lock_queue(name)
             if keep_work and store.queues.has_work(name):
                 return 0, 0
+            if CELERY in kind_content_types:
+                _discard_running_celery_tasks(using, name)
             deleted = store.queues.empty_queue(name, limit=size)
         return deleted, deleted
 
     repeat_step(using, step)
+
+
+def _discard_running_celery_tasks(using: str, queue: str) -> None:
+    """Let Celery learn of their end: the deletion of a locked message counts as its completion."""
+    messages = get_model("Message").objects.db_manager(using)
+    running = messages.filter(queue=queue, state="locked", content_type=CELERY)
+    messages.discard_many(list(running.values_list("pk", flat=True)))
 
 
 def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int) -> bool:

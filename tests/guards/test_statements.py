@@ -12,7 +12,7 @@ from django_mqlite.store import VENDORS, common, postgresql, sqlite, store_class
 from tests.support.source import PACKAGE, python_files, tree_of
 from tests.support.statements import statements
 
-STORES = (PACKAGE / "store", PACKAGE / "workflows" / "store")
+STORES = (PACKAGE / "store", PACKAGE / "workflows" / "store", PACKAGE / "celery" / "store.py")
 
 each_store = pytest.mark.parametrize("store", [sqlite, postgresql], ids=["sqlite", "postgresql"])
 
@@ -90,7 +90,7 @@ def test_public_method_of_a_database_overrides_a_declared_one(vendor):
 
 @each_store
 def test_no_statement_is_used_outside_the_store(store):
-    outside = [path for path in python_files(PACKAGE) if not set(STORES) & set(path.parents)]
+    outside = [path for path in python_files(PACKAGE) if not set(STORES) & {path, *path.parents}]
     attributes = chains_read(outside)
 
     assert "claim.claim" in attributes
@@ -125,7 +125,7 @@ def test_statements_are_not_formatted_at_run_time():
     formatted = [
         f"{path.name}:{node.lineno}"
         for store in STORES
-        for path in python_files(store)
+        for path in ([store] if store.is_file() else python_files(store))
         for node in ast.walk(tree_of(path))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Name)
