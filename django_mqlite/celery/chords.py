@@ -42,15 +42,19 @@ CANVASES = ("chain", "group", "chord")
 def apply_chord(backend: "ResultBackend", header_result_args: Any, body: Any, **_: Any) -> None:
     """Begin a chord. A frozen chord that is applied again has the same id."""
     group_id, results = header_result_args[:2]
-    nested = None
+    nested = size = None
     # A generator is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
-        nested = backend.as_text(_ids(results))
-    write_records(lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS))
+        nested, size = backend.as_text(_ids(results)), _size(results)
+    write_records(lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS, size))
 
 
 def _ids(results: Any) -> list[Any]:
     return [_ids(r.results) if isinstance(r, GroupResult) else str(r.id) for r in results]
+
+
+def _size(results: Any) -> int:
+    return sum(_size(r.results) if isinstance(r, GroupResult) else 1 for r in results)
 
 
 def set_chord_size(backend: "ResultBackend", group_id: str, chord_size: int) -> None:

@@ -71,14 +71,18 @@ FORGET = Statement(f"""
 """)
 
 OPEN_CHORD = Statement(f"""
-    {INSERT} (kind, name, value, expires_at) VALUES ('chord', %(name)s, %(value)s, %(expires_at)s)
-    {UPSERT} number = 0, total = NULL, value = excluded.value, expires_at = excluded.expires_at
+    {INSERT} (kind, name, total, value, expires_at)
+    VALUES ('chord', %(name)s, %(total)s, %(value)s, %(expires_at)s)
+    {UPSERT} number = 0, total = excluded.total, value = excluded.value,
+             expires_at = excluded.expires_at
 """)
 
 # A chord whose size is known does not expire, because each of its members ends eventually.
-# Celery also sets the size of a group that is nested in a header, which has no row.
+# Celery also sets the size of a group that is nested in a header, which has no row. Before Celery
+# 5.7, that group has the chord's id, and its size must not replace the chord's.
 SIZE_CHORD = Statement("""
-    UPDATE mqlite_celery SET total = %(total)s, expires_at = NULL
+    UPDATE mqlite_celery
+       SET total = CASE WHEN total > %(total)s THEN total ELSE %(total)s END, expires_at = NULL
      WHERE kind = 'chord' AND name = %(name)s AND member = ''
 """)
 
@@ -169,9 +173,12 @@ class Records(NamedTuple):
         FORGET.run(self.connection, name=task_id, type=CELERY)
         self.delete("result", task_id)
 
-    def open_chord(self, name: str, shape: str | None, keep_ms: int) -> None:
+    def open_chord(
+        self, name: str, shape: str | None, keep_ms: int, total: int | None = None
+    ) -> None:
         """Begin a chord, which expires unless size_chord() follows."""
-        OPEN_CHORD.run(self.connection, name=name, value=shape, expires_at=self.now + keep_ms)
+        row = {"name": name, "value": shape, "total": total}
+        OPEN_CHORD.run(self.connection, expires_at=self.now + keep_ms, **row)
         self.delete("part", name)
 
     def size_chord(self, name: str, total: int) -> None:

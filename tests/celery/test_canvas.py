@@ -3,6 +3,7 @@
 import pytest
 from celery import chain, chord, group
 from celery.exceptions import ChordError
+from celery.signals import after_task_publish
 from kombu.exceptions import EncodeError
 
 from django_mqlite.celery.models import Record
@@ -69,6 +70,17 @@ def test_nested_groups_keep_their_shape(add, echo):
     header = [echo.s(10) | group(add.s(1), add.s(2)), echo.s(0), inner]
 
     assert outcome(chord(header, echo.s())) == [[11, 12], 0, [[1, 2], 3]]
+
+
+def test_nested_group_that_ends_during_the_sending_does_not_end_the_chord(add, echo):
+    def run_a_worker(**_):
+        after_task_publish.disconnect(run_a_worker)
+        drain()
+
+    after_task_publish.connect(run_a_worker)
+    header = [echo.s(10) | group(add.s(1), add.s(2)), echo.s(0), echo.s(1)]
+
+    assert outcome(chord(header, echo.s())) == [[11, 12], 0, 1]
 
 
 def test_nested_header_passes_on_results_that_are_not_stored(task, echo):
