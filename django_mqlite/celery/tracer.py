@@ -49,13 +49,14 @@ def trace_run(run: Run) -> Any:
 
 def _send_received(run: Run) -> None:
     request, app = run.request, run.task.app
+    embed = {name: request.get(name) for name in ("callbacks", "errbacks", "chain", "chord")}
     received = Request(
         SimpleNamespace(delivery_info=request["delivery_info"], properties=request["properties"]),
         app=app,
         task=run.task,
         hostname=request["hostname"],
         headers=request,
-        body=(request["args"], request["kwargs"], {}),
+        body=(request["args"], request["kwargs"], embed),
         decoded=True,
     )
     signals.task_received.send(Worker(app, request["hostname"]), request=received)
