@@ -13,6 +13,8 @@ ended    a trigger's note that a task has ended outside Celery's tracer; `name` 
          message. It expires at once, so that one query finds all work for the sweep.
 """
 
+from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Any, NamedTuple
 
 from ..message import CELERY
@@ -53,17 +55,19 @@ RESULT = Statement(f"""
 BATCH = [f"name{number}" for number in range(100)]
 BATCH_ROWS = ", ".join(f"(%({name})s)" for name in BATCH)
 
+# Subqueries, because PostgreSQL may answer a join by reading all results.
 RESULTS = Statement(f"""
     WITH tasks (task) AS (VALUES {BATCH_ROWS})
-    SELECT task, id, CAST(result AS TEXT) FROM tasks CROSS JOIN mqlite_messages
-     WHERE correlation_id = task AND content_type || '' = %(type)s
-       AND result IS NOT NULL AND kept_until + 0 > %(now)s
-     UNION ALL
-    SELECT task, 0, value FROM tasks CROSS JOIN mqlite_celery
-     WHERE kind = 'result' AND name = task AND member = ''
-       AND coalesce(expires_at > %(now)s, true)
+    SELECT task, coalesce(
+           (SELECT CAST(result AS TEXT) FROM mqlite_messages
+             WHERE correlation_id = task AND content_type || '' = %(type)s
+               AND result IS NOT NULL AND kept_until + 0 > %(now)s
+             ORDER BY id + 0 DESC LIMIT 1),
+           (SELECT value FROM mqlite_celery
+             WHERE kind = 'result' AND name = task AND member = ''
+               AND coalesce(expires_at > %(now)s, true)))
+      FROM tasks
 """)
-"""The stored results of a batch of tasks. For each, the one with the highest id counts."""
 
 FORGET = Statement(f"""
     UPDATE mqlite_messages SET result = NULL
@@ -168,6 +172,18 @@ class Records(NamedTuple):
     def messages(self, task_id: str) -> list[tuple[Any, ...]]:
         """Return the id and the state of each message of the task."""
         return MESSAGES.all(self.connection, name=task_id, type=CELERY)
+
+    def results(self, task_ids: Sequence[str]) -> dict[str, str]:
+        """Return each task's newest result in a message, or else its state in the table."""
+        values: dict[str, object] = {"type": CELERY, "now": self.now}
+        if len(task_ids) == 1:
+            rows = RESULT.all(self.connection, name=task_ids[0], **values)
+            return {task_ids[0]: max(rows)[1]} if rows else {}
+        rows = []
+        for start in range(0, len(task_ids), len(BATCH)):
+            batch = zip_longest(BATCH, task_ids[start : start + len(BATCH)], fillvalue="")
+            rows += RESULTS.all(self.connection, **values, **dict(batch))
+        return {task_id: value for task_id, value in rows if value is not None}
 
     def forget(self, task_id: str) -> None:
         FORGET.run(self.connection, name=task_id, type=CELERY)
