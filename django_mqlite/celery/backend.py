@@ -148,19 +148,21 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         **_: Any,
     ) -> Iterator[tuple[str, Meta]]:
         """Yield each task with its result once it has ended. Raises Celery's TimeoutError."""
-        started = time.monotonic()
+        started = next_call = time.monotonic()
+        interval = interval or 0.5
         unfinished: dict[str, str | None] = dict.fromkeys(task_ids)
         while True:
             yield from self._take_finished(unfinished, on_message)
             if not unfinished:
                 return
-            if on_interval is not None:
-                on_interval()
+            if on_interval is not None and time.monotonic() >= next_call:
+                on_interval()  # for a chord, it reads the result of each member
+                next_call = time.monotonic() + interval
             waited = time.monotonic() - started
             if timeout is not None and waited >= timeout:
                 raise CeleryTimeoutError("The operation timed out.")
             _check_can_wait()
-            pause = min(max(FIRST_POLL, waited / 10), interval or 0.5)
+            pause = min(max(FIRST_POLL, waited / 10), interval)
             time.sleep(pause if timeout is None else min(pause, timeout - waited))
 
     def _take_finished(

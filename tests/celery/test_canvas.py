@@ -1,11 +1,15 @@
 """Chains, groups and chords. tests/celery_suite runs Celery's own tests of them on a worker."""
 
+from types import SimpleNamespace
+
 import pytest
 from celery import chain, chord, group
 from celery.exceptions import ChordError
-from celery.signals import after_task_publish
+from celery.exceptions import TimeoutError as CeleryTimeoutError
+from celery.signals import after_task_publish, task_received
 from kombu.exceptions import EncodeError
 
+from django_mqlite.celery import backend
 from django_mqlite.celery.models import Record
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
@@ -251,3 +255,30 @@ def test_many_children_do_not_count_as_the_result(small_bodies, task, echo):
 
     assert outcome(fan_out.s()) == "sent"
     assert Message.objects.filter(state="scheduled").count() == 50
+
+
+def test_task_received_shows_the_errbacks_and_the_chord(echo, note, request):
+    def receive(request, **_):
+        received.append((request.errbacks, request.chord))
+
+    received = []
+    task_received.connect(receive)
+    request.addfinalizer(lambda: task_received.disconnect(receive))
+
+    outcome(chord([echo.s(1).on_error(note.s())], echo.s()))
+
+    (errback,), body = received[0]
+    assert (errback["task"], body["task"]) == ("note", "echo")
+
+
+def test_get_reads_the_parents_only_once_per_interval(app, calls, monkeypatch):
+    pauses = []
+    fake_time = SimpleNamespace(sleep=pauses.append, monotonic=lambda: sum(pauses))
+    monkeypatch.setattr(backend, "time", fake_time)
+    monkeypatch.setattr(backend, "_check_can_wait", lambda: None)
+
+    with pytest.raises(CeleryTimeoutError):
+        list(app.backend.get_many(["unsent"], timeout=0.9, on_interval=lambda: calls.append(1)))
+
+    assert len(pauses) > 20
+    assert len(calls) == 2
