@@ -26,12 +26,14 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_copied()
 AS $function$
 BEGIN 
         DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
         DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
@@ -90,12 +92,14 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_redriven()
 AS $function$
 BEGIN 
         DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
         DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);

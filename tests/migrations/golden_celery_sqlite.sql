@@ -16,12 +16,14 @@ CREATE INDEX mqlite_celery_due ON mqlite_celery (expires_at) WHERE expires_at IS
 CREATE TRIGGER mqlite_celery_copied AFTER DELETE ON mqlite_messages WHEN OLD.content_type = 'application/vnd.django-mqlite.celery+json' AND OLD.state = 'dead_lettered'
     BEGIN 
         DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
         DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
@@ -51,12 +53,14 @@ CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON mqlite_messages WHEN 
 CREATE TRIGGER mqlite_celery_redriven AFTER UPDATE OF state ON mqlite_messages WHEN OLD.content_type = 'application/vnd.django-mqlite.celery+json' AND OLD.state = 'dead_lettered'
     BEGIN 
         DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND EXISTS (
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
         DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND EXISTS (
+         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+           AND EXISTS (
                SELECT 1 FROM mqlite_messages AS m
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);

@@ -27,9 +27,11 @@ IS_REDRIVEN = """EXISTS (
 
 FORGET = f"""
         DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND {IS_REDRIVEN};
+         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+           AND {IS_REDRIVEN};
         DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND {IS_REDRIVEN};"""
+         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+           AND {IS_REDRIVEN};"""
 
 
 def triggers(json: str) -> dict[str, tuple[str, str, str]]:
