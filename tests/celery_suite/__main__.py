@@ -87,7 +87,7 @@ def run_shard(source: Path, arguments: list[str], count: int, index: int) -> dic
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.celery_suite", description=__doc__)
     parser.add_argument("--redis", action="store_true", help="on Celery's own worker and Redis")
-    parser.add_argument("--shards", type=int, default=4, help="parts that run at once (4)")
+    parser.add_argument("--shards", type=int, default=6, help="parts that run at once (6)")
     parser.add_argument("--files", nargs="+", default=FILES, help="files in t/integration")
     options, for_pytest = parser.parse_known_args()
     arguments = [*for_pytest, *(f"t/integration/{name}" for name in options.files)]

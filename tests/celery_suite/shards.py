@@ -13,6 +13,7 @@ def pytest_addoption(parser):
     parser.addoption("--outcomes", type=Path)
 
 
+@pytest.hookimpl(trylast=True)  # after -k has selected the tests
 def pytest_collection_modifyitems(config, items):
     index, count = config.option.shard
     items[:] = items[index::count]
