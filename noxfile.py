@@ -196,6 +196,16 @@ def celery_suite(session: nox.Session) -> None:
         session.run("python", "-m", "tests.celery_suite", *session.posargs, env=engine)
 
 
+@nox.session(name="celery-versions", python=OLDEST[0], tags=["all"])
+@nox.parametrize("celery", ["5.6", "5.7"])
+def celery_versions(session: nox.Session, celery: str) -> None:
+    """Run the tests of the Celery app with each supported version of Celery."""
+    install(session, OLDEST[1])
+    session.install("--no-compile", f"celery~={celery}.0")
+    for engine in ({}, POSTGRESQL):
+        pytest(session, "tests/celery", "tests/private_apis", env=engine)
+
+
 @nox.session(name="random", python=False, tags=["all"])
 @nox.parametrize("target", ["model", "fuzz", "crash"], ids=["model", "fuzz", "crash"])
 def long_random_runs(session: nox.Session, target: str) -> None:

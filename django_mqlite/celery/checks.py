@@ -17,7 +17,7 @@ from .lifecycle import uncalled_receivers
 from .project import SCHEME, celery_app, import_tasks, is_broker_of, is_queue_name, named_queues
 from .settings import ineffective_settings, name_of
 
-VERSIONS = ((5, 5), (5, 6), (5, 7))
+VERSIONS = ((5, 6), (5, 7))
 
 
 def check_celery() -> list[CheckMessage]:

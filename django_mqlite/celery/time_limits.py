@@ -57,6 +57,7 @@ def call_within_limits(run: Run, body: Callable[[], Any]) -> Any:
     """Call the body. Raises TimeLimitExceeded if it ends after the hard limit, however it ends."""
     message, hard_ms = run.message, timeout_ms_of(run.message)
     soft = (run.request.get("timelimit") or (None, None))[1] or run.task.soft_time_limit
+    soft = soft or run.task.app.conf.task_soft_time_limit  # a task of Celery 5.6 lacks the default
     if not (soft or hard_ms):
         return body()
     now = time.monotonic()
