@@ -7,14 +7,13 @@ state, which also fails its chord and the links after it. It runs in a worker's 
 
 import json
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, signature, states
 from celery.app.task import Context
-from django.db import connections
+from django.db import Error, connections
 
 from .. import timing
 from ..exceptions import MqliteError
@@ -107,9 +106,14 @@ def _prepare(using: str, app: Any, note: str, body: bytes) -> list[Write]:
     for readable in (_unchanged, _without_arguments, _only_the_id):
         run = Run(Message(queue=facts["queue"]), {"id": None}, is_collecting=True)
         run.message._state.db = using
-        with suppress(Exception), running(run):
-            _collect(app, facts, readable(body, facts))
-            return run.writes
+        try:
+            with running(run):
+                _collect(app, facts, readable(body, facts))
+        except Error:
+            raise
+        except Exception:  # noqa: BLE001, S112 - pass on as much as can be read
+            continue
+        return run.writes
     logger.error("the end of task %r cannot be passed on to Celery", facts["id"])
     return []
 

@@ -5,7 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 from celery import chord, exceptions, signals
-from django.db import connection
+from celery.backends.cache import CacheBackend
+from django.db import DatabaseError, connection
 
 from django_mqlite.celery import envelope
 from django_mqlite.celery.models import Record
@@ -194,6 +195,35 @@ def test_end_is_kept_until_its_report_has_a_queue(app, one, errback, calls, cloc
     drain()
 
     assert calls == [("", exceptions.WorkerLostError)]
+
+
+def test_sweep_leaves_an_external_backend_to_a_worker(app, one, monkeypatch):
+    one.backend = CacheBackend(app, backend="memory")
+    result = one.delay()
+    discard(message_of("one"), None)
+
+    with monkeypatch.context() as down:
+        down.setattr(one.backend, "get", None)
+        assert sweep("default", limit=10) == 1
+    assert result.state == "PENDING"
+    drain()
+
+    assert result.state == "REVOKED"
+
+
+def test_sweep_keeps_an_end_after_a_database_error(app, one, monkeypatch):
+    def fail(*args, **kwargs):
+        raise DatabaseError
+
+    result = one.delay()
+    discard(message_of("one"), None)
+
+    with monkeypatch.context() as broken:
+        broken.setattr(app.backend, "store_result", fail)
+        with pytest.raises(DatabaseError):
+            sweep("default", limit=10)
+
+    assert (sweep("default", limit=10), result.state) == (1, "REVOKED")
 
 
 def deliver_members(count):

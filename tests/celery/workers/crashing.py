@@ -2,6 +2,7 @@
 
 import os
 import signal
+from threading import Event
 
 from django_mqlite.celery import runs, sweep
 from tests.support.waiting import wait_until
@@ -27,6 +28,9 @@ def _step(self, kind):
         return self.replace(add.s(0, 1))
     if kind == "exit" and not self.request.delivery_info["redelivered"]:
         raise SystemExit(3)
+    if kind == "stuck":
+        file(f"started-{self.request.id}").touch()
+        Event().wait()  # no exception can interrupt it
     if kind == "wait" and not self.request.delivery_info["redelivered"]:
         file(f"started-{self.request.id}").touch()
         wait_until(file("go-on").exists, "the test to go on")

@@ -150,16 +150,18 @@ def test_shutdown_timeout_repeats_only_the_task_with_acks_late(database):
 @exhaustive
 def test_timeout_of_a_sibling_does_not_repeat_a_task(database, shared_clock):
     database.queue("celery", backoff_base=0, lock_duration=HOUR)
-    stuck = again.s("wait").set(time_limit=60)
-    options = ["--threads=2", "--processes=1", "--shutdown-timeout=0"]
-    _, (lost, overdue) = start_waiting(database, once.s("wait"), stuck, options=options)
+    tasks = [again.s("stuck").set(time_limit=60), *(once.s("wait") for _ in range(3))]
+    options = ["--threads=2", "--processes=2", "--shutdown-timeout=0"]
+    _, (overdue, *others) = start_waiting(database, *tasks, options=options)
 
-    shared_clock.advance(600)
+    shared_clock.advance(90)
 
-    wait_until(lambda: lost.ready() and overdue.ready(), "both tasks to end")
+    wait_until(lambda: overdue.ready() and any(r.ready() for r in others), "two tasks to end")
+    database.go_on()
+    wait_until(lambda: all(result.ready() for result in others), "the others to end")
     assert isinstance(overdue.result, TimeLimitExceeded)
-    assert notes() == ["wait 0"] * 2
-    assert_lost(database, lost, "")
+    assert Counter(type(result.result) for result in others) == {WorkerLostError: 1, int: 2}
+    assert Counter(notes()) == {"stuck 0": 1, "wait 0": 3}
 
 
 @exhaustive
