@@ -26,7 +26,7 @@ from .foreign import is_external, record
 from .project import celery_app, import_tasks, is_broker_of
 from .runs import Run, Write, running, write, write_records
 from .store import Records
-from .tracer import _is_inline, call_errbacks
+from .tracer import commit_with_errbacks
 
 logger = get_logger("django_mqlite.worker")
 
@@ -194,12 +194,7 @@ def report(run: Run, app: Any) -> None:
             app.backend.chord_error_from_stack(signature(request.chain[0], app=app), error)
             return
         info = ExceptionInfo()
-        errbacks = request.errbacks or []
-        inline = [errback for errback in errbacks if _is_inline(errback, app)]
-        sent = [errback for errback in errbacks if errback not in inline]
-        call_errbacks(backend, request, sent, error, info.traceback)
-        run.commit()
-        call_errbacks(backend, request, inline, error, info.traceback)
+        commit_with_errbacks(run, backend, request, error, info.traceback)
         if task is not None:
             _call_hooks(task, request, error, info)
 

@@ -188,20 +188,26 @@ def mark_as_failure(
     run.error = exc
     write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
     run.outcome = Rejection(reason=TASK_FAILED, description=f"{type(exc).__name__}: {text_of(exc)}")
-    errbacks = (request.errbacks or []) if kwargs.get("call_errbacks", True) else []
-    inline = [errback for errback in errbacks if _is_inline(errback, backend.app)]
     record(backend, partial(call, call_errbacks=False))
-    call_errbacks(backend, request, [e for e in errbacks if e not in inline], exc, traceback)
-    run.commit()
-    call_errbacks(backend, request, inline, exc, traceback)
+    if kwargs.get("call_errbacks", True):
+        commit_with_errbacks(run, backend, request, exc, traceback)
+    else:
+        run.commit()
 
 
-def call_errbacks(
-    backend: Any, request: Any, errbacks: list[Any], error: BaseException, traceback: Any
+def commit_with_errbacks(
+    run: Run, backend: Any, request: Any, error: BaseException, traceback: Any
 ) -> None:
-    """Send or call some of the request's errbacks."""
-    if errbacks:
-        backend._call_task_errbacks(Context(vars(request), errbacks=errbacks), error, traceback)  # noqa: SLF001
+    """Commit the run together with the errbacks that are sent, then call the inline ones."""
+
+    def call(*, inline: bool) -> None:
+        if errbacks := [e for e in request.errbacks or () if _is_inline(e, backend.app) == inline]:
+            context = Context(vars(request), errbacks=errbacks)
+            backend._call_task_errbacks(context, error, traceback)  # noqa: SLF001
+
+    call(inline=False)
+    run.commit()
+    call(inline=True)
 
 
 def _is_inline(errback: Any, app: Any) -> bool:
