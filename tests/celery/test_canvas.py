@@ -147,10 +147,10 @@ def test_chord_applied_again_before_its_join_gets_every_result(task, echo, note,
     def repeat():
         canvas.delay()
 
-    canvas = chord([echo.s(1), echo.s(2)], note.s())
+    canvas = chord([echo.s(1).set(priority=1), echo.s(2)], note.s())
     canvas.freeze()
     canvas.delay()
-    repeat.delay()  # runs between the members and their join
+    repeat.delay()  # it and the first new member run before the join
 
     drain()
 
