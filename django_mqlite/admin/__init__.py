@@ -6,7 +6,9 @@ A project restricts the admin by registering subclasses that override these meth
   counts, downloads and actions, and from the status line and the workers of the overview, which
   then omits the schedules. A hidden message looks like one that never existed. Forms offer neither
   a hidden queue nor a topic with a hidden subscription, and users cannot enqueue a message that
-  would be hidden from them.
+  would be hidden from them. The explanation of a message's state may still reveal a hidden
+  message's sequence number. Prefer `get_queryset()`: `has_view_permission()` is slower and limits
+  an action to 10,000 messages.
 - `has_change_permission(request, obj)` of messages and dead letters must allow each action, in
   addition to the action's own permission. Actions that delete (purge, cancel, prune and empty)
   check `has_delete_permission(request, obj)` instead.

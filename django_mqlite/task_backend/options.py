@@ -134,7 +134,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MqliteTask(Task):  # type: ignore[type-arg]
-    """A Task with the options of task_options() and a `message_id`, which is its result's id.
+    """A Task with the options of task_options(), and a `message_id` that sets the result's id.
 
     Set them with `.using(…)`, or with `@task(…)` except on Django 6.0.
     """

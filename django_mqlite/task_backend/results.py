@@ -234,7 +234,7 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         return self
 
     async def await_finished(self, timeout: timing.Duration | None = None) -> Self:  # noqa: ASYNC109
-        """Call wait() from async code. Waiting needs no thread, and can be cancelled."""
+        """Wait as wait() does, in async code. Waiting needs no thread, and can be cancelled."""
         from .waiting import await_finished  # noqa: PLC0415 - see wait()
 
         await await_finished(self, timeout)
@@ -276,7 +276,7 @@ class MqliteTaskContext(TaskContext):
 
     @property
     def batch(self) -> Any:
-        """The Batch of which the task is a member or the callback, or None."""
+        """The Batch that this task belongs to as a member or the callback, or None."""
         return self.message.batch
 
     def set_progress(self, fraction: float, text: str = "") -> None:

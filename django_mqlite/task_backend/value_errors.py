@@ -6,7 +6,7 @@ from ..exceptions import MqliteError, Reject
 
 
 class InstanceDoesNotExist(Reject, ObjectDoesNotExist):
-    """The row of a model instance was deleted after it was passed to a task, or returned by one.
+    """A model instance in a task's arguments or return value has been deleted.
 
     The task fails without a retry, unless the row belongs to another database than the queue.
     """

@@ -72,7 +72,7 @@ class Batch:
         return await sync_to_async(self.outcomes)()
 
     def add(self, calls: Iterable[Call]) -> None:
-        """Add members, which are enqueued only if this member succeeds, and in the same commit."""
+        """Add members, which are enqueued in the transaction that completes the current member."""
         raise TypeError(
             "Only a running member can add to its batch, and only until it returns. A workflow "
             "uses flow.gather(), and other code a new batch()."

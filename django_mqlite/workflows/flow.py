@@ -50,7 +50,7 @@ class Flow:
     def atomic_step(
         self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        """Run a step in one transaction with its record, so that it writes exactly once."""
+        """Run and record a step in one transaction, so that its writes happen exactly once."""
         return self._step(name, function, args, kwargs, atomic=True)  # type: ignore[no-any-return]
 
     def call(self, name: str, call: Call) -> Any:
@@ -76,7 +76,7 @@ class Flow:
         self._wait(name, "sleep", duration)
 
     def version(self, name: str, number: int) -> int:
-        """Record and return `number`; return 1 for a run that got here before this call existed."""
+        """Return `number`, or 1 if the run passed this point before the call was added."""
         with self._replay.reach(name, "version") as step:
             if step.state == "open":
                 with as_misuse(name):
@@ -86,7 +86,7 @@ class Flow:
         return int(step.value or 1)
 
     def idempotency_key(self, name: str) -> str:
-        """Return a key for the step of this name that is the same in every attempt of this run."""
+        """Return a key for the named step that stays the same in every attempt of this run."""
         digest = sha256(checked_name(name).encode()).hexdigest()
         return f"{self.context.message.idempotency_key}-{digest[:16]}"
 

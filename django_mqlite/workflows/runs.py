@@ -35,7 +35,7 @@ def workflow(function: Callable[Concatenate[Flow, P], R], /) -> MqliteTask: ...
 @overload
 def workflow(**options: Any) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask]: ...
 def workflow(function: Any = None, /, **options: Any) -> Any:
-    """Make a Task of a function whose first parameter is a Flow. Use it in place of @task."""
+    """Define a workflow, a task whose first parameter is a Flow. Use it in place of @task."""
     if function is None:
         return partial(workflow, **options)
     _check_function(function, options)

@@ -9,6 +9,9 @@ nothing. The column `turn` is
 - positive for its place among the admitted messages,
 - `-visible_at` if it was scheduled for its key's next token. The key admits no other meanwhile.
 
+A key admits up to 64 messages, but normally one if the queue is fair or has a rate per key. A claim
+enforces the limits by counting each key's leases.
+
 Whenever a message changes state, a trigger writes a *note* of its key to mqlite_dedup. admit()
 deletes the notes and recomputes the admitted messages of their keys. A note commits with its
 change, so a crash loses none, and a sender needs no lock of the key.

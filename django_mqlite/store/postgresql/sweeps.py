@@ -12,7 +12,8 @@ from .locks import LINE_IS_FREE
 class Sweeps(PostgreSQL, common.Sweeps):
     # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled'. Rows that
     # another transaction uses are left out, so several reapers share the work and none waits. The
-    # message keeps its place in its line.
+    # message keeps its place in its line. Batches that activate messages or release leases need no
+    # size limit, because an update does not copy a large body.
     ACTIVATE_DUE = Statement(f"""
         UPDATE mqlite_messages AS m
            SET state = 'active', {FREE_DEBOUNCED_KEY}
