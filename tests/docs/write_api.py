@@ -225,7 +225,7 @@ def is_error(name: str) -> bool:
 def note_of(module: str) -> str:
     if module == "django_mqlite.signals":
         _, arguments = paragraphs(import_module(module).__doc__)
-        return arguments.replace(". ", ".\n")
+        return "Signals are sent after the commit.\n" + arguments.replace(". ", ".\n")
     return NOTES.get(module, "")
 
 
