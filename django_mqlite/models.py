@@ -295,7 +295,7 @@ class Message(GuardedModel):
     """
 
     replaced = False
-    """True if a debounced enqueue() gave its contents to this message, which is a `duplicate`."""
+    """True if a debounced enqueue() replaced this message's content. Implies `duplicate`."""
 
     @property
     def claimed_at(self) -> datetime:

@@ -78,7 +78,7 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
         options["ttl"] = min(max(0.001, expires - delay), MAX_DURATION_MS / 1000)
     if delay:
         options["delay"] = timedelta(milliseconds=math.ceil(delay * 1000))
-    if limit := (headers.get("timelimit") or [None])[0] or app.conf.task_time_limit:
+    if limit := (headers.get("timelimit") or [None])[0]:
         options["properties"] = {"timeout_ms": str(math.ceil(limit * 1000))}
     return options
 

@@ -18,10 +18,11 @@ from ..types import Abandonment, HandlerResult, Outcome, Rejection
 from ..utils.error_text import describe_error, is_interruption, stored_failures
 from ..utils.foreign_code import is_interrupt
 from . import chords, envelope
-from .limits import rate_delay_ms
+from .limits import is_postponed
 from .project import celery_app, import_tasks
 from .runs import Abort, Run, records, running
 from .sweep import report
+from .time_limits import add_time_limit
 from .tracer import trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
@@ -31,7 +32,8 @@ TIMEOUT = "builtins.TimeoutError"
 
 
 def handler_of(message: Message) -> Handler:
-    """Return the handler of the message."""
+    """Return the handler of the message. The worker reads its timeout afterwards."""
+    add_time_limit(message, celery_app().tasks.get(message.subject))
     return Handler(queue=message.queue, function=handle, retries=RETRIES)
 
 
@@ -77,11 +79,9 @@ def _may_start(run: Run, app: Any) -> bool:
     if refusal := _refusal(run, app, unfinished):
         run.outcome = refusal
         return False
-    is_limited = task.rate_limit and not app.conf.worker_disable_rate_limits
-    if is_limited and (delay_ms := rate_delay_ms(run.using, task.name, task.rate_limit)):
-        run.outcome, message.is_suspended = Abandonment(delay_ms=delay_ms, counts=False), True
+    if is_postponed(run):
         return False
-    was_returned = message.errors is not None and not is_limited  # by Reject(requeue=True)
+    was_returned = message.errors is not None and not task.rate_limit  # by Reject(requeue=True)
     request["delivery_info"]["redelivered"] = unfinished is not None or was_returned
     return True
 

@@ -4,31 +4,55 @@ import math
 
 from celery.utils.time import rate
 
+from ..exceptions import Reject, Retry
+from ..models import Message
 from ..transactions import write_transaction
+from ..types import Abandonment
+from ..verbs.settle import Settlement, restoring_states
 from ..verbs.support.decorator import verb
 from . import store
+from .runs import Run
 
 TOLERANCE = 100_000
 """Microseconds by which a task may start before its token, because workers wake up unevenly."""
 
+LONGEST_WAIT = 3_600_000_000
+"""Microseconds until a message tries again: the limit may be raised, or its backlog deleted."""
+
+
+def is_postponed(run: Run) -> bool:
+    """Take a token of the task's rate limit. If none is left, postpone the message."""
+    task = run.task
+    if not task.rate_limit or task.app.conf.worker_disable_rate_limits:
+        return False
+    try:
+        per_second = float(rate(task.rate_limit))
+    except (KeyError, TypeError, ValueError):
+        problem = f'{task.rate_limit!r} is not a valid rate_limit: use "10/s", "10/m" or "10/h"'
+        raise Reject("InvalidRateLimit", problem) from None
+    return per_second > 0 and _postpone(run.using, run, round(1_000_000 / per_second))
+
 
 @verb(retries=True)
-def rate_delay_ms(using: str, name: str, limit: str | float) -> int:
-    """Take a token of the task's rate and return 0, or return the delay until its next attempt.
-
-    Refused messages are spread over the coming tokens, so that a backlog does not keep waking up.
-    """
-    if not (per_second := rate(limit)):
-        return 0
-    interval = round(1_000_000 / per_second)
-    with write_transaction(using) as (connection, now_ms):
+def _postpone(using: str, run: Run, interval: int) -> bool:
+    message, name = run.message, run.task.name
+    unchanged = restoring_states([Settlement(message, run.outcome)])
+    with unchanged, write_transaction(using) as (connection, now_ms):
         now = now_ms * 1000
-        ((token_at, last),) = store.LOCK_RATE.all(connection, name=name)
+        ((taken, last),) = store.LOCK_RATE.all(connection, name=name)
+        token_at = taken + interval
         if token_at - now <= TOLERANCE:
-            token_at, retry_at = max(token_at, now) + interval, now
-        elif token_at - now < interval / 2:  # the message before this one started late
-            retry_at = token_at
-        else:
-            retry_at = max(token_at, last + interval)
-        store.SET_RATE.run(connection, name=name, number=token_at, total=max(last, retry_at))
-    return math.ceil((retry_at - now) / 1000)
+            if now - token_at > interval + TOLERANCE:  # a token was not used, so none is promised
+                last = 0
+            store.SET_RATE.run(connection, name=name, number=max(token_at, now), total=last)
+            return False
+        # A backlog is spread over the coming tokens, so that it does not keep waking up.
+        is_near = token_at - now < interval / 2  # the message before this one started late
+        retry_at = min(token_at if is_near else max(token_at, last + interval), now + LONGEST_WAIT)
+        store.SET_RATE.run(connection, name=name, number=taken, total=max(last, retry_at))
+        store.FORGET_POSTPONEMENTS.run(connection, id=message.pk)
+        run.outcome = Abandonment(delay_ms=math.ceil((retry_at - now) / 1000), counts=False)
+        cause = Retry(f"the task's rate_limit is {run.task.rate_limit}")
+        Message.objects.db_manager(using).settle(message, run.outcome, error=cause)
+    message.is_suspended = True
+    return True

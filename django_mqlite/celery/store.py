@@ -6,7 +6,7 @@ chord    `number` counts the members that have ended, minus those that were adde
          size of the header, once it is known; `value` is a header that has nested groups.
 part     the outcome of a chord's `member`; `number` is its position.
 revoked  a task that was revoked before its message, or that of its retry, was stored.
-rate     a task's rate limit: `number` is the time of its next token, and `total` the latest time
+rate     a task's rate limit: `number` is the time of its last token, and `total` the latest time
          to which a message was postponed, both in microseconds.
 counted  a chord's member whose failure another package's result backend has counted.
 ended    a trigger's note that a task has ended outside Celery's tracer; `name` is the id of its
@@ -124,6 +124,11 @@ LOCK_RATE = Statement(f"""
 SET_RATE = Statement("""
     UPDATE mqlite_celery SET number = %(number)s, total = %(total)s
      WHERE kind = 'rate' AND name = %(name)s AND member = ''
+""")
+
+# Only so many retries go uncounted, and a long backlog waits more often than that.
+FORGET_POSTPONEMENTS = Statement("""
+    UPDATE mqlite_messages SET uncounted_retries = 0 WHERE id = %(id)s AND uncounted_retries > 0
 """)
 
 DUE = Statement("""
