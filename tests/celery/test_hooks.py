@@ -8,6 +8,7 @@ import pydantic
 import pytest
 from celery import Task, signals
 from celery.exceptions import Ignore, Reject
+from django.core.checks import run_checks
 from django.db import connection
 
 from django_mqlite.celery import NotSupported
@@ -245,3 +246,14 @@ def test_failure_is_one_error_and_no_value_is_logged(add, fail, caplog):
         ("celery.app.trace", "ERROR"),
     ]
     assert "secret" not in caplog.text
+
+
+def test_check_lists_a_receiver_of_a_signal_that_is_never_sent(app, connect):
+    def configure_logs(**_):
+        pass
+
+    connect(signals.setup_logging, configure_logs)
+    connect(signals.worker_ready, configure_logs)
+
+    (warning,) = [found for found in run_checks(tags=["mqlite"]) if found.id == "mqlite.W042"]
+    assert warning.msg.endswith(": the receiver configure_logs of setup_logging.")
