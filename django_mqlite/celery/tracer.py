@@ -28,7 +28,7 @@ logger = get_logger("django_mqlite.worker")
 TASK_FAILED = "TaskFailed"
 """The reason of a dead letter whose failure Celery has recorded. The triggers ignore it."""
 
-REQUEUE_DELAY_MS = 1_000
+REJECTED_DELAY_MS = 1_000
 
 _building = Lock()
 
@@ -121,7 +121,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
         if run := _ending(req.id):
             run.successors.clear()
             if self.retval.requeue:
-                run.outcome = Abandonment(delay_ms=REQUEUE_DELAY_MS, counts=False)
+                run.outcome = Abandonment(delay_ms=REJECTED_DELAY_MS, counts=False)
             else:
                 description = text_of(self.retval.reason or "")
                 run.outcome = Rejection(reason="Rejected", description=description)

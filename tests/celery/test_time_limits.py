@@ -9,6 +9,7 @@ import pytest
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from django.db import connection, transaction
 
+from django_mqlite.celery.time_limits import Alarm
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from tests.support.waiting import PATIENCE
@@ -18,8 +19,26 @@ SHORT = 0.02
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n) SELECT count(*) FROM n"
 
 
+repeating = threading.Event()
+
+
+@pytest.fixture
+def patient_alarm(monkeypatch):
+    """Hold the alarm back until the task is in repeat(), however slow the machine is."""
+    watch = Alarm._watch
+
+    def watch_later(alarm, *times):
+        repeating.wait(PATIENCE)
+        repeating.clear()
+        watch(alarm, *times)
+
+    repeating.clear()
+    monkeypatch.setattr(Alarm, "_watch", watch_later)
+
+
 def repeat(step=lambda: None):
     deadline = time.monotonic() + PATIENCE
+    repeating.set()
     while time.monotonic() < deadline:
         step()
 
@@ -60,7 +79,7 @@ def test_limit_ends_a_busy_task_once(app, task, source, option, error):
 
 
 @pytest.mark.parametrize("step", [query, write, lambda: time.sleep(0.001)])
-def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step):
+def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step, patient_alarm):
     @task(soft_time_limit=SHORT)
     def careful():
         try:
@@ -74,7 +93,7 @@ def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step):
     assert add.AsyncResult(result.get()).get() == 3
 
 
-def test_soft_limit_leaves_no_transaction_of_delay_open(task, add):
+def test_soft_limit_leaves_no_transaction_of_delay_open(task, add, patient_alarm):
     @task
     def send():
         with suppress(SoftTimeLimitExceeded):
@@ -85,22 +104,23 @@ def test_soft_limit_leaves_no_transaction_of_delay_open(task, add):
     results = [send.apply_async(soft_time_limit=chance.uniform(0.001, 0.005)) for _ in range(20)]
     drain()
 
-    # A limit may pass before the body has begun.
-    assert {type(result.result) for result in results} <= {bool, SoftTimeLimitExceeded}
-    assert False not in [result.result for result in results]
+    assert [result.result for result in results] == [True] * 20
 
 
-def test_hard_limit_ends_a_task_that_catches_every_error(task):
-    @task(soft_time_limit=SHORT, time_limit=2 * SHORT, autoretry_for=(Exception,))
+def test_hard_limit_ends_a_task_that_catches_every_error(task, patient_alarm):
+    caught = []
+
+    @task(time_limit=SHORT, autoretry_for=(Exception,))
     def stubborn():
-        for _ in range(3):
-            with suppress(Exception):
-                repeat()
+        try:
+            repeat()
+        except Exception as error:  # noqa: BLE001
+            caught.append(error)
 
     result = stubborn.delay()
 
     assert len(drain()) == 1
-    assert isinstance(result.result, TimeLimitExceeded)
+    assert (type(result.result), caught) == (TimeLimitExceeded, [])
 
 
 @pytest.mark.parametrize("retries", [False, True])

@@ -7,7 +7,6 @@ import sys
 import time
 
 from celery import signals
-from celery.exceptions import SoftTimeLimitExceeded
 from celery.utils.log import get_task_logger
 from django.db import connection
 
@@ -54,10 +53,7 @@ def is_unobserved():
 @task
 def block(how):
     note(f"block {how}")
-    try:
-        WAYS[how]()
-    except SoftTimeLimitExceeded:
-        return "caught"
+    WAYS[how]()
 
 
 @task(time_limit=0.2)

@@ -1,7 +1,7 @@
 """Time limits, worker signals, logs and Sentry in real workers."""
 
 import pytest
-from celery.exceptions import TimeLimitExceeded
+from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 
 from tests.support.waiting import wait_until
 
@@ -24,9 +24,9 @@ def test_limits_end_tasks_and_leave_the_worker_running(app, database):
     worker = database.start("--burst", "--threads", "7")
 
     assert worker.exit_code() == 0, worker.output
-    assert [result.result for result in soft] == ["caught"] * 3
+    assert [type(result.result) for result in soft] == [SoftTimeLimitExceeded] * 3
     assert [type(result.result) for result in hard] == [TimeLimitExceeded] * 4
-    assert [dead.delivery_count for dead in database.dead_letters()] == [1] * 4
+    assert [dead.delivery_count for dead in database.dead_letters()] == [1] * 7
 
 
 @pytest.mark.exhaustive
