@@ -107,6 +107,32 @@ def test_soft_limit_leaves_no_transaction_of_delay_open(task, add, patient_alarm
     assert [result.result for result in results] == [True] * 20
 
 
+def test_limit_waits_until_a_context_manager_has_been_entered(task):
+    steps = []
+
+    class Slow:
+        def __enter__(self):
+            steps.append("begun")
+            deadline = time.monotonic() + 3 * SHORT
+            while time.monotonic() < deadline:
+                pass
+            steps.append("ended")
+
+        def __exit__(self, *error):
+            pass
+
+    @task(soft_time_limit=SHORT)
+    def enter():
+        with Slow():
+            repeat()
+
+    result = enter.delay()
+    drain()
+
+    assert isinstance(result.result, SoftTimeLimitExceeded)
+    assert steps != ["begun"]
+
+
 def test_hard_limit_ends_a_task_that_catches_every_error(task, patient_alarm):
     caught = []
 
