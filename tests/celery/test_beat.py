@@ -202,6 +202,7 @@ class Custom(crontab):
         ({"arguments": []}, "'arguments'"),
     ],
 )
+@pytest.mark.rule("28.8")
 def test_unsupported_entry_is_refused_alone(app, declare, entry, error):
     declare("odd", **entry)
     declare()
@@ -245,6 +246,7 @@ class Once(Scheduler):
         raise KeyboardInterrupt
 
 
+@pytest.mark.rule("28.8")
 def test_celery_beat_refuses_to_double_the_ticks(app, declare):
     declare()
 

@@ -60,6 +60,7 @@ def fail_commits(monkeypatch, times, *, after=False):
 
 @commits
 @pytest.mark.parametrize("is_committed", [False, True])
+@pytest.mark.rule("28.2")
 def test_commit_that_gets_no_answer_stores_the_next_link_once(add, monkeypatch, is_committed):
     result = (add.s(1, 1) | add.s(1)).delay()
     fail_commits(monkeypatch, 1, after=is_committed)
@@ -196,6 +197,7 @@ class Money:
 
 
 @commits
+@pytest.mark.rule("28.3")
 def test_no_code_of_the_project_runs_in_a_transaction(app, task, fail, monkeypatch):  # noqa: C901
     seen = set()
 

@@ -134,6 +134,7 @@ ENDS = {
 
 
 @pytest.mark.parametrize("end", ENDS)
+@pytest.mark.rule("28.5")
 def test_end_reaches_result_links_chord_and_errbacks_once(  # noqa: PLR0913
     end, one, add, total, errback, calls, clock, caplog
 ):
@@ -289,6 +290,7 @@ each_redrive = pytest.mark.parametrize("redrive", [in_place, into_another_queue,
 
 @each_redrive
 @pytest.mark.parametrize("is_swept", [False, True])
+@pytest.mark.rule("28.6")
 def test_member_redriven_before_the_chord_ends_counts_once(redrive, is_swept, one, add, total):
     result = chord([one.s(), add.s(2, 2).set(countdown=60)], total.s())()
     discard(message := message_of("one"), None)

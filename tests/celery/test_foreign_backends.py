@@ -183,6 +183,7 @@ def test_run_that_lost_its_lease_stores_no_success(backend, evicted):
     assert result.state == states.REVOKED
 
 
+@pytest.mark.rule("28.10")
 def test_external_backend_is_never_called_in_a_transaction(external, task, add, total, fail):
     @task(bind=True)
     def flaky(self):
@@ -198,6 +199,7 @@ def test_external_backend_is_never_called_in_a_transaction(external, task, add, 
     assert external.in_transaction == {False}
 
 
+@pytest.mark.rule("28.10")
 def test_chain_continues_while_the_external_backend_is_down(external, add, caplog):
     result = (add.s(1, 1) | add.s(1)).delay()
     external.outages = 1

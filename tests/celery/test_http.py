@@ -40,6 +40,7 @@ def path_of(method):
     return next(path for path in RPCS if path.endswith(f"/{method}"))
 
 
+@pytest.mark.rule("28.9")
 def test_content_type_is_reserved_on_every_route(poster, add, make_queue):
     result = add.delay(1, 2)
     (sent,) = Message.objects.claim("celery")

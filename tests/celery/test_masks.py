@@ -76,6 +76,7 @@ CANVASES = {
 
 
 @pytest.mark.parametrize("canvas", CANVASES.values(), ids=CANVASES)
+@pytest.mark.rule("28.9")
 def test_arguments_of_later_calls_are_masked_in_every_message(add, login, canvas):
     canvas(add, login).delay()
 

@@ -48,6 +48,7 @@ def test_drain_raises_the_error_of_a_failed_task(fail):
     assert result.state == "FAILURE"
 
 
+@pytest.mark.rule("28.2")
 def test_retry_survives_the_rollback_of_its_atomic_block(task, add):
     @task(bind=True)
     def flaky(self):

@@ -100,6 +100,7 @@ def test_only_terminate_affects_a_running_task(app, task, note, runs, terminate,
 
 
 @pytest.mark.parametrize("ending", ["retry", "requeue"])
+@pytest.mark.rule("28.7")
 def test_task_revoked_while_running_does_not_run_again(app, task, runs, ending):
     @task(bind=True)
     def running(self):
@@ -224,6 +225,7 @@ def test_revoke_refuses_an_id_that_cannot_be_stored(app):
         ("revoke", ("id", ["celery@host"])),
     ],
 )
+@pytest.mark.rule("28.9")
 def test_remote_command_is_refused(app, command, arguments):
     with pytest.raises(NotSupported, match="The only one is revoke"):
         getattr(app.control, command)(*arguments)
@@ -280,6 +282,7 @@ def test_sent_event_does_not_fail_the_call(app, add):
         ({"task_protocol": 1}, "CELERY_TASK_PROTOCOL"),
     ],
 )
+@pytest.mark.rule("28.9")
 def test_unsupported_format_is_refused_with_its_setting(app, settings, name):
     other = Celery(broker="mqlite://", backend="mqlite://", fixups=[], **settings)
 

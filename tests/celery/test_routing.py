@@ -58,6 +58,7 @@ def queue_names():
     ids=["default", "decorator", "name", "glob", "regex", "function"],
 )
 @pytest.mark.filterwarnings("ignore:\\s*The 'queue' task attribute is deprecated")
+@pytest.mark.rule("28.1")
 def test_routed_queue_is_created_and_served(routed, settings):
     result = routed(**settings).delay()
 

@@ -50,6 +50,7 @@ def test_shared_task_runs_with_its_arguments(app, request):
     assert (message.subject, message.correlation_id) == (greet.name, result.id)
 
 
+@pytest.mark.rule("28.1")
 def test_delay_joins_the_transaction(add):
     with transaction.atomic():
         kept = add.delay(1, 1)

@@ -20,7 +20,7 @@ from . import write_api
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
 WITHOUT_PROMISE = {
-    "Message": """batch claimed_at claimed_token in_flight_limited is_settled_for_good
+    "Message": """batch claimed_at claimed_token has_retry in_flight_limited is_settled_for_good
         is_suspended is_worker_stopping lease_lost newest_progress on_completed postponed_ms
         read_error save written_progress""",
     "Queue": "save",

@@ -5,6 +5,8 @@ import sys
 from types import ModuleType
 
 import pytest
+from celery import Celery
+from django.apps import apps
 from django.test import override_settings
 
 from django_mqlite.conf import get_settings
@@ -76,6 +78,14 @@ def test_task_ported_from_celery_runs(db, make_queue, run, settings):
     assert result.status == "SUCCESSFUL"
 
 
-def test_schedules_ported_from_celery_are_valid(run):
-    with override_settings(MQLITE=run("celery.md", '"SCHEDULES"').MQLITE):
-        assert len(get_settings().schedules) == 2
+def test_settings_for_celery_select_the_database():
+    (block,) = (b for b in blocks_of(ROOT / "docs" / "celery.md") if "CELERY_BROKER_URL" in b.text)
+    names = {"INSTALLED_APPS": []}
+    exec(block.text, names)
+
+    with Celery(set_as_current=False, fixups=[]) as app:
+        app.config_from_object(names, namespace="CELERY")
+
+        assert app.connection_for_write().transport.driver_name == "mqlite"
+        assert type(app.backend).__module__ == "django_mqlite.celery.backend"
+    assert all(map(apps.is_installed, names["INSTALLED_APPS"]))

@@ -6,6 +6,7 @@ from tests.support.waiting import wait_until
 from .project import notes
 
 
+@pytest.mark.rule("28.8")
 def test_two_workers_send_each_tick_once(database, configure, shared_clock):
     configure(beat_schedule={"sum up": {"task": "add", "schedule": 1, "args": [1, 2]}})
     workers = [database.start(), database.start()]

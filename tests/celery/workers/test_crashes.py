@@ -51,6 +51,7 @@ ONCE_EACH = ["retry 0", "retry 1", "replace 0", "add 0 1", "link 0", "add 1 0", 
 FIRST_RUNS = [f"{kind} 0" for kind in KINDS]
 
 
+@pytest.mark.rule("28.2")
 def test_kill_inside_the_commit_neither_doubles_nor_loses_the_next_link(database):
     result = send_chord(again, ["link"])
 
@@ -83,6 +84,7 @@ def test_kill_doubles_no_retry_replacement_link_or_count(database, task, point, 
 
 @exhaustive
 @pytest.mark.parametrize("point", ["body", "before commit", "inside commit"])
+@pytest.mark.rule("28.4")
 def test_killed_task_without_acks_late_is_a_dead_letter(database, point):
     result = send_chord(once)
 
