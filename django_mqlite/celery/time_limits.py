@@ -132,7 +132,10 @@ class Alarm:
         is_fragile = _module(frame).startswith(FRAGILE_MODULES)
         if is_fragile or frame.f_code.co_name in FRAGILE_FUNCTIONS:
             return
-        is_waiting = any(_module(outer) == "subprocess" for outer, _ in walk_stack(frame))
+        stack = [outer for outer, _ in walk_stack(frame)]
+        if any(outer.f_code.co_name == "start_tracked" for outer in stack):
+            return  # a subprocess is starting, and the activity could not kill it yet
+        is_waiting = any(_module(outer) == "subprocess" for outer in stack)
         ctypes.pythonapi.PyThreadState_SetAsyncExc(
             ctypes.c_ulong(self._thread), ctypes.py_object(error)
         )

@@ -1,10 +1,13 @@
 """Soft and hard time limits under drain(). Each task runs until a limit ends it."""
 
 import random
+import subprocess
 import threading
 import time
 from contextlib import suppress
+from multiprocessing.process import BaseProcess
 
+import psutil
 import pytest
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from django.db import connection, transaction
@@ -12,7 +15,8 @@ from django.db import connection, transaction
 from django_mqlite.celery.time_limits import Alarm
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from tests.support.waiting import PATIENCE
+from django_mqlite.worker.cancellation import track_subprocesses
+from tests.support.waiting import PATIENCE, wait_until
 
 SHORT = 0.02
 
@@ -177,3 +181,26 @@ def test_limit_does_not_apply_after_the_body(task):
     drain(raise_errors=True)
 
     assert (result.get(), waited) == (1, [False])
+
+
+@pytest.mark.usefixtures("subprocesses")
+def test_limit_kills_a_subprocess_that_was_still_starting(task, monkeypatch):
+    monkeypatch.setattr(subprocess.Popen, "__init__", subprocess.Popen.__init__)
+    monkeypatch.setattr(BaseProcess, "start", BaseProcess.start)
+    track_subprocesses()
+    earlier = set(psutil.Process().children())
+
+    @task(time_limit=SHORT)
+    def start():
+        subprocess.run(["sleep", "600"], preexec_fn=lambda: time.sleep(3 * SHORT), check=False)
+
+    def has_ended():
+        with suppress(psutil.NoSuchProcess):
+            started = set(psutil.Process().children()) - earlier
+            return all(child.status() == psutil.STATUS_ZOMBIE for child in started)
+
+    result = start.delay()
+    drain()
+
+    assert isinstance(result.result, TimeLimitExceeded)
+    wait_until(has_ended, "the subprocess to be killed")
