@@ -61,6 +61,12 @@ class Run:
     def using(self) -> str:
         return str(self.message._state.db)
 
+    @property
+    def is_in_task(self) -> bool:
+        """True during the task's before_start() and its body, which may call retry()."""
+        has_ended = self.is_collecting or self.message.is_settled_for_good
+        return self.is_in_body or (self.task is not None and not (self.has_started or has_ended))
+
     def ends_with(self, task_id: str) -> bool:
         """Return whether a state that the tracer stores for this id is the end of the run."""
         is_open = not (self.is_in_body or self.message.is_settled_for_good)

@@ -46,9 +46,7 @@ class Channel(base.StdChannel):
                 run_command(message)
             elif exchange != app.conf.event_exchange:
                 publish(message, _bound_queue(exchange, routing_key, app), app)
-            elif (
-                routing_key != "task.sent"
-            ):  # it follows a stored task; a check reports the setting
+            elif routing_key != "task.sent":  # its task is stored, and a check reports the setting
                 raise NotSupported("Celery's events are not supported: use signals instead.")
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(
@@ -129,7 +127,7 @@ def publish(published: dict[str, Any], queue: str, app: Any) -> None:
         call.store(queue, envelope.encode(contents), options)
         return
     run = current_run.get()
-    if run is not None and run.is_in_body and _succeeds(headers, run.request):
+    if run is not None and run.is_in_task and _succeeds(headers, run.request):
         is_retry = (headers.get("retries") or 0) > (run.request.get("retries") or 0)
         options["reply_to"] = CELERY_RETRY if is_retry else envelope.NEXT
         run.successors.append(_prepared(queue, contents, options))

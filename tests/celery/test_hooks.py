@@ -84,6 +84,7 @@ def requeue(self):
         (requeue, ["postrun"], ["scheduled"]),
     ],
 )
+@pytest.mark.rule("28.3")
 def test_outcome_is_reported_in_order_after_its_commit(
     observed, body, names, unfinished, ignore_result
 ):

@@ -184,3 +184,22 @@ def test_requeued_task_runs_again_without_acks_late(task):
     assert len(drain()) == 13
     assert result.get() == "done"
     assert Message.objects.count() == 1
+
+
+def test_retry_in_before_start_is_stored_with_the_completion(task):
+    counts = []
+
+    def before_start(self, *_):
+        if not self.request.retries:
+            retry = self.retry(countdown=600, throw=False)
+            counts.append(Message.objects.count())
+            raise retry
+
+    @task(bind=True, before_start=before_start)
+    def patient(self):
+        return self.request.retries
+
+    result = patient.delay()
+    drain()
+
+    assert (counts, result.get()) == ([1], 1)

@@ -142,7 +142,9 @@ def test_start_of_a_web_process_leaves_rare_code_for_its_first_use(database):
     modules, dataclasses = (of_the_package(start[key]) for key in ("modules", "dataclasses"))
     assert {"admin.queues", "task_backend.backend", "verbs.enqueue"} <= modules
     assert modules.intersection(AT_FIRST_USE) == set()
-    assert len(modules) <= MAX_MODULES
+    of_celery = {name for name in modules if name.startswith("celery")}
+    assert of_celery == {"celery", "celery.apps", "celery.exceptions", "celery.models"}
+    assert len(modules - of_celery) <= MAX_MODULES
     assert 0 < len(dataclasses) <= MAX_DATACLASSES
 
 

@@ -1,5 +1,7 @@
 """Celery's beat_schedule in real workers."""
 
+import pytest
+
 from django_mqlite.models import Schedule
 from tests.support.waiting import wait_until
 

@@ -82,8 +82,16 @@ def test_kill_doubles_no_retry_replacement_link_or_count(database, task, point, 
     assert (result.result, chord_rows(database), database.dead_letters()) == (4, [], [])
 
 
-@exhaustive
-@pytest.mark.parametrize("point", ["body", "before commit", "inside commit"])
+@pytest.mark.parametrize(
+    "point",
+    [
+        "body",
+        *(
+            pytest.param(point, marks=pytest.mark.exhaustive)
+            for point in ("before commit", "inside commit")
+        ),
+    ],
+)
 @pytest.mark.rule("28.4")
 def test_killed_task_without_acks_late_is_a_dead_letter(database, point):
     result = send_chord(once)
