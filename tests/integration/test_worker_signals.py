@@ -337,7 +337,7 @@ PROOFS = {
         test_busy_worker_finishes_its_handlers_on_a_signal,
     ],
     "`--shutdown-timeout` expires": [test_handler_beyond_shutdown_timeout_releases_its_message],
-    "it expires during an atomic handler on SQLite": [
+    "that timeout expires during an atomic handler on SQLite": [
         test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect
     ],
     "a second signal": [
