@@ -38,7 +38,8 @@ def _check_unused(app: Any) -> Iterator[CheckMessage]:
     if str(app.conf.result_backend).startswith(SCHEME):
         yield Error(
             "Celery's result backend is mqlite://, but its broker is not.",
-            hint=f"Set {name_of(app, 'broker_url')} = 'mqlite://', or use another result backend.",
+            hint=f"Set {name_of(app, 'broker_url')} = 'mqlite://' and remove the environment "
+            "variable CELERY_BROKER_URL, or use another result backend.",
             id="mqlite.E022",
         )
     else:

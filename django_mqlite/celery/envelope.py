@@ -8,6 +8,7 @@ import json
 import math
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from weakref import WeakSet
 
 from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
@@ -17,7 +18,10 @@ from kombu.utils.json import dumps, loads
 
 from ..message import CELERY, MessageOptions
 from ..timing import MAX_DURATION_MS
+from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
+
+logger = get_logger("django_mqlite")
 
 JSON = "application/json"
 
@@ -27,6 +31,8 @@ errbacks and signals of a task that has failed outside Celery's tracer."""
 
 REDIS_PRIORITIES = {"priority_steps", "queue_order_strategy"}
 """The transport options of a project that has used priorities on Redis, where 0 is the highest."""
+
+_has_priority_order: WeakSet[Any] = WeakSet()
 
 
 def json_type_of(published: dict[str, Any]) -> str:
@@ -64,13 +70,11 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
     """Return the options of the envelope's message."""
     headers = envelope["headers"]
     priority = int(envelope["properties"]["priority"] or 0)
-    if priority and REDIS_PRIORITIES & app.conf.broker_transport_options.keys():
-        priority = -priority
     options: MessageOptions = {
         "content_type": CELERY,
         "subject": headers["task"],
         "correlation_id": str(headers["id"]),
-        "priority": priority,
+        "priority": priority and priority * _priority_sign(app),
     }
     delay = max(0.0, seconds_until(headers.get("eta"), app) or 0)
     if (expires := seconds_until(headers.get("expires"), app)) is not None:
@@ -81,6 +85,22 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
     if limit := (headers.get("timelimit") or [None])[0]:
         options["properties"] = {"timeout_ms": str(math.ceil(limit * 1000))}
     return options
+
+
+def _priority_sign(app: Any) -> int:
+    """Return -1 if the project's priorities are those of Redis. Warn once if that is unknown."""
+    if REDIS_PRIORITIES & app.conf.broker_transport_options.keys():
+        return -1
+    if app not in _has_priority_order:
+        _has_priority_order.add(app)
+        queues = list(app.amqp.queues.values())
+        if not any(q.max_priority or "x-max-priority" in (q.queue_arguments or ()) for q in queues):
+            logger.warning(
+                "Celery tasks with a higher priority run first, which is the opposite of Redis. To "
+                "run 0 first, set CELERY_BROKER_TRANSPORT_OPTIONS = {'queue_order_strategy': "
+                "'priority'}. To keep this order, set CELERY_TASK_QUEUE_MAX_PRIORITY = 10"
+            )
+    return 1
 
 
 def seconds_until(time: str | None, app: Any) -> float | None:

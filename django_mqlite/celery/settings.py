@@ -1,5 +1,6 @@
 """The Celery settings that the project sets, and which of them take effect here."""
 
+import os
 from difflib import get_close_matches
 from typing import Any
 
@@ -20,7 +21,7 @@ EFFECTIVE = frozenset({
     "task_remote_tracebacks", "task_repr_maxlevels", "task_retry_on_worker_lost", "task_routes",
     "task_serializer", "task_soft_time_limit", "task_store_eager_result",
     "task_store_errors_even_if_ignored", "task_time_limit", "task_track_started", "timezone",
-    "worker_disable_rate_limits",
+    "task_queue_max_priority", "worker_disable_rate_limits",
 })  # fmt: skip
 
 NAMES = (*DEFAULTS, "result_backend_thread_safe")
@@ -83,6 +84,12 @@ def ineffective_settings(app: Any, *, runs_beat: bool) -> list[str]:
         if name == "broker_transport_options":
             options = (app.conf.broker_transport_options or {}).keys() - REDIS_PRIORITIES
             names += [f"{key}[{option!r}]" for option in options]
+        elif name == "result_backend" and os.getenv("CELERY_RESULT_BACKEND") not in (
+            None,
+            "",
+            app.conf[key],
+        ):
+            names.append(f"{key} (an environment variable overrides it)")
         elif name not in EFFECTIVE and not name.startswith(tuple(others)):
             names.append(key)
     return sorted(names)

@@ -12,7 +12,7 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
 from django_mqlite import models
-from django_mqlite.celery.settings import EFFECTIVE, NAMES
+from django_mqlite.celery.settings import EFFECTIVE, NAMES, ineffective_settings
 from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.handlers import queues_of_backends, queues_of_kinds
 
@@ -237,3 +237,14 @@ def test_receiver_that_is_never_called_is_reported(app, signal, scheduler, is_re
         getattr(signals, signal).disconnect(configure)
 
     assert (f"the receiver configure of {signal}" in text) == is_reported
+
+
+def test_result_backend_that_the_environment_overrides_is_listed(app, monkeypatch):
+    app.conf.result_backend = "mqlite://"
+    assert ineffective_settings(app, runs_beat=False) == []
+
+    monkeypatch.setenv("CELERY_RESULT_BACKEND", "cache+memory://")
+
+    assert ineffective_settings(app, runs_beat=False) == [
+        "result_backend (an environment variable overrides it)"
+    ]

@@ -311,3 +311,21 @@ def test_middleware_covers_calls_retries_and_links(task, add, settings):
     drain()
 
     assert seen == ["acme"] * 3
+
+
+@pytest.mark.parametrize(
+    ("settings_of_celery", "warnings"),
+    [
+        ({}, 1),
+        ({"task_queue_max_priority": 10}, 0),
+        ({"broker_transport_options": {"queue_order_strategy": "priority"}}, 0),
+    ],
+)
+def test_unknown_order_of_priorities_is_logged_once(app, caplog, settings_of_celery, warnings):
+    app.conf.update(settings_of_celery)
+    del app.amqp.queues  # the fixture has already read the settings
+
+    for priority in (None, 3, 4):
+        app.send_task("add", priority=priority)
+
+    assert caplog.text.count("the opposite of Redis") == warnings
