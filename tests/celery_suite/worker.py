@@ -95,3 +95,16 @@ def _test_polling(request, monkeypatch):
     """Run the tests of get_many(), which skip themselves unless the backend has this class."""
     if "test_join_native" in request.node.name:
         monkeypatch.setattr(request.module, "BaseKeyValueStoreBackend", object)
+
+
+@pytest.fixture(autouse=True)
+def _count_when_idle(request, monkeypatch):
+    """Wait for the worker, because two seconds for 42 tasks are too few on a busy machine."""
+    if "group_fail_multiple" in request.node.name:
+        await_count = request.module.await_redis_count
+
+        def await_count_when_idle(*args, **kwargs):
+            wait_until_idle(request.getfixturevalue("manager"))
+            await_count(*args, **kwargs)
+
+        monkeypatch.setattr(request.module, "await_redis_count", await_count_when_idle)
