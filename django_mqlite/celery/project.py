@@ -19,11 +19,14 @@ _import_errors: WeakKeyDictionary[Any, list[Exception]] = WeakKeyDictionary()
 
 
 def celery_app() -> Any:
-    """Return Celery's current app."""
+    """Return Celery's current app, or the default one if only that uses django-mqlite."""
     if _state.default_app is None:
         # They may import the project's app. Without one, Celery makes a fallback the default.
         task_modules()
-    return current_app._get_current_object()  # noqa: SLF001
+    app, default = current_app._get_current_object(), _state.default_app  # noqa: SLF001
+    # Creating a client for another broker, even in a task, makes it the thread's current app.
+    is_client = app is not default and not is_broker_of(app) and is_broker_of(default)
+    return default if is_client else app
 
 
 def is_broker_of(app: Any) -> bool:

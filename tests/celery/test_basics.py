@@ -1,7 +1,7 @@
 """The main paths: a call, a retry, a failure, a chain and a chord."""
 
 import pytest
-from celery import chord, group
+from celery import Celery, chord, group
 from celery.exceptions import ChordError, TaskRevokedError
 from django.db import transaction
 
@@ -92,3 +92,16 @@ def test_revoked_link_never_runs(add):
 def test_remote_control_is_refused(app):
     with pytest.raises(NotSupported, match="'ping' is not supported"):
         app.control.inspect().ping()
+
+
+def test_client_that_a_task_creates_does_not_take_over_the_worker(task, add):
+    @task
+    def notify():
+        Celery(broker="memory://", fixups=[])
+
+    notify.delay()
+    result = (add.s(1, 1) | add.s(2))()
+
+    drain(raise_errors=True)
+
+    assert result.get() == 4
