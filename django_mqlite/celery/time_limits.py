@@ -31,10 +31,13 @@ logger = get_logger("django_mqlite.worker")
 
 FRAGILE_MODULES = (
     "django_mqlite.", "django.db.backends.", "django.db.transaction", "django.db.utils", "psycopg",
-    "contextlib",
+    "contextlib", "weakref", "_weakrefset",
 )  # fmt: skip
 FRAGILE_FUNCTIONS = ("acquire", "release", "__enter__", "__exit__")
 """An exception in this code could leave a lock held, a transaction open or a connection busy."""
+
+UNINTERRUPTED = ("__del__", "start_tracked")
+"""A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
 
 CHECK_INTERVAL = 0.005
 
@@ -133,9 +136,11 @@ class Alarm:
         if is_fragile or frame.f_code.co_name in FRAGILE_FUNCTIONS:
             return
         stack = [outer for outer, _ in walk_stack(frame)]
-        if any(outer.f_code.co_name == "start_tracked" for outer in stack):
-            return  # a subprocess is starting, and the activity could not kill it yet
         is_waiting = any(_module(outer) == "subprocess" for outer in stack)
+        if any(map(_protects_its_calls, stack)):
+            return
+        if sys._current_frames()[self._thread] is not frame:  # noqa: SLF001 - it has moved on
+            return
         ctypes.pythonapi.PyThreadState_SetAsyncExc(
             ctypes.c_ulong(self._thread), ctypes.py_object(error)
         )
@@ -163,6 +168,12 @@ class Alarm:
             due, self._due = self._due, None
         if due is not None:
             raise due
+
+
+def _protects_its_calls(frame: FrameType) -> bool:
+    name = frame.f_code.co_name
+    is_fragile = name in FRAGILE_FUNCTIONS and _module(frame).startswith(FRAGILE_MODULES)
+    return is_fragile or name in UNINTERRUPTED
 
 
 def _module(frame: FrameType) -> str:

@@ -204,3 +204,38 @@ def test_limit_kills_a_subprocess_that_was_still_starting(task, monkeypatch):
 
     assert isinstance(result.result, TimeLimitExceeded)
     wait_until(has_ended, "the subprocess to be killed")
+
+
+@pytest.mark.parametrize("place", ["the end of atomic()", "a finalizer"])
+def test_limit_waits_for_the_calls_of_fragile_code(task, patient_alarm, monkeypatch, place):
+    def linger():
+        repeating.set()
+        deadline = time.monotonic() + 3 * SHORT
+        while time.monotonic() < deadline:
+            pass
+
+    class Garbage:
+        def __del__(self):
+            linger()
+
+    def get_connection(using):
+        monkeypatch.setattr(transaction, "get_connection", original)
+        linger()
+        return original(using)
+
+    @task(soft_time_limit=SHORT)
+    def careful():
+        with suppress(SoftTimeLimitExceeded):
+            with transaction.atomic():
+                if place == "a finalizer":
+                    Garbage()
+                else:
+                    monkeypatch.setattr(transaction, "get_connection", get_connection)
+            repeat()
+            return "not interrupted"
+        return "interrupted"
+
+    original, result = transaction.get_connection, careful.delay()
+    drain()
+
+    assert result.result == "interrupted"
