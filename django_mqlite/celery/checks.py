@@ -163,6 +163,8 @@ def _check_ignored(app: Any) -> Iterator[CheckMessage]:
         for option in ("Request", "Strategy")
         if getattr(task, option) != getattr(Task, option)
     ]
+    steps = {step for group in app.steps.values() for step in group}
+    unused += sorted(f"the bootstep {getattr(step, '__name__', step)}" for step in steps)
     unused += uncalled_receivers() if runs_own_beat(app) else uncalled_receivers("beat_init")
     if unused:
         yield Warning(

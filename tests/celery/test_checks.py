@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import celery
 import pytest
-from celery import Celery, signals
+from celery import Celery, bootsteps, signals
 from celery.schedules import crontab
 from django.core.checks import run_checks
 from kombu import Exchange, Queue
@@ -35,7 +35,9 @@ def project(app, settings):
             values = {"CELERY_BROKER_URL": "mqlite://", **values}
         for name, value in values.items():
             setattr(settings, name, value)
-        return Celery(config_source="django.conf:settings", namespace=namespace)
+        created = Celery(config_source="django.conf:settings", namespace=namespace)
+        created.set_default()
+        return created
 
     return project
 
@@ -248,3 +250,12 @@ def test_result_backend_that_the_environment_overrides_is_listed(app, monkeypatc
     assert ineffective_settings(app, runs_beat=False) == [
         "result_backend (an environment variable overrides it)"
     ]
+
+
+def test_bootstep_is_reported(app):
+    class LivenessProbe(bootsteps.StartStopStep):
+        pass
+
+    app.steps["worker"].add(LivenessProbe)
+
+    assert "the bootstep LivenessProbe" in messages()["W042"]
