@@ -36,6 +36,9 @@ UNSENT_CHORD_MS = 30 * 86_400_000
 LAST = 2**62
 """The position of a member that has none."""
 
+OWN_PRIORITY = 1_000
+"""Above that of any task, so that a join or a report does not wait behind a backlog."""
+
 CANVASES = ("chain", "group", "chord")
 
 
@@ -137,6 +140,7 @@ def enqueue_own(
         subject=subject,
         properties=properties,
         correlation_id=id,
+        priority=OWN_PRIORITY,
     )
     without_middleware(Message.objects).enqueue(queue, new)
 

@@ -9,7 +9,7 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.signals import after_task_publish, task_received
 from kombu.exceptions import EncodeError
 
-from django_mqlite.celery import backend
+from django_mqlite.celery import backend, chords
 from django_mqlite.celery.models import Record
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
@@ -142,7 +142,11 @@ def test_frozen_chord_can_be_applied_again(echo, note, calls):
     assert calls == [[1, 2], [1, 2]]
 
 
-def test_chord_applied_again_before_its_join_gets_every_result(task, echo, note, calls):
+def test_chord_applied_again_before_its_join_gets_every_result(
+    task, echo, note, calls, monkeypatch
+):
+    monkeypatch.setattr(chords, "OWN_PRIORITY", 0)
+
     @task
     def repeat():
         canvas.delay()
@@ -282,3 +286,17 @@ def test_get_reads_the_parents_only_once_per_interval(app, calls, monkeypatch):
 
     assert len(pauses) > 20
     assert len(calls) == 2
+
+
+def test_urgent_chord_does_not_wait_for_the_backlog(task):
+    @task
+    def note(name):
+        names.append(name)
+
+    names = []
+    note.delay("backlog")
+    chord([note.si("member").set(priority=9)], note.si("body").set(priority=9))()
+
+    drain()
+
+    assert names == ["member", "body", "backlog"]

@@ -50,6 +50,7 @@ EXPECTED = {
     "DELETE": {BY_NAME},
     "DUE": {"INDEX mqlite_celery_due (expires_at<?)"},
     "FORGET": {BY_TASK, "INTEGER PRIMARY KEY (rowid=?)"},
+    "FORGET_POSTPONEMENTS": {"INTEGER PRIMARY KEY (rowid=?)"},
     "HELD": {"INTEGER PRIMARY KEY (rowid=?)"},
     "MESSAGES": {BY_TASK},
     "PARTS": {BY_NAME, BY_MEMBER},
@@ -113,12 +114,13 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, is_analyzed_wh
 
     def use_statements():
         Queue.objects.create_queue("side")
-        result = chord([member.s(), add.s(1, 1), add.s(2, 2)], total.s())()
-        ids = list(Message.objects.filter(state="active").values_list("pk", flat=True))
+        result = chord([member.s().set(priority=-1), add.s(1, 1), add.s(2, 2)], total.s())()
+        ids = sorted(Message.objects.filter(state="active").values_list("pk", flat=True))
         Message.objects.discard_many(ids[1:])
         sweep("default", limit=10)
         DeadLetter.objects.redrive(ids[1:2])
         DeadLetter.objects.redrive(ids[2:], into="side")
+        drain("side")
         drain("side", "celery")
         assert (result.get(), result.parent.join_native()) == (7, [1, 2, 4])
         result.forget()
@@ -141,4 +143,5 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, is_analyzed_wh
     # The other statements that change dead letters run the triggers.
     checked = [read for read in statements if read.sql in own or "dead_lettered" in read.sql]
     assert {own.get(read.sql, read.sql) for read in checked if read.rows > 300} == set()
-    assert set(STATEMENTS) - {own.get(read.sql) for read in statements} == {"TAKE", "EXPIRE"}
+    unused = set(STATEMENTS) - {own.get(read.sql) for read in statements}
+    assert unused == {"EXPIRE", "FORGET_POSTPONEMENTS", "TAKE"}
