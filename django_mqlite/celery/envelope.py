@@ -116,7 +116,7 @@ def encode(envelope: dict[str, Any]) -> bytes:
     return str(dumps(envelope, separators=(",", ":"))).encode()
 
 
-def request_of(body: bytes, queue: str, *, redelivered: bool = False) -> dict[str, Any]:
+def request_of(body: bytes, queue: str) -> dict[str, Any]:
     """Return the request for Celery's tracer. Raises an error for a body that is no envelope."""
     envelope = _decode(body)
     properties = envelope["properties"]
@@ -135,7 +135,7 @@ def request_of(body: bytes, queue: str, *, redelivered: bool = False) -> dict[st
             "exchange": "",
             "routing_key": queue,
             "priority": properties.get("priority"),
-            "redelivered": redelivered,
+            "redelivered": False,
         },
     }
 

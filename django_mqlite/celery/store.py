@@ -81,7 +81,7 @@ OPEN_CHORD = Statement(f"""
              expires_at = excluded.expires_at
 """)
 
-# A chord whose size is known does not expire, because each of its members ends eventually.
+# A chord whose size is known does not expire, because a member may wait for any time.
 # Celery also sets the size of a group that is nested in a header, which has no row. Before Celery
 # 5.7, that group has the chord's id, and its size must not replace the chord's.
 SIZE_CHORD = Statement("""
