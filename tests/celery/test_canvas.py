@@ -124,6 +124,7 @@ def test_member_can_add_to_its_chord(task, echo, total):
     assert outcome(chord([spawn.s()], total.s())) == 1_111
 
 
+@pytest.mark.rule("28.6")
 def test_replaced_member_counts_once_with_the_new_result(task, add, echo):
     @task(bind=True)
     def spread(self, number):
@@ -182,6 +183,7 @@ FAILING_MEMBERS = {
 }
 
 
+@pytest.mark.rule("28.5")
 @pytest.mark.parametrize("member", FAILING_MEMBERS.values(), ids=FAILING_MEMBERS)
 def test_failure_in_a_nested_canvas_fails_the_outer_chord(member, echo, fail, note, calls):
     header = [member(lambda: echo.si(1), fail.si()), note.si("last").set(priority=-1)]
