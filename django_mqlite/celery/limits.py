@@ -10,8 +10,8 @@ from ..transactions import write_transaction
 from ..types import Abandonment
 from ..verbs.settle import Settlement, restoring_states
 from ..verbs.support.decorator import verb
-from . import store
 from .runs import Run
+from .store import Records
 
 TOLERANCE = 100_000
 """Microseconds by which a task may start before its token, because workers wake up unevenly."""
@@ -38,19 +38,19 @@ def _postpone(using: str, run: Run, interval: int) -> bool:
     message, name = run.message, run.task.name
     unchanged = restoring_states([Settlement(message, run.outcome)])
     with unchanged, write_transaction(using) as (connection, now_ms):
-        now = now_ms * 1000
-        ((taken, last),) = store.LOCK_RATE.all(connection, name=name)
+        records, now = Records(connection, now_ms), now_ms * 1000
+        taken, last = records.lock_rate(name)
         token_at = taken + interval
         if token_at - now <= TOLERANCE:
             if now - token_at > interval + TOLERANCE:  # a token was not used, so none is promised
                 last = 0
-            store.SET_RATE.run(connection, name=name, number=max(token_at, now), total=last)
+            records.set_rate(name, max(token_at, now), last)
             return False
         # A backlog is spread over the coming tokens, so that it does not keep waking up.
         is_near = token_at - now < interval / 2  # the message before this one started late
         retry_at = min(token_at if is_near else max(token_at, last + interval), now + LONGEST_WAIT)
-        store.SET_RATE.run(connection, name=name, number=taken, total=max(last, retry_at))
-        store.FORGET_POSTPONEMENTS.run(connection, id=message.pk)
+        records.set_rate(name, taken, max(last, retry_at))
+        records.forget_postponements(message.pk)
         run.outcome = Abandonment(delay_ms=math.ceil((retry_at - now) / 1000), counts=False)
         cause = Retry(f"the task's rate_limit is {run.task.rate_limit}")
         Message.objects.db_manager(using).settle(message, run.outcome, error=cause)

@@ -40,7 +40,8 @@ PUT = Statement(f"""
 DELETE = Statement(f"DELETE FROM mqlite_celery WHERE {ROW}")
 
 # Only correlation_id is compared as a plain column, so that its index is used.
-OF_TASK = "FROM mqlite_messages WHERE correlation_id = %(name)s AND content_type || '' = %(type)s"
+IS_OF_TASK = "correlation_id = %(name)s AND content_type || '' = %(type)s"
+OF_TASK = f"FROM mqlite_messages WHERE {IS_OF_TASK}"
 
 MESSAGES = Statement(f"SELECT id, state {OF_TASK}")
 
@@ -70,8 +71,7 @@ RESULTS = Statement(f"""
 """)
 
 FORGET = Statement(f"""
-    UPDATE mqlite_messages SET result = NULL
-     WHERE id IN (SELECT id {OF_TASK} AND result IS NOT NULL)
+    UPDATE mqlite_messages SET result = NULL WHERE {IS_OF_TASK} AND result IS NOT NULL
 """)
 
 OPEN_CHORD = Statement(f"""
@@ -136,7 +136,8 @@ DUE = Statement("""
      WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT %(limit)s
 """)
 
-IS_DUE = f"{ROW} AND member = '' AND expires_at + 0 <= %(now)s"
+# Without coalesce(), PostgreSQL may read the whole partial index of expires_at.
+IS_DUE = f"{ROW} AND member = '' AND coalesce(expires_at <= %(now)s, false)"
 
 TAKE = Statement(f"DELETE FROM mqlite_celery WHERE {IS_DUE}")
 
@@ -223,6 +224,17 @@ class Records(NamedTuple):
         """Return the parts and the shape of a chord, or None unless all members have ended."""
         parts = PARTS.all(self.connection, name=name)
         return (parts, self.get("chord", name)) if parts else None
+
+    def lock_rate(self, name: str) -> tuple[int, int]:
+        """Lock a task's rate limit; return the times of its last token and last postponement."""
+        ((taken, last),) = LOCK_RATE.all(self.connection, name=name)
+        return taken, last
+
+    def set_rate(self, name: str, taken: int, last: int) -> None:
+        SET_RATE.run(self.connection, name=name, number=taken, total=last)
+
+    def forget_postponements(self, id: int) -> None:
+        FORGET_POSTPONEMENTS.run(self.connection, id=id)
 
     def due(self, limit: int) -> list[tuple[Any, ...]]:
         """Return the kind and name of expired rows, with the value and body of each note."""

@@ -49,7 +49,7 @@ EXPECTED = {
     },
     "DELETE": {BY_NAME},
     "DUE": {"INDEX mqlite_celery_due (expires_at<?)"},
-    "FORGET": {BY_TASK, "INTEGER PRIMARY KEY (rowid=?)"},
+    "FORGET": {BY_TASK},
     "FORGET_POSTPONEMENTS": {"INTEGER PRIMARY KEY (rowid=?)"},
     "HELD": {"INTEGER PRIMARY KEY (rowid=?)"},
     "MESSAGES": {BY_TASK},
@@ -104,13 +104,17 @@ FILL = [
 @pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL")
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(
-    "is_analyzed_when_full", [False, pytest.param(True, marks=pytest.mark.exhaustive)]
+    "analyzed", ["empty", *(pytest.param(n, marks=pytest.mark.exhaustive) for n in ("new", "full"))]
 )
-def test_statements_read_few_rows_on_postgresql(task, add, total, is_analyzed_when_full):
+def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
     @task(bind=True, rate_limit="1000/s")
     def member(self):
         self.update_state(state="PROGRESS")
         return 1
+
+    @task(rate_limit="1/h")
+    def limited():
+        pass
 
     def use_statements():
         Queue.objects.create_queue("side")
@@ -124,16 +128,21 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, is_analyzed_wh
         drain("side", "celery")
         assert (result.get(), result.parent.join_native()) == (7, [1, 2, 4])
         result.forget()
+        group(limited.s(), limited.s()).delay()
+        drain()
         group(add.s(1, 1)).delay().revoke()
 
     def analyze():
         execute(connection, "ANALYZE mqlite_celery, mqlite_messages")
 
+    if analyzed == "empty":  # with pages but no rows, the planner expects one row from any index
+        for sql in (*FILL, "DELETE FROM mqlite_messages", "DELETE FROM mqlite_celery"):
+            execute(connection, sql.replace(f"1, {SIZE})", "1, 500)"))
     analyze()
     use_statements()  # the triggers cache their plans while the tables are small
     for sql in FILL:
         execute(connection, sql)
-    if is_analyzed_when_full:
+    if analyzed == "full":
         analyze()
 
     with reads() as statements:
@@ -144,4 +153,4 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, is_analyzed_wh
     checked = [read for read in statements if read.sql in own or "dead_lettered" in read.sql]
     assert {own.get(read.sql, read.sql) for read in checked if read.rows > 300} == set()
     unused = set(STATEMENTS) - {own.get(read.sql) for read in statements}
-    assert unused == {"EXPIRE", "FORGET_POSTPONEMENTS", "TAKE"}
+    assert unused == {"EXPIRE", "TAKE"}
