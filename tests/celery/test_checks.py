@@ -17,10 +17,10 @@ from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.handlers import queues_of_backends, queues_of_kinds
 
 
-def messages(**options):
+def messages(databases=()):
     """Return the text and the hint of each message by id, without those about the database file."""
     texts = {}
-    for found in run_checks(tags=["mqlite"], **options):
+    for found in run_checks(tags=["mqlite"], databases=databases):
         if (id := found.id.removeprefix("mqlite.")) not in ("W001", "W008"):
             texts[id] = f"{texts.get(id, '')}{found.msg} {found.hint}\n"
     return texts

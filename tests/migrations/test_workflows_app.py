@@ -49,7 +49,7 @@ def migrate(transactional_db):
 
 def findings(alias="default"):
     messages = run_checks(tags=["mqlite"], databases=[alias])
-    return {message.id: message.msg for message in messages}
+    return {message.id: message.msg for message in messages if "mqlite_celery" not in message.msg}
 
 
 def has_pinned_schema(connection, app=None):

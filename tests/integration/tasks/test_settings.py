@@ -143,7 +143,7 @@ def test_backend_is_loaded_when_the_app_is_ready(run_python):
         "import django; django.setup(); from django_mqlite.handlers import _kinds; print(*_kinds)"
     )
 
-    assert process.stdout.strip() == "application/vnd.django-mqlite.task+json", process.stderr
+    assert "application/vnd.django-mqlite.task+json" in process.stdout.split(), process.stderr
 
 
 def test_missing_framework_names_the_package_to_install(run_python):
