@@ -7,8 +7,10 @@ from itertools import chain
 from typing import Any
 
 from django.db.backends.sqlite3 import base
+from django.utils.asyncio import async_unsafe
 
 from ..observers import is_unobserved
+from .chunks import ReadsAhead
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
@@ -77,7 +79,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
         return _journal_mode(connection, "PRAGMA journal_mode")
 
     def create_cursor(self, name: str | None = None) -> Any:
-        return self.connection.cursor(factory=DjangoCursor)
+        return self.connection.cursor(factory=ChunkedCursor if name else DjangoCursor)
+
+    @async_unsafe
+    def chunked_cursor(self) -> Any:
+        return self._cursor(name="chunked")  # type: ignore[attr-defined]
 
     @property
     def is_unobserved(self) -> bool:
@@ -151,6 +157,10 @@ class DjangoCursor(Cursor):
             return super().executemany(convert_query(query, None), ())
         names = tuple(first) if isinstance(first, Mapping) else None
         return super().executemany(convert_query(query, names), chain([first], rows))
+
+
+class ChunkedCursor(DjangoCursor, ReadsAhead):
+    """The cursor of `QuerySet.iterator()`."""
 
 
 MAX_CACHED_QUERY = 4_096

@@ -62,6 +62,8 @@ class Connection(Database.Connection):  # type: ignore[misc]
         """True while the open transaction has neither read nor written, so it can still wait."""
         self.cursors: WeakSet[Any] = WeakSet()
         """The cursors that may have unread rows. The garbage collector cannot find pysqlite3's."""
+        self.readers: WeakSet[Any] = WeakSet()
+        """The cursors that can read ahead; see chunks.py."""
         super().__init__(database, timeout=0, **options)
 
     @property
@@ -159,10 +161,22 @@ class Connection(Database.Connection):  # type: ignore[misc]
             try:
                 return operation()
             except Database.OperationalError as error:
+                if deadline and self.leave_snapshot(error):
+                    continue
                 rolled_back = was_open and not self.in_transaction
                 if rolled_back or not is_busy(error) or time.monotonic() >= deadline:
                     raise
             time.sleep(retry_interval(time.monotonic() - started))
+
+    def leave_snapshot(self, error: BaseException) -> bool:
+        """Return True if unread rows may have caused the error, and have now been read."""
+        code = getattr(error, "sqlite_errorcode", 0)  # pysqlite3 reports only the primary code
+        if self.in_transaction or code & 0xFF != SQLITE_BUSY:
+            return False
+        readers = list(self.readers)
+        for reader in readers:
+            reader.read_ahead()
+        return bool(readers)
 
     @contextmanager
     def with_busy_timeout(self) -> Iterator[None]:
@@ -199,7 +213,7 @@ class Cursor(Database.Cursor):  # type: ignore[misc]
         try:
             result = run(sql, *parameters)
         except Database.OperationalError as error:
-            if not is_busy(error):
+            if not (is_busy(error) or connection.leave_snapshot(error)):
                 raise
             return connection.run_as_writer(partial(run, sql, *parameters))
         connection.may_wait = connection.in_transaction

@@ -101,6 +101,10 @@ FILL = [
 ]
 
 
+def analyze():
+    execute(connection, "ANALYZE mqlite_celery, mqlite_messages")
+
+
 @pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL")
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(
@@ -131,9 +135,6 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         group(limited.s(), limited.s()).delay()
         drain()
         group(add.s(1, 1)).delay().revoke()
-
-    def analyze():
-        execute(connection, "ANALYZE mqlite_celery, mqlite_messages")
 
     if analyzed == "empty":  # with pages but no rows, the planner expects one row from any index
         for sql in (*FILL, "DELETE FROM mqlite_messages", "DELETE FROM mqlite_celery"):

@@ -97,6 +97,7 @@ def test_wrapper_keeps_queries_in_queries_log(wrapper):
     ("name", "call", "arguments"),
     [
         ("create_cursor", lambda wrapper: wrapper.cursor(), (None,)),
+        ("create_cursor", lambda wrapper: wrapper._cursor(name="chunked"), ("chunked",)),
         ("_commit", lambda wrapper: wrapper.commit(), ()),
         ("_rollback", lambda wrapper: wrapper.rollback(), ()),
         ("_set_autocommit", lambda wrapper: wrapper.set_autocommit(False), (False,)),
