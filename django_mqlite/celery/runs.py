@@ -45,6 +45,7 @@ class Run:
     task: Any = None
     has_started: bool = False
     is_in_body: bool = False
+    is_replacing: bool = False
     is_collecting: bool = False
     """True from the end of the body until the commit."""
     successors: list[Write] = field(default_factory=list)
@@ -163,9 +164,11 @@ def read(query: Callable[[], T]) -> T:
 
 
 def write(action: Write) -> None:
-    """Make a write now, or with the completion if the body of the current task has ended."""
+    """Make a write now, or with the completion if the current task has ended or is replaced."""
     run = current_run.get()
-    if run is not None and run.is_collecting:
+    if run is not None and run.is_replacing:
+        run.successors.append(action)
+    elif run is not None and run.is_collecting:
         run.writes.append(action)
     else:
         action()

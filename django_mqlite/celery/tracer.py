@@ -74,6 +74,7 @@ def _tracer_of(task: Any) -> Any:
         kind = type(task)
         if not hasattr(kind.__call__, "is_mqlite_body"):
             kind.__call__ = _as_body(kind.__call__)
+        task.on_replace = partial(_on_replace, task)
         tracer = trace.build_tracer(task.name, task, app=task.app, Info=Ending)
         vars(task)["_mqlite_tracer"] = parts, tracer
     return tracer
@@ -102,6 +103,17 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
 
     vars(body)["is_mqlite_body"] = True
     return body
+
+
+def _on_replace(task: Any, signature: Any) -> Any:
+    """Hold back the chords of a replacement too: its Ignore rolls back the task's atomic()."""
+    if (run := current_run.get()) is None or task.request.is_eager:
+        return type(task).on_replace(task, signature)
+    run.is_replacing = True
+    try:
+        return type(task).on_replace(task, signature)
+    finally:
+        run.is_replacing = False
 
 
 class Ending(trace.TraceInfo):  # type: ignore[misc]

@@ -7,6 +7,7 @@ from celery import chain, chord, group
 from celery.exceptions import ChordError
 from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.signals import after_task_publish, task_received
+from django.db import transaction
 from kombu.exceptions import EncodeError
 
 from django_mqlite.celery import backend, chords
@@ -302,3 +303,15 @@ def test_urgent_chord_does_not_wait_for_the_backlog(task):
     drain()
 
     assert names == ["member", "body", "backlog"]
+
+
+def test_replacing_group_survives_the_rollback_of_its_atomic_block(task, add, total):
+    @task(bind=True)
+    def split(self):
+        with transaction.atomic():
+            return self.replace(group(add.s(1, 2), add.s(3, 4)))
+
+    result = (split.s() | total.s()).delay()
+    drain(raise_errors=True)
+
+    assert result.result == 10
