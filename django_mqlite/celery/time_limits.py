@@ -51,9 +51,10 @@ class HardLimit(BaseException):
 
 def add_time_limit(message: Message, task: Any) -> None:
     """Give the delivery the task's hard limit if the sender, which may not know it, set none."""
-    if task is not None and task.time_limit and timeout_ms_of(message) is None:
+    limit = task and (task.time_limit or task.app.conf.task_time_limit)  # 5.6 lacks the default
+    if limit and timeout_ms_of(message) is None:
         properties = message.properties if isinstance(message.properties, dict) else {}
-        message.properties = {**properties, "timeout_ms": str(math.ceil(task.time_limit * 1000))}
+        message.properties = {**properties, "timeout_ms": str(math.ceil(limit * 1000))}
 
 
 def call_within_limits(run: Run, body: Callable[[], Any]) -> Any:

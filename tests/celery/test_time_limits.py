@@ -239,3 +239,13 @@ def test_limit_waits_for_the_calls_of_fragile_code(task, patient_alarm, monkeypa
     drain()
 
     assert result.result == "interrupted"
+
+
+def test_hard_limit_of_the_settings_applies_to_a_task_that_lacks_it(app, task):
+    spin = task(repeat)  # like every task of Celery 5.6, it has not copied the setting
+    app.conf.task_time_limit = SHORT
+
+    result = spin.delay()
+    drain()
+
+    assert type(result.result) is TimeLimitExceeded
