@@ -57,7 +57,7 @@ class CeleryConfig(AppConfig):
             )
         )
         register(_check, "mqlite")
-        beat_init.connect(_refuse_second_beat)
+        beat_init.connect(_prepare_beat)
 
     def sweep(self, using: str, *, limit: int) -> int:
         from .sweep import sweep
@@ -104,10 +104,11 @@ def _has_broken_modules() -> bool:
     return is_broker_of(app := celery_app()) and bool(import_tasks(app))
 
 
-def _refuse_second_beat(sender: Any, **_: Any) -> None:
-    from .beat import refuse_second_beat
+def _prepare_beat(sender: Any, **_: Any) -> None:
+    from .beat import reconnect_before_ticks, refuse_second_beat
 
     refuse_second_beat(sender)
+    reconnect_before_ticks(sender.scheduler)
 
 
 def _check(**_: Any) -> list[CheckMessage]:

@@ -14,7 +14,9 @@ from celery import schedules
 from celery.backends.base import DisabledBackend
 from celery.beat import ScheduleEntry, Scheduler
 from django.apps import apps
+from django.db import connections
 
+from ..models import Message
 from ..schedules import Schedule
 from ..schedules.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
 from ..timing import epoch_ms
@@ -73,6 +75,19 @@ def refuse_second_beat(service: Any) -> None:
             "The workers of django-mqlite already send the tasks of beat_schedule. Stop running "
             "`celery beat`, or set CELERY_BEAT_SCHEDULER to leave all entries to it."
         )
+
+
+def reconnect_before_ticks(scheduler: Any) -> None:
+    """Let `celery beat` replace a broken connection, which Django does only around requests."""
+    send = scheduler.apply_async
+
+    def apply_async(*args: Any, **options: Any) -> Any:
+        connection = connections[Message.objects.database]
+        if connection.connection is not None and not connection.is_usable():
+            connection.close()
+        return send(*args, **options)
+
+    scheduler.apply_async = apply_async
 
 
 def _entries(app: Any) -> dict[Any, Any]:

@@ -13,6 +13,7 @@ from celery.schedules import BaseSchedule, crontab, schedule
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
+from django.db import connection
 from django.urls import reverse
 
 from django_mqlite import timing
@@ -22,6 +23,7 @@ from django_mqlite.models import Message, Queue, Schedule
 from django_mqlite.testing import drain
 from django_mqlite.verbs.schedules import stored_definitions
 from django_mqlite.worker.dispatcher import Dispatcher
+from tests.support.transactions import another_connection
 
 pytestmark = pytest.mark.usefixtures("clock")
 
@@ -338,3 +340,17 @@ def test_hour_that_the_clock_repeats_has_one_tick(app, declare):
     ticks = all_schedules()["sum"].ticks.last(after=start, until=start + 7_200_000, limit=9)
 
     assert ticks == [start + 1_800_000]
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.postgresql_only("needs a server")
+def test_celery_beat_replaces_a_connection_that_the_server_has_closed(app, declare):
+    declare()
+    app.conf.beat_scheduler = "celery.beat:PersistentScheduler"
+    with another_connection() as other:
+        pid = connection.connection.info.backend_pid
+        other.execute("SELECT pg_terminate_backend(%s, 30000)", [pid])
+
+    Service(app, scheduler_cls=Once).start()
+
+    assert Message.objects.get().subject == "add"
