@@ -35,7 +35,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     supports_autoexpire = supports_native_join = True
 
     def __init__(self, app: Any, **options: Any) -> None:
-        super().__init__(app, **options)
+        super().__init__(app, expires_type=float, **options)  # as with Redis, it may be text
         if "json" not in self.content_type:
             raise NotSupported(
                 f"django-mqlite stores results only as JSON, never as {self.serializer}. Set "

@@ -170,3 +170,14 @@ def test_group_is_polled_in_few_queries(app, add, django_assert_max_num_queries)
         results.get(timeout=0, callback=finished.__setitem__)
 
     assert finished == {"0": 3, "499": 4}
+
+
+def test_expiry_may_be_text_from_the_environment(app, add, clock):
+    app.conf.result_expires = "60"
+    id = add.delay(1, 2).id
+    drain(raise_errors=True)
+    assert app.AsyncResult(id).result == 3
+
+    clock.advance(61)
+
+    assert app.backend.get_task_meta(id, cache=False)["status"] == "PENDING"
