@@ -69,7 +69,8 @@ def routed_queues() -> set[str]:
 def named_queues(app: Any) -> set[Any]:
     """Return the default queue, and those that the settings or the tasks name, even if invalid."""
     import_tasks(app)
-    names = {app.conf.task_default_queue, *app.amqp.queues.consume_from}
+    # Not app.amqp.queues, which also has each queue that a call in this process has named.
+    names = {app.conf.task_default_queue, *app.amqp.Queues(app.conf.task_queues)}
     for table in app.amqp.routes:
         routes = (*getattr(table, "map", {}).values(), *getattr(table, "patterns", {}).values())
         names.update(map(_queue_in, routes))
