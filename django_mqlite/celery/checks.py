@@ -150,7 +150,14 @@ def _check_beat(app: Any) -> Iterator[CheckMessage]:
 
 
 def _check_ignored(app: Any) -> Iterator[CheckMessage]:
-    if names := ineffective_settings(app, runs_beat=runs_own_beat(app)):
+    names = ineffective_settings(app, runs_beat=runs_own_beat(app))
+    names += [
+        f"{option} of task {name!r}"
+        for name, task in sorted(app.tasks.items())
+        for option in ("acks_on_failure_or_timeout", "reject_on_worker_lost")
+        if getattr(task, option) not in (None, app.conf[f"task_{option}"])
+    ]
+    if names:
         yield Warning(
             f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
             hint="Remove them, or correct their spelling. `manage.py runworker --help` lists the "

@@ -126,9 +126,10 @@ SET_RATE = Statement("""
      WHERE kind = 'rate' AND name = %(name)s AND member = ''
 """)
 
-# Only so many retries go uncounted, and a long backlog waits more often than that.
+# Only so many retries go uncounted, but a rate limit or Reject can return a task more often.
 FORGET_POSTPONEMENTS = Statement("""
-    UPDATE mqlite_messages SET uncounted_retries = 0 WHERE id = %(id)s AND uncounted_retries > 0
+    UPDATE mqlite_messages SET uncounted_retries = %(keep)s
+     WHERE id = %(id)s AND uncounted_retries > %(keep)s
 """)
 
 DUE = Statement("""
@@ -233,8 +234,8 @@ class Records(NamedTuple):
     def set_rate(self, name: str, taken: int, last: int) -> None:
         SET_RATE.run(self.connection, name=name, number=taken, total=last)
 
-    def forget_postponements(self, id: int) -> None:
-        FORGET_POSTPONEMENTS.run(self.connection, id=id)
+    def forget_postponements(self, id: int, keep: int = 0) -> None:
+        FORGET_POSTPONEMENTS.run(self.connection, id=id, keep=keep)
 
     def due(self, limit: int) -> list[tuple[Any, ...]]:
         """Return the kind and name of expired rows, with the value and body of each note."""

@@ -14,6 +14,7 @@ from celery.backends.base import DisabledBackend
 from celery.utils.functional import arity_greater
 from celery.worker.request import Request
 
+from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..types import Abandonment, Rejection
 from ..utils.error_text import text_of
 from ..utils.foreign_code import get_logger
@@ -134,6 +135,8 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
             run.successors.clear()
             if self.retval.requeue:
                 run.outcome = Abandonment(delay_ms=REJECTED_DELAY_MS, counts=False)
+                id, keep = run.message.pk, MAX_UNCOUNTED_RETRIES - 1
+                write_records(lambda records: records.forget_postponements(id, keep=keep))
             else:
                 description = text_of(self.retval.reason or "")
                 run.outcome = Rejection(reason="Rejected", description=description)
@@ -161,7 +164,8 @@ def _ending(task_id: str) -> Run | None:
 def mark_as_done(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None:
     """Store a success. It is committed before any hook or receiver can report it."""
     call = partial(type(backend).mark_as_done, backend, task_id, *args, **kwargs)
-    if (run := _ending(task_id)) is None:
+    run = current_run.get()
+    if run is None or not run.has_started or _ending(task_id) is None:  # the project's own call
         call()
         return
     _, request, is_stored = args
@@ -213,7 +217,7 @@ def commit_with_errbacks(
     """Commit the run together with the errbacks that are sent, then call the inline ones."""
 
     def call(*, inline: bool) -> None:
-        if errbacks := [e for e in request.errbacks or () if _is_inline(e, backend.app) == inline]:
+        if errbacks := [e for e in request.errbacks or () if _is_inline(e, backend) == inline]:
             context = Context(vars(request), errbacks=errbacks)
             backend._call_task_errbacks(context, error, traceback)  # noqa: SLF001
 
@@ -222,7 +226,11 @@ def commit_with_errbacks(
     call(inline=True)
 
 
-def _is_inline(errback: Any, app: Any) -> bool:
+def _is_inline(errback: Any, backend: Any) -> bool:
     """Return whether Celery calls the errback in this process, instead of sending it."""
-    header = getattr(app.tasks.get(errback["task"]), "__header__", None)
-    return header is not None and not isinstance(header, partial) and arity_greater(header, 1)
+    header = getattr(backend.app.tasks.get(errback["task"]), "__header__", None)
+    if header is None or isinstance(header, partial):
+        return False
+    if hasattr(backend, "_errback_arity_greater"):  # Celery 5.7 leaves out the stored arguments
+        return bool(backend._errback_arity_greater(backend.app.signature(errback), 1))  # noqa: SLF001
+    return bool(arity_greater(header, 1))

@@ -259,3 +259,11 @@ def test_bootstep_is_reported(app):
     app.steps["worker"].add(LivenessProbe)
 
     assert "the bootstep LivenessProbe" in messages()["W042"]
+
+
+def test_ineffective_options_of_a_task_are_listed(task):
+    @task(acks_late=True, acks_on_failure_or_timeout=False)
+    def sync():
+        pass
+
+    assert ineffective() == ["acks_on_failure_or_timeout of task 'sync'"]

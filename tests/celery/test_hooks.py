@@ -4,6 +4,7 @@ import logging
 from functools import partial
 from unittest import mock
 
+import celery
 import pydantic
 import pytest
 from celery import Task, signals
@@ -258,3 +259,30 @@ def test_check_lists_a_receiver_of_a_signal_that_is_never_sent(app, connect):
 
     (warning,) = [found for found in run_checks(tags=["mqlite"]) if found.id == "mqlite.W042"]
     assert warning.msg.endswith(": the receiver configure_logs of setup_logging.")
+
+
+def test_before_start_can_store_a_result_and_skip_the_body(task):
+    def before_start(self, task_id, *_):
+        self.backend.mark_as_done(task_id, "cached")
+        raise Ignore
+
+    result = task(crash, bind=True, before_start=before_start).delay()
+    drain(raise_errors=True)
+
+    assert result.get() == "cached"
+
+
+def test_errback_with_stored_arguments_is_never_sent_after_the_commit(task, fail, connect):
+    @task
+    def errback(task_id, order):
+        pass
+
+    def note(**_):
+        sent_after_commit.append(Message.objects.filter(state="dead_lettered").exists())
+
+    sent_after_commit = []
+    fail.apply_async(link_error=errback.s(7))
+    connect(signals.before_task_publish, note)
+    drain()
+
+    assert sent_after_commit == ([False] if celery.VERSION >= (5, 7) else [])

@@ -5,10 +5,12 @@ from datetime import timedelta
 
 import pytest
 from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, Retry
-from django.db import transaction
+from django.db import connection, transaction
 
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.store.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.testing import drain
+from tests.support.engines import execute
 
 
 def test_retry_waits_for_its_countdown(task, clock):
@@ -203,3 +205,22 @@ def test_retry_in_before_start_is_stored_with_the_completion(task):
     drain()
 
     assert (counts, result.get()) == ([1], 1)
+
+
+def test_task_can_be_requeued_more_often_than_retries_go_uncounted(task, clock):
+    rejections = [Reject(requeue=True)] * 2
+
+    @task
+    def busy():
+        if rejections:
+            raise rejections.pop()
+
+    result = busy.delay()
+    execute(
+        connection, f"UPDATE mqlite_messages SET uncounted_retries = {MAX_UNCOUNTED_RETRIES - 1}"
+    )
+    for _ in range(3):
+        drain(retries=False)
+        clock.advance(1)
+
+    assert result.state == "SUCCESS"

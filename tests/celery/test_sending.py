@@ -13,6 +13,7 @@ from celery import shared_task
 from celery._state import _on_app_finalizers
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import TaskRevokedError
+from django.contrib.auth.models import Group
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import connections, transaction
 from kombu import serialization
@@ -22,6 +23,7 @@ from django_mqlite.exceptions import MessageTooLarge
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.support.middleware import middleware
+from tests.support.transactions import another_connection
 
 ID = UUID(int=7)
 
@@ -329,3 +331,15 @@ def test_unknown_order_of_priorities_is_logged_once(app, caplog, settings_of_cel
         app.send_task("add", priority=priority)
 
     assert caplog.text.count("the opposite of Redis") == warnings
+
+
+@pytest.mark.django_db(transaction=True)
+def test_loop_over_an_iterator_sends_while_others_commit(add):
+    Group.objects.bulk_create(Group(name=name) for name in "abcde")
+
+    for row in Group.objects.order_by("name").iterator(chunk_size=2):
+        with another_connection() as other:
+            other.execute("UPDATE auth_group SET name = name || '.'")
+        add.delay(row.name, "!")
+
+    assert Message.objects.count() == 5
