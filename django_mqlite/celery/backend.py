@@ -161,7 +161,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             waited = time.monotonic() - started
             if timeout is not None and waited >= timeout:
                 raise CeleryTimeoutError("The operation timed out.")
-            _check_can_wait()
+            _prepare_to_wait()
             pause = min(max(FIRST_POLL, waited / 10), interval)
             time.sleep(pause if timeout is None else min(pause, timeout - waited))
 
@@ -181,7 +181,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                 yield task_id, meta
 
 
-def _check_can_wait() -> None:
+def _prepare_to_wait() -> None:
     using = Message.objects.database
     if in_callers_transaction(using):
         raise TransactionRefused(
@@ -193,3 +193,5 @@ def _check_can_wait() -> None:
             "get() cannot wait inside a TestCase, whose tasks no worker can see. Call "
             "django_mqlite.testing.drain() first."
         )
+    if read_ahead := getattr(connections[using].connection, "read_ahead", None):
+        read_ahead()  # on SQLite, a loop over iterator() would hide each new result

@@ -17,7 +17,7 @@ class ReadsAhead(Cursor):
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
         self._rows: deque[Any] = deque()
-        self._error: Exception | None = None
+        self._error: BaseException | None = None
         self._has_read_ahead = False
 
     def fetchmany(self, size: int = 1) -> list[Any]:
@@ -30,13 +30,15 @@ class ReadsAhead(Cursor):
         return [self._rows.popleft() for _ in range(min(size, len(self._rows)))]
 
     def read_ahead(self) -> None:
-        """Read the remaining rows. An error is raised when the loop reaches it."""
+        """Read the remaining rows. After an error, the loop must not end as if it had them all."""
+        self._has_read_ahead = True
         try:
             self._rows.extend(self)
-        except Exception as error:  # noqa: BLE001 - a converter may raise anything
+        except BaseException as error:
             self._error = error
-        self._has_read_ahead = True
-        self.close()
+            raise
+        finally:
+            self.close()
 
     def close(self) -> None:
         self.connection.readers.discard(self)

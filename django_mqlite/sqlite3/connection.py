@@ -139,6 +139,21 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
         A transaction that `operation` begins keeps the turn until it ends.
         """
+        if self.readers and not (once or self.in_transaction):
+            try:
+                return self._run_in_turn(operation, once=True)
+            except Database.OperationalError as error:
+                if not is_locked(error):
+                    raise
+            self.read_ahead()  # without the turn, because it may take long
+        return self._run_in_turn(operation, once=once)
+
+    def read_ahead(self) -> None:
+        """Read the remaining rows of each `iterator()`, which ends the connection's snapshot."""
+        for reader in list(self.readers):
+            reader.read_ahead()
+
+    def _run_in_turn(self, operation: Callable[[], T], *, once: bool) -> T:
         deadline = time.monotonic() + self.timeout
         self.is_waiting = True
         try:
@@ -161,22 +176,10 @@ class Connection(Database.Connection):  # type: ignore[misc]
             try:
                 return operation()
             except Database.OperationalError as error:
-                if deadline and self.leave_snapshot(error):
-                    continue
                 rolled_back = was_open and not self.in_transaction
                 if rolled_back or not is_busy(error) or time.monotonic() >= deadline:
                     raise
             time.sleep(retry_interval(time.monotonic() - started))
-
-    def leave_snapshot(self, error: BaseException) -> bool:
-        """Return True if unread rows may have caused the error, and have now been read."""
-        code = getattr(error, "sqlite_errorcode", 0)  # pysqlite3 reports only the primary code
-        if self.in_transaction or code & 0xFF != SQLITE_BUSY:
-            return False
-        readers = list(self.readers)
-        for reader in readers:
-            reader.read_ahead()
-        return bool(readers)
 
     @contextmanager
     def with_busy_timeout(self) -> Iterator[None]:
@@ -213,7 +216,7 @@ class Cursor(Database.Cursor):  # type: ignore[misc]
         try:
             result = run(sql, *parameters)
         except Database.OperationalError as error:
-            if not (is_busy(error) or connection.leave_snapshot(error)):
+            if not is_locked(error):
                 raise
             return connection.run_as_writer(partial(run, sql, *parameters))
         connection.may_wait = connection.in_transaction
@@ -269,8 +272,12 @@ def retry_interval(waited: float) -> float:
 
 def is_busy(error: BaseException) -> bool:
     """Return whether the error means that the lock is held and may be free at the next attempt."""
-    code = getattr(error, "sqlite_errorcode", 0)
-    return code & 0xFF == SQLITE_BUSY and code != SQLITE_BUSY_SNAPSHOT
+    return is_locked(error) and getattr(error, "sqlite_errorcode", 0) != SQLITE_BUSY_SNAPSHOT
+
+
+def is_locked(error: BaseException) -> bool:
+    """Return whether the lock is held or the connection's snapshot is out of date."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF == SQLITE_BUSY
 
 
 def _locked() -> Exception:

@@ -282,7 +282,7 @@ def test_get_reads_the_parents_only_once_per_interval(app, calls, monkeypatch):
     pauses = []
     fake_time = SimpleNamespace(sleep=pauses.append, monotonic=lambda: sum(pauses))
     monkeypatch.setattr(backend, "time", fake_time)
-    monkeypatch.setattr(backend, "_check_can_wait", lambda: None)
+    monkeypatch.setattr(backend, "_prepare_to_wait", lambda: None)
 
     with pytest.raises(CeleryTimeoutError):
         list(app.backend.get_many(["unsent"], timeout=0.9, on_interval=lambda: calls.append(1)))

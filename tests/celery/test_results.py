@@ -5,12 +5,15 @@ from datetime import timedelta
 import pytest
 from celery import group
 from celery.exceptions import TimeoutError as CeleryTimeoutError
+from django.contrib.auth.models import Group
 from django.db import transaction
 
 from django_mqlite.celery.models import Record
 from django_mqlite.exceptions import TransactionRefused
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
+from tests.support.engines import Running
+from tests.support.waiting import PATIENCE
 
 
 @pytest.mark.parametrize("id", ["unknown", "a\0b", "\ud800", "x" * 5_000], ids=range(4))
@@ -181,3 +184,13 @@ def test_expiry_may_be_text_from_the_environment(app, add, clock):
     clock.advance(61)
 
     assert app.backend.get_task_meta(id, cache=False)["status"] == "PENDING"
+
+
+@pytest.mark.django_db(transaction=True)
+def test_get_sees_a_new_result_inside_a_loop_over_an_iterator(add):
+    Group.objects.bulk_create(Group(name=name) for name in "abcde")
+    rows = Group.objects.order_by("name").iterator(chunk_size=2)
+    result = add.delay(next(rows).name, "!")
+
+    assert result.get(timeout=PATIENCE, on_interval=lambda: Running(drain).end()) == "a!"
+    assert [row.name for row in rows] == list("bcde")

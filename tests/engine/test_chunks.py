@@ -20,7 +20,7 @@ def groups(engine):
 
 @pytest.fixture
 def commit_elsewhere(engine, open_database):
-    other = open_database("other", engine.settings_dict["NAME"])
+    other = open_database("other", engine.settings_dict["NAME"], timeout=0.05)
     return lambda: execute(other, "INSERT INTO t VALUES (NULL)")
 
 
@@ -74,18 +74,53 @@ def test_rows_are_not_read_ahead_without_a_conflict(engine, groups):
     assert 3 <= len(read) <= 4  # some drivers read one row more
 
 
-def test_error_of_a_later_row_is_raised_when_the_loop_reaches_it(engine, groups, commit_elsewhere):
-    def loop():
-        for group in groups.extra(select={"ratio": "ratio(id)"}).iterator(chunk_size=3):
-            commit_elsewhere()
-            insert(engine, group.name)
-
+def test_error_of_a_later_row_fails_the_write_and_then_the_loop(engine, groups, commit_elsewhere):
     engine.connection.create_function("ratio", 1, lambda id: 1 / (id - 9))
+    rows = groups.extra(select={"ratio": "ratio(id)"}).iterator(chunk_size=3)
+    next(rows)
+    commit_elsewhere()
 
     with pytest.raises(OperationalError, match="user-defined function"):
-        loop()
+        insert(engine, "refused")
+    with pytest.raises(OperationalError, match="user-defined function"):
+        list(rows)
 
-    assert written(engine) in (NAMES[:7], NAMES[:8])  # some drivers read one row more
+    assert written(engine) == []
+
+
+def test_interrupted_reading_does_not_end_the_loop_silently(engine, groups, commit_elsewhere):
+    def decode(text):
+        if text == b"group 8":
+            raise KeyboardInterrupt
+        return text.decode()
+
+    engine.connection.text_factory = decode
+    rows = groups.iterator(chunk_size=3)
+    next(rows)
+    commit_elsewhere()
+
+    with pytest.raises(KeyboardInterrupt):
+        insert(engine, "refused")
+    with pytest.raises(KeyboardInterrupt):
+        list(rows)
+
+
+def test_others_can_write_while_the_rows_are_read_ahead(engine, groups, commit_elsewhere):
+    engine.connection.create_function("commits", 0, lambda: len(commit_elsewhere()))
+    rows = groups.extra(select={"commits": "commits()"}).iterator(chunk_size=3)
+
+    insert(engine, next(rows).name)
+
+    assert execute(engine, "SELECT count(*) FROM t WHERE a ISNULL") == [(len(NAMES),)]
+
+
+def test_atomic_block_in_the_loop_reads_the_newest_rows(engine, groups, commit_elsewhere):
+    rows = groups.iterator(chunk_size=3)
+    next(rows)
+    commit_elsewhere()
+
+    with transaction.atomic("engine"):
+        assert execute(engine, "SELECT count(*) FROM t") == [(1,)]
 
 
 def test_unread_rows_of_another_cursor_still_refuse_the_write(engine, groups, commit_elsewhere):
