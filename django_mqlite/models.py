@@ -392,7 +392,7 @@ class Message(GuardedModel):
 
     @verb
     def defer(self) -> None:
-        """Set the message aside until claim_deferred() claims it by its id.
+        """Set the message aside until it is activated, or claimed with claim_deferred().
 
         It keeps its place in its group, so the other messages of the group wait. Repeating the call
         within 30 minutes succeeds and changes nothing. Raises LockLost if the lease has ended.

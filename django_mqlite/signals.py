@@ -38,7 +38,7 @@ message_dead_lettered = Signal()
 and `exception`: what the handler raised, or None. Its traceback has no local variables."""
 
 message_deferred = Signal()
-"""A message was deferred until claim_deferred() claims it. Adds `delivery_count`."""
+"""A message was deferred. Adds `delivery_count`."""
 
 messages_redriven = Signal()
 """Dead letters were redriven. Sent once per batch, with only `count` and `using` set."""

@@ -217,7 +217,7 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         self._copy(await self.task.get_backend().aget_result(self.id))
 
     def wait(self, timeout: timing.Duration | None = None) -> Self:
-        """Wait until the task has succeeded or finally failed; update and return this result.
+        """Wait until the task has succeeded or failed permanently; update and return this result.
 
         Raises TimeoutError after `timeout`, which does not stop the task; TransactionRefused inside
         a transaction on the queue's database; and TaskResultDoesNotExist if the task was deleted or

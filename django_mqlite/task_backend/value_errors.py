@@ -20,7 +20,7 @@ class InstanceDoesNotExist(Reject, ObjectDoesNotExist):
 
 
 class UnknownType(MqliteError):
-    """An argument or a result has a type that this version of the code does not have."""
+    """An argument or a result has a type unknown to this version of the code."""
 
     def __init__(self, name: str, cause: str) -> None:
         self.name = name

@@ -177,7 +177,7 @@ PREFIX = "project."
 def register_type(
     cls: type[T], name: str, *, encode: Callable[[T], Any], decode: Callable[[Any], T]
 ) -> None:
-    """Let tasks take and return instances of `cls` and its subclasses, with TYPED_ARGUMENTS.
+    """Let tasks take and return instances of `cls` and its subclasses if TYPED_ARGUMENTS is on.
 
     `encode` returns a value that tasks accept already, and `decode` rebuilds the instance from it.
     Messages store `name`, so keep it when the class moves. Call this in `AppConfig.ready()`, so

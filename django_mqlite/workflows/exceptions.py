@@ -7,7 +7,7 @@ from ..exceptions import Reject
 
 
 class StepOutcome(NamedTuple):
-    """The return value of a step or a child, or the `error` that ended it, as text.
+    """The return value of a step or a child, or the text of the `error` that ended it.
 
     `id` is the sequence number of a child's message, and None for a step.
     """
@@ -64,7 +64,7 @@ class Cancelled(_RunError):
 
 
 class WorkflowError(_RunError):
-    """The workflow broke a rule, and cannot catch this error. Fix it, then redrive the run."""
+    """The workflow misused the API, and cannot catch this error. Fix it, then redrive the run."""
 
     def __init__(self, description: str) -> None:
         super().__init__("WorkflowError", description)
