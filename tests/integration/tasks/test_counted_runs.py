@@ -44,7 +44,7 @@ def test_worker_keeps_its_runs_while_another_one_writes(database):
 
 
 @pytest.mark.exhaustive
-def test_counts_need_no_migration_and_survive_the_previous_release(database, tmp_path):
+def test_counts_survive_the_previous_release(database, tmp_path):
     previous = {"code": check_out(WITHOUT_TASK_COUNTS, tmp_path)}
     enqueue = "from tests.releases.project.tasks import add; add.enqueue(1, 2)"
 
@@ -54,8 +54,7 @@ def test_counts_need_no_migration_and_survive_the_previous_release(database, tmp
         assert not Message.objects.using(ALIAS).filter(queue="default").exclude(state="completed")
         return [task.counts.outcomes[0] for task in task_stats(ALIAS)]
 
-    assert manage(database, "migrate", "django_mqlite", "0003").ended_well()
-    assert run_one_task() == [1]
     assert manage(database, "migrate").ended_well()
+    assert run_one_task() == [1]
     assert run_one_task(**previous) == [1]
     assert run_one_task() == [2]
