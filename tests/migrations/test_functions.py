@@ -93,4 +93,8 @@ def test_dump_can_be_restored_over_the_tables(queue, migrate, subprocesses):
     enqueue("jobs", 2)
 
     assert exchange(claimed) == ([True], [Message.objects.get(pk=2)])
-    assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
+    # A restore parses each constraint again, which flattens `(a AND b) AND c`.
+    between = "(key_rate_period_ms >= 0) AND (key_rate_period_ms <= '31622400000'::bigint)"
+    pinned = golden(connection).read_text(encoding="utf-8")
+    assert schema_of(connection) == pinned.replace(f"({between})", between)
+    migrate(BEFORE)  # the fixture then restores the pinned form for other tests
