@@ -42,7 +42,8 @@ RELEASES = Path(__file__).resolve().parent
 PACKAGE = "django_mqlite"
 
 PATHS = (
-    "admin.register", "client", "conf.sqlite_options", "fields.ComputedTextField",
+    "admin.register", "celery.NotSupported", "client", "conf.sqlite_options",
+    "fields.ComputedTextField",
     "fields.DocumentField", "fields.EpochMillisecondsField", "fields.MillisecondsField",
     "http.asgi.MqliteBroker", "http.metrics.metrics", "http.urls.urlpatterns", "limits", "logs",
     "managers", "message.MessageOptions", "middleware", "models", "pytest_plugin", "routers",

@@ -16,7 +16,7 @@ from tests.support.source import ROOT
 from tests.support.workers import ALIAS, IS_POSTGRESQL, Worker, WorkerDatabase, at_alias
 
 DIRECTORY = Path(__file__).parent
-FORMAT_1 = "9288367"
+FORMAT_1, FORMAT_2, FORMAT_3 = "9288367", "51480c5", "330f1b5"
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
 
 RELEASES = sorted(path.parent.name for path in DIRECTORY.glob(f"*/{DUMP}"))
@@ -30,6 +30,13 @@ def check_out(commit: str, directory: Path) -> Path:
     )
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     return directory
+
+
+def optional_apps(commit: str | None) -> dict[str, str]:
+    """Return the variables that install the optional apps, if the release has them."""
+    if commit in (None, FORMAT_1, FORMAT_2):
+        return {}
+    return {"MQLITE_TEST_WORKFLOWS": "1", "MQLITE_TEST_CELERY": "1"}
 
 
 def project_environment(database: dict[str, str], code: Path = ROOT) -> dict[str, str]:
@@ -46,7 +53,7 @@ def environment_for(code: Path = ROOT) -> dict[str, str]:
     """Return project_environment() for the database at the alias `worker`."""
     settings = connections.settings[ALIAS]
     entry = {name: settings[name] for name in ("ENGINE", "NAME", "HOST", "USER", "OPTIONS")}
-    return project_environment(entry, code)
+    return project_environment(entry, code) | optional_apps(settings.get("RELEASE"))
 
 
 def manage(database: WorkerDatabase, *command: str, code: Path = ROOT) -> Worker:
@@ -62,12 +69,12 @@ def restored(commit: str, directory: Path) -> Iterator[WorkerDatabase]:
         name = str(directory / "queue.sqlite3")
         with closing(sqlite3.connect(name)) as driver:
             driver.executescript(f"PRAGMA journal_mode = WAL; {script}")
-        with at_alias(name, directory) as database:
+        with at_alias(name, directory, RELEASE=commit) as database:
             yield database
         return
     name = postgresql.create_database()
     try:
-        with at_alias(name, directory) as database:
+        with at_alias(name, directory, RELEASE=commit) as database:
             with database.other_program() as driver:
                 driver.execute(script)
             yield database

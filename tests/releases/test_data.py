@@ -10,8 +10,9 @@ from django_mqlite import DuplicateConflict, LockLost, enqueue, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.task_backend import ReturnValueRefused, UnknownTask
 from django_mqlite.utils.error_text import stored_failures
+from django_mqlite.workflows import send
 from tests.releases.project import tasks
-from tests.releases.releases import FORMAT_1, contents, manage
+from tests.releases.releases import FORMAT_1, FORMAT_2, contents, manage, optional_apps
 from tests.support.schema import golden, schema_of
 from tests.support.verbs import claim_one
 from tests.support.workers import ALIAS
@@ -52,7 +53,7 @@ def test_migrate_alone_keeps_every_row(subprocesses, release, stored):
     assert manage(stored, "migrate").ended_well()
 
     after = contents()
-    assert len(expected) == 8
+    assert len(expected) == 8 + len(optional_apps(release))
     assert after.keys() == expected.keys()
     for table, rows in expected.items():
         columns = rows[0] if rows else ()
@@ -61,13 +62,15 @@ def test_migrate_alone_keeps_every_row(subprocesses, release, stored):
     assert stored.is_sound()
 
 
-def test_real_worker_drains_the_migrated_database(subprocesses, stored):
+def test_real_worker_drains_the_migrated_database(subprocesses, release, stored):
     assert manage(stored, "migrate").ended_well()
     Queue.objects.named("paused").resume()
     assert Message.objects.activate(named("deferred").pk)
+    if optional_apps(release):
+        assert send("waiting", "packed")
     expired = named("expiring").pk
     waiting = Message.objects.exclude(state__in=["completed", "dead_lettered"]).order_by("pk")
-    plain = list(waiting.exclude(queue="default").exclude(pk=expired))
+    plain = list(waiting.exclude(queue__in=["default", "flows", "celery"]).exclude(pk=expired))
 
     worker = manage(stored, "runworker")
     stored.wait_empty()
@@ -82,10 +85,14 @@ def test_real_worker_drains_the_migrated_database(subprocesses, stored):
     assert DeadLetter.objects.get(pk=expired).dead_letter_reason == "TTLExpired"
 
 
-def test_schema_is_that_of_a_new_database(upgraded):
+def test_schema_is_that_of_a_new_database(release, upgraded):
     connection = connections[ALIAS]
+    pinned = golden(connection).read_text(encoding="utf-8")
+    if release not in (FORMAT_1, FORMAT_2):  # restoring PostgreSQL's dump flattens this constraint
+        between = "(key_rate_period_ms >= 0) AND (key_rate_period_ms <= '31622400000'::bigint)"
+        pinned = pinned.replace(f"({between})", between)
 
-    assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
+    assert schema_of(connection) == pinned
 
 
 def test_id_of_a_deleted_message_is_not_given_out_again(upgraded):

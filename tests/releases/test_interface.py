@@ -158,8 +158,8 @@ def errors_of(setting: str, key: str) -> str:
     return ""
 
 
-def test_both_first_releases_are_recorded():
-    assert {"9288367", "51480c5"} <= RELEASES.keys()
+def test_releases_are_recorded():
+    assert {"9288367", "51480c5", "330f1b5"} <= RELEASES.keys()
 
 
 @pytest.mark.parametrize("release", RELEASES)

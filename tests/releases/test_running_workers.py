@@ -25,6 +25,16 @@ def enqueued_by(producer):
     return [int(id) for id in re.findall(r"enqueued #(\d+)", producer.output)]
 
 
+@pytest.mark.parametrize("commit", RELEASES)
+def test_process_of_a_release_imports_that_release(commit, tmp_path):
+    program = "import django_mqlite; print(django_mqlite.__file__)"
+    with restored(commit, tmp_path) as database:
+        process = manage(database, "shell", "-c", program, code=check_out(commit, tmp_path))
+
+        assert process.ended_well()
+    assert str(tmp_path) in process.output
+
+
 PRODUCE = """
 from pathlib import Path
 from tests.releases.project.produce import report

@@ -5,7 +5,15 @@ import json
 import pytest
 
 from django_mqlite.models import Message, Schedule
-from tests.releases.releases import FORMAT_1, RELEASES, check_out, environment_for, manage, restored
+from tests.releases.releases import (
+    FORMAT_1,
+    FORMAT_2,
+    RELEASES,
+    check_out,
+    environment_for,
+    manage,
+    restored,
+)
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("subprocesses", "routed")]
@@ -34,7 +42,8 @@ def test_schedules_are_taken_back_from_a_worker_of_a_release(commit, tmp_path, s
         wait_until(lambda: ticks("added"), "the first tick")
 
         old = manage(database, "runworker", code=check_out(commit, tmp_path)).wait_ready()
-        wait_until(lambda: Schedule.objects.count() == 1, "the old worker's schedules")
+        kept = 1 if commit == FORMAT_2 else 2  # later releases keep the paused schedule
+        wait_until(lambda: Schedule.objects.count() == kept, "the old worker's schedules")
         old.stop()
         before = {name: len(ticks(name)) for name in ("hourly", "added")}
         new.wait_said("schedules taken back")

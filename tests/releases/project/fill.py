@@ -6,9 +6,12 @@ correlation id.
 
 import socket
 from contextlib import suppress
+from datetime import UTC, datetime
 
 import django
+from django.apps import apps
 from django.core.management import call_command
+from django.db import connection
 
 socket.gethostname = lambda: "example"
 django.setup()
@@ -35,7 +38,12 @@ def run_tasks():
     tasks.return_an_object.using(message_id="refused").enqueue()
     call = {"args": [], "kwargs": {}}
     options = {"content_type": TASK, "subject": "removed.task", "max_delivery_count": 1}
-    enqueue("default", call, message_id="unknown", **options)
+    unknown = enqueue("default", call, message_id="unknown", **options)
+    if hasattr(unknown, "limit_key"):  # from format 3 on, workers first postpone an unknown task
+        with connection.cursor() as cursor:
+            cursor.execute(
+                "UPDATE mqlite_messages SET uncounted_retries = 99 WHERE id = %s", [unknown.pk]
+            )
     enqueue("once", {"order": 1}, correlation_id="gone")
     enqueue("once", {"order": 2}, correlation_id="gone with id", message_id="order-2")
     call_command("runworker", "--burst", "--threads=1", "--queues=default,once")
@@ -98,6 +106,32 @@ def fill_format_2():
     Message.objects.claim_and_delete("limited", attempt_id="deleted")
 
 
+def fill_limit_keys():
+    Queue.objects.create_queue("customers", fair=True, max_in_flight_per_key=1)
+    claimed("customers", "slot", limit_key="a")
+    for name in ("a1", "a2", "b1", "b2"):
+        enqueue("customers", name, limit_key=name[0])
+    enqueue("customers", "debounced", unique_key="index", debounce=60, debounce_max=600)
+
+
+def fill_optional_apps():
+    """Leave two runs that wait, and a batch and a chord with one of two members finished."""
+    from celery import chord  # noqa: PLC0415
+
+    from django_mqlite.workflows import Call, batch  # noqa: PLC0415
+    from tests.releases.project.canvas import collect, double  # noqa: PLC0415
+    from tests.releases.project.flows import order, report  # noqa: PLC0415
+
+    for name, ending in (("waiting", "wait"), ("sleeping", "sleep")):
+        order.using(queue_name="flows", message_id=name).enqueue(name, ending)
+    add = tasks.add.using(queue_name="flows")
+    later = add.using(run_after=datetime(2026, 1, 1, 1, tzinfo=UTC))
+    callback = Call(report.using(queue_name="flows", message_id="batch"))
+    batch([Call(add, 1, 2), Call(later, 3, 4)], then=callback)
+    chord([double.s(1), double.s(2).set(countdown=3_600)])(collect.s())
+    call_command("runworker", "--burst", "--threads=1", "--queues=flows,celery")
+
+
 with FakeClock():
     call_command("migrate", verbosity=0)
     run_tasks()
@@ -106,5 +140,8 @@ with FakeClock():
     fill_queues_and_topics()
     if hasattr(models.AccessKey.objects, "create_key"):
         fill_format_2()
+    if apps.is_installed("django_mqlite.workflows"):
+        fill_limit_keys()
+        fill_optional_apps()
     last = enqueue("jobs", "the highest id, which must not be given out again", delay=60)
     assert Message.objects.cancel(last.pk)

@@ -5,6 +5,7 @@ import os
 from django_mqlite import handler
 
 QUEUES = ("jobs", "groups", "strict", "once", "paused", "everything", "paid", "tagged", "limited")
+QUEUES += ("customers",)
 
 
 def report(message):

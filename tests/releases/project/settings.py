@@ -29,3 +29,6 @@ if "MQLITE_TEST_SCHEDULES" in os.environ:  # a later version of the project
     MQLITE["SCHEDULES"] = json.loads(os.environ["MQLITE_TEST_SCHEDULES"])
 if "MQLITE_TEST_WORKFLOWS" in os.environ:  # before the core, because the order must not matter
     INSTALLED_APPS.insert(0, "django_mqlite.workflows")
+    MQLITE["QUEUES"]["flows"] = {"dedup_window": 3_600}
+if "MQLITE_TEST_CELERY" in os.environ:
+    INSTALLED_APPS += ["django_mqlite.celery"]

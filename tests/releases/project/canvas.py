@@ -1,0 +1,18 @@
+"""The Celery app of a later version of the project. Each task prints its argument."""
+
+import os
+
+from celery import Celery
+
+app = Celery("project", broker="mqlite://", backend="mqlite://")
+
+
+@app.task
+def double(number):
+    os.write(1, f"celery double {number}\n".encode())
+    return 2 * number
+
+
+@app.task
+def collect(numbers):
+    os.write(1, f"celery collect {numbers}\n".encode())
