@@ -86,7 +86,7 @@ def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
     if connection.vendor == "sqlite":
         hint += f". If a trigger was missing, also stop all workers and run: {REPAIR_GROUPS}"
     else:  # the reaper repairs the groups
-        hint += ". Take each function from the last migration that defines it (0003, 0005 or 0007)."
+        hint += ". Take each function from the last migration that defines it."
     return [
         Error(
             f"The queue's tables in database {connection.alias!r} differ from what their "

@@ -24,19 +24,29 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_copied()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
-BEGIN 
-        DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
-           AND EXISTS (
-               SELECT 1 FROM mqlite_messages AS m
-                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
-                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
-        DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
-           AND EXISTS (
-               SELECT 1 FROM mqlite_messages AS m
-                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
-                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+DECLARE
+    callers_path TEXT;
+BEGIN
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
+    DELETE FROM mqlite_celery
+     WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+       AND EXISTS (
+           SELECT 1 FROM mqlite_messages AS m
+            WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+              AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+    DELETE FROM mqlite_celery
+     WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+       AND EXISTS (
+           SELECT 1 FROM mqlite_messages AS m
+            WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+              AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;
@@ -50,13 +60,23 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_deleted()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
-BEGIN 
-        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
-                json_build_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
-                       'role', OLD.reply_to, 'reason', 'Deleted', 'error_class', OLD.error_class,
-                       'description', OLD.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+DECLARE
+    callers_path TEXT;
+BEGIN
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
+    INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+    VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+            json_build_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                   'role', OLD.reply_to, 'reason', 'Deleted', 'error_class', OLD.error_class,
+                   'description', OLD.dead_letter_description), OLD.body)
+        ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;
@@ -70,13 +90,24 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_died()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
-BEGIN 
-        INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
-        VALUES ('ended', CAST(OLD.id AS TEXT), 0,
-                json_build_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
-                       'role', OLD.reply_to, 'reason', NEW.dead_letter_reason, 'error_class', NEW.error_class,
-                       'description', NEW.dead_letter_description), OLD.body)
-            ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+DECLARE
+    callers_path TEXT;
+BEGIN
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
+    INSERT INTO mqlite_celery (kind, name, expires_at, value, body)
+    VALUES ('ended', CAST(OLD.id AS TEXT), 0,
+            json_build_object('id', OLD.correlation_id, 'task', OLD.subject, 'queue', OLD.queue,
+                   'role', OLD.reply_to, 'reason', NEW.dead_letter_reason,
+                   'error_class', NEW.error_class, 'description', NEW.dead_letter_description),
+            OLD.body)
+        ON CONFLICT (kind, name, member) DO UPDATE SET value = excluded.value;
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;
@@ -90,19 +121,29 @@ CREATE OR REPLACE FUNCTION public.mqlite_celery_redriven()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
-BEGIN 
-        DELETE FROM mqlite_celery
-         WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
-           AND EXISTS (
-               SELECT 1 FROM mqlite_messages AS m
-                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
-                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
-        DELETE FROM mqlite_celery
-         WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
-           AND EXISTS (
-               SELECT 1 FROM mqlite_messages AS m
-                WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
-                  AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+DECLARE
+    callers_path TEXT;
+BEGIN
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
+    DELETE FROM mqlite_celery
+     WHERE kind = 'ended' AND name = CAST(OLD.id AS TEXT) AND member = ''
+       AND EXISTS (
+           SELECT 1 FROM mqlite_messages AS m
+            WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+              AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+    DELETE FROM mqlite_celery
+     WHERE kind = 'result' AND name = OLD.correlation_id AND member = ''
+       AND EXISTS (
+           SELECT 1 FROM mqlite_messages AS m
+            WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
+              AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;

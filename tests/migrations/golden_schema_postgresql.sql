@@ -666,9 +666,20 @@ CREATE OR REPLACE FUNCTION public.mqlite_key_change()
  RETURNS trigger
  LANGUAGE plpgsql
 AS $function$
+DECLARE
+    callers_path TEXT;
 BEGIN
-    IF TG_OP = 'UPDATE' OR OLD.finished_at = 0 THEN
-        PERFORM mqlite_note_key(OLD.queue, coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''));
+    IF TG_OP = 'DELETE' AND OLD.finished_at <> 0 THEN
+        RETURN NULL;
+    END IF;
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
+    PERFORM mqlite_note_key(OLD.queue, coalesce('key:' || OLD.limit_key, 'group:' || OLD.line, ''));
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
     END IF;
     RETURN NULL;
 END
@@ -687,9 +698,15 @@ AS $function$
 DECLARE
     queue TEXT := NEW.queue;
     key TEXT := coalesce('key:' || NEW.limit_key, 'group:' || NEW.line, '');
+    callers_path TEXT;
 BEGIN
-    IF NEW.turn <> 0 OR NEW.state <> 'active' OR NEW.blocked THEN
+    IF NEW.turn <> 0 OR NEW.state <> 'active' OR NEW.blocked OR current_schema() IS NULL THEN
         RETURN NEW;
+    END IF;
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
     END IF;
     IF current_setting('transaction_isolation') <> 'read committed' THEN
         PERFORM mqlite_note_key(queue, key);
@@ -708,6 +725,9 @@ BEGIN
         NEW.turn := (SELECT last_turn FROM mqlite_queues WHERE name = queue);
     ELSE
         PERFORM mqlite_note_key(queue, key);
+    END IF;
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
     END IF;
     RETURN NEW;
 END
@@ -755,7 +775,17 @@ CREATE OR REPLACE FUNCTION public.mqlite_line_join()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
+DECLARE
+    callers_path TEXT;
 BEGIN
+    IF current_schema() IS NULL THEN
+        RETURN NULL;
+    END IF;
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
     PERFORM mqlite_lock_line(NEW.queue, NEW.line);
     UPDATE mqlite_messages SET blocked = false
      WHERE id = (SELECT id FROM mqlite_messages
@@ -763,6 +793,9 @@ BEGIN
                   ORDER BY line, id LIMIT 1)
        AND NOT EXISTS (SELECT FROM mqlite_messages WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
        AND state IN ('active', 'locked', 'deferred', 'scheduled'));
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;
@@ -776,15 +809,25 @@ CREATE OR REPLACE FUNCTION public.mqlite_line_leave()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
+DECLARE
+    callers_path TEXT;
 BEGIN
     IF current_setting('mqlite.unlocked', true) = OLD.id::text THEN
         RETURN NULL;
+    END IF;
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
     END IF;
     PERFORM mqlite_lock_line(OLD.queue, OLD.line);
     UPDATE mqlite_messages SET blocked = false
      WHERE id = (SELECT id FROM mqlite_messages
                   WHERE queue = OLD.queue AND line BETWEEN OLD.line AND OLD.line AND blocked
                   ORDER BY line, id LIMIT 1);
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;
@@ -798,7 +841,14 @@ CREATE OR REPLACE FUNCTION public.mqlite_line_return()
  SET enable_bitmapscan TO 'off'
  SET enable_sort TO 'off'
 AS $function$
+DECLARE
+    callers_path TEXT;
 BEGIN
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
     PERFORM mqlite_lock_line(NEW.queue, NEW.line);
     UPDATE mqlite_messages SET blocked = true
      WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
@@ -812,6 +862,9 @@ BEGIN
                   ORDER BY line, id LIMIT 1)
        AND NOT EXISTS (SELECT FROM mqlite_messages WHERE queue = NEW.queue AND line = NEW.line AND NOT blocked
        AND state IN ('active', 'locked', 'deferred', 'scheduled'));
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
     RETURN NULL;
 END
 $function$;

@@ -33,9 +33,15 @@ CREATE OR REPLACE FUNCTION public.mqlite_steps_follow()
  SET enable_sort TO 'off'
 AS $function$
 DECLARE
-    own mqlite_steps;
+    own RECORD;
     last BIGINT;
+    callers_path TEXT;
 BEGIN
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
     IF TG_OP = 'DELETE' THEN
         UPDATE mqlite_steps SET state = 'failed', value = '{"reason": "Deleted"}', unseen = true
          WHERE child = OLD.id AND state = 'open';
@@ -67,6 +73,9 @@ BEGIN
          WHERE run = NEW.id AND ordinal = last AND kind = 'gather' AND state IN ('open', 'failed');
         DELETE FROM mqlite_steps
          WHERE run = NEW.id AND ordinal = last AND kind = 'step' AND state = 'failed';
+    END IF;
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
     END IF;
     RETURN NULL;
 END
