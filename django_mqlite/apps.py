@@ -7,6 +7,7 @@ from django.apps import AppConfig
 from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections, router
+from django.db.backends.signals import connection_created
 from django.db.migrations import Migration
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
@@ -27,11 +28,13 @@ class MqliteConfig(AppConfig):
         from .checks import registry  # noqa: F401, PLC0415
         from .models import Message  # noqa: PLC0415
         from .signals import connect_logging  # noqa: PLC0415 - only when the apps are ready
+        from .transactions.pools import track_cursors  # noqa: PLC0415
         from .verbs.loaddata import keep_ids  # noqa: PLC0415
 
         connect_logging()
         escape_tracebacks()
         imported_backends()  # this package's backend registers its queues and message kind
+        connection_created.connect(track_cursors)
         pre_save.connect(keep_ids, sender=Message)
         pre_migrate.connect(create_schema_without_migrations, sender=self)
         pre_migrate.connect(prepare_upgrade, sender=self)

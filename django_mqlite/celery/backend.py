@@ -17,6 +17,7 @@ from ..exceptions import MessageTooLarge, TransactionRefused
 from ..models import Message
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
+from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from . import chords
 from .exceptions import NotSupported
@@ -195,3 +196,4 @@ def _prepare_to_wait() -> None:
         )
     if read_ahead := getattr(connections[using].connection, "read_ahead", None):
         read_ahead()  # on SQLite, a loop over iterator() would hide each new result
+    release_pooled_connections()

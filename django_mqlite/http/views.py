@@ -17,6 +17,7 @@ from django.db.transaction import non_atomic_requests
 from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
+from ..transactions.pools import release_pooled_connections
 from ..verbs.waiting import wait_for_task
 from . import wire
 from .broker import Broker, Reply, decoded, error_reply, readable, record_request, required
@@ -109,6 +110,7 @@ def _receive(
             if response.messages or (left := ends_at - time.monotonic()) <= 0:
                 break
             polls.watch()
+            release_pooled_connections()
             if not woken.wait(left):
                 break
             authenticate()  # the key may have been revoked
@@ -123,6 +125,7 @@ def _wait_for_result(
     known: TaskResult, seconds: float, context: Context, authenticate: Callable[[], Key]
 ) -> TaskResult:
     """Wait until the task has finished or the time is up, and return its result."""
+    release_pooled_connections()
     try:
         message = wait_for_task(context.using, known.id, seconds)
     except (Error, TimeoutError):

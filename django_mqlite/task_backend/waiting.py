@@ -16,6 +16,7 @@ from ..models import Message
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import in_callers_transaction, is_in_transaction
 from ..transactions.django_internals import is_test_run
+from ..transactions.pools import release_pooled_connections
 from ..types import UNFINISHED, State
 from ..verbs.waiting import await_task, wait_for_task
 from ..verbs.workers import LIVE_WITHIN_MS, registered_workers
@@ -86,6 +87,8 @@ class Waiting:
             or (is_test_run() and not _test_has_worker(self.using))
         ):
             self.worker = InlineWorker(self.using, name="wait()")
+        else:
+            release_pooled_connections()
         return True
 
     def run_inline(self, worker: InlineWorker) -> float:
@@ -102,6 +105,7 @@ class Waiting:
             is_due_in_time = due_in is not None and due_in <= left
             advance = getattr(timing.clock_in_use(), "advance", None)  # of a FakeClock
             if not (due_in and is_due_in_time and advance):
+                release_pooled_connections()
                 can_change = is_due_in_time or not self._is_in_test_case
                 return max(0, min(left, INLINE_PAUSE)) if can_change else 0
             advance(due_in)

@@ -5,9 +5,10 @@ tests/engine/test_direct_statements.py compares DirectAtomic with atomic(), attr
 
 import asyncio
 import inspect
+from unittest.mock import Mock
 
 import pytest
-from django.db import connection, models, transaction
+from django.db import connection, connections, models, transaction
 from django.db.backends.sqlite3 import base, creation
 from django.db.migrations import RunSQL
 
@@ -100,3 +101,11 @@ def test_psycopg_wait_resumes_an_exchange_while_the_server_is_silent(db, monkeyp
 
     with pytest.raises(connection.Database.errors.QueryCanceled):
         driver.execute("SELECT pg_sleep(%s)", [PATIENCE])
+
+
+def test_create_cursor_makes_plain_and_chunked_cursors(db, monkeypatch):
+    create = Mock(wraps=connection.create_cursor)
+    monkeypatch.setitem(vars(connections["default"]), "create_cursor", create)
+
+    with connection.cursor(), connection.chunked_cursor():
+        assert create.call_count == 2

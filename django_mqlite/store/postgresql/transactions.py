@@ -45,6 +45,18 @@ def set_time(connection: Connection, now: int | None) -> int:
     return int(time)
 
 
+HAS_SESSION_STATE = Statement("""
+    SELECT pg_my_temp_schema() <> 0
+           AND EXISTS (SELECT FROM pg_class WHERE relnamespace = pg_my_temp_schema())
+        OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())
+""")
+
+
+def has_session_state(connection: Connection) -> bool:
+    """Return whether the session has a temporary table or an advisory lock."""
+    return bool(HAS_SESSION_STATE.value(connection))
+
+
 CHANNEL = "mqlite"
 
 REQUEST_NOTIFICATIONS = f"SELECT pg_advisory_lock_shared({LISTENERS})"

@@ -1,0 +1,55 @@
+"""Return connections to Django's pool before a wait, so that waiting callers cannot use it up."""
+
+from contextlib import suppress
+from functools import partial
+from typing import Any
+from weakref import WeakSet
+
+from django.db import Error, connections
+
+
+def track_cursors(connection: Any, **_: Any) -> None:
+    """Record the cursors of a pooled connection. A receiver of connection_created."""
+    if _is_pooled(connection):
+        if "mqlite_pooled_cursors" not in vars(connection):
+            connection.create_cursor = partial(_create_cursor, connection, connection.create_cursor)
+        connection.mqlite_pooled_cursors = WeakSet()
+
+
+def _create_cursor(connection: Any, create: Any, name: str | None = None) -> Any:
+    cursor = create(name)
+    connection.mqlite_pooled_cursors.add(cursor)
+    return cursor
+
+
+def release_pooled_connections() -> None:
+    """Return this thread's idle connections to their pools. Its next query takes another one."""
+    for connection in connections.all(initialized_only=True):
+        with suppress(Error):  # the caller's next query reports a broken connection
+            if _is_pooled(connection) and _is_idle(connection):
+                connection.close()
+
+
+def _is_pooled(connection: Any) -> bool:
+    return bool(
+        connection.vendor == "postgresql" and connection.settings_dict["OPTIONS"].get("pool")
+    )
+
+
+def _is_idle(connection: Any) -> bool:
+    """Return whether the caller can continue in another session.
+
+    An open cursor, such as that of iterator(), would share its connection with another thread.
+    """
+    from ..store.postgresql.transactions import has_session_state  # noqa: PLC0415
+
+    cursors = vars(connection).get("mqlite_pooled_cursors")
+    return (
+        connection.connection is not None
+        and connection.autocommit
+        and not connection.connection.info.transaction_status
+        and not connection.allow_thread_sharing
+        and cursors is not None
+        and all(cursor.closed for cursor in cursors)
+        and not has_session_state(connection)
+    )
