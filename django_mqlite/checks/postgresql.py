@@ -1,7 +1,7 @@
 """System checks of PostgreSQL: the driver, the server's settings, and what is between."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, cast
 
@@ -147,14 +147,17 @@ def _check_listen_address(connection: "DatabaseWrapper") -> Iterator[CheckMessag
     if isinstance(get_settings().listen, bool):
         return
     try:
-        Listener(connection).close()
+        with closing(Listener(connection)) as listener:
+            if listener.is_listening:
+                return
+        reason = "it is a transaction pooler."
     except (connection.Database.Error, OSError) as error:
         reason = str(error).partition("\n")[0]
-        yield Warning(
-            f"Workers cannot listen at the address of MQLITE['LISTEN'], so they poll: {reason}",
-            hint="Correct the address, or set MQLITE['LISTEN'] to False.",
-            id="mqlite.W025",
-        )
+    yield Warning(
+        f"Workers cannot listen at the address of MQLITE['LISTEN'], so they poll: {reason}",
+        hint="Correct the address, or set MQLITE['LISTEN'] to False.",
+        id="mqlite.W025",
+    )
 
 
 def _check_version(facts: ServerFacts) -> Iterator[CheckMessage]:

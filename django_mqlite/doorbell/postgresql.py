@@ -14,7 +14,9 @@ still receives the notifications that other listeners have requested.
 import contextlib
 import math
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from django.db import Error
 
@@ -29,7 +31,7 @@ from ..store.postgresql.transactions import (
     notify_results,
     notify_waiting,
 )
-from ..transactions.reused_cursor import is_direct
+from ..transactions.reused_cursor import is_direct, session_id
 
 if TYPE_CHECKING:
     from django.db.backends.postgresql.base import DatabaseWrapper
@@ -92,7 +94,8 @@ FIRST_PAUSE = 0.002
 class Listener:
     """A connection that becomes readable when a notification arrives.
 
-    A listener for `results` does not request the notifications of enqueues.
+    A listener for `results` does not request the notifications of enqueues. Behind a transaction
+    pooler, a listener stays idle, because other clients would inherit its LISTEN and its lock.
     """
 
     def __init__(self, connection: "DatabaseWrapper", *, results: bool = False) -> None:
@@ -107,23 +110,26 @@ class Listener:
         }
         if not isinstance(address := get_settings().listen, bool):
             parameters |= {PARAMETERS[name]: value for name, value in address.items()}
-        self._connection = connection.Database.connect(**parameters)
+        connect = partial(_connect, connection, parameters)
+        self._connection = connect()
         try:
-            self._connection.autocommit = True
-            self._connection.execute(f"LISTEN {CHANNEL}")
-            if results:
-                self._connection.execute(f"LISTEN {RESULTS_CHANNEL}")
-            else:
-                self._request_notifications()
+            has_no_pooler = is_direct(self._connection)
+            self.is_listening = has_no_pooler or _keeps_session(self._connection, connect)
+            if self.is_listening:
+                self._listen(results=results)
+            self._can_mute = has_no_pooler and not results
             self._descriptor = int(self._connection.fileno())
         except BaseException:
             self._connection.close()
             raise
 
-    def _request_notifications(self) -> None:
-        self._connection.execute(REQUEST_NOTIFICATIONS)
-        self._can_mute = is_direct(self._connection)  # a pooler may use another session next time
-        self._switched_at = time.monotonic()
+    def _listen(self, *, results: bool) -> None:
+        self._connection.execute(f"LISTEN {CHANNEL}")
+        if results:
+            self._connection.execute(f"LISTEN {RESULTS_CHANNEL}")
+        else:
+            self._connection.execute(REQUEST_NOTIFICATIONS)
+            self._switched_at = time.monotonic()
 
     def fileno(self) -> int:
         """Return the descriptor of the socket, for selectors, also after the connection broke."""
@@ -167,6 +173,30 @@ class Listener:
     def close(self) -> None:
         """Close the connection."""
         self._connection.close()
+
+
+def _connect(connection: "DatabaseWrapper", parameters: dict[str, Any]) -> Any:
+    # The checks import this module on SQLite too.
+    from ..transactions.postgresql import limit_silence  # noqa: PLC0415
+
+    driver = connection.Database.connect(**{**parameters, "autocommit": True})
+    limit_silence(driver)  # a pooler without a free session holds the first statement
+    return driver
+
+
+PROBES = 5
+"""Rounds of the test below. In a busy pool, a client can get the same session again by chance."""
+
+
+def _keeps_session(driver: Any, connect: Callable[[], Any]) -> bool:
+    """Return whether a pooler reserves one session for this connection. No session is changed.
+
+    A transaction pooler either rotates its sessions, or gives the last one to the next client.
+    """
+    own = session_id(driver)
+    with contextlib.closing(connect()) as other:
+        clients = [driver, driver, other] * PROBES
+        return all((session_id(client) == own) == (client is driver) for client in clients)
 
 
 def open_doorbell(connection: "DatabaseWrapper", *, results: bool = False) -> Listener | None:

@@ -166,11 +166,16 @@ def service_connection(connection: "Connection", lock_timeout: float) -> Iterato
 def _prepare_service(connection: "Connection", **_: Any) -> None:
     if not _is_service(connection):
         return
-    driver, clock = connection.connection, timing.clock_in_use()
-    driver.wait = partial(_wait, driver)
+    limit_silence(connection.connection)
+    clock = timing.clock_in_use()
     if isinstance(clock, timing.SystemClock):
         with suppress(Error):  # the loop reports the error of its next statement
             clock.follow(partial(sample_time, connection))
+
+
+def limit_silence(driver: Any) -> None:
+    """Break the driver's connection whenever the server is silent for ANSWER_TIMEOUT."""
+    driver.wait = partial(_wait, driver)
 
 
 def _wait(driver: Any, exchange: Exchange, *args: Any, **options: Any) -> Any:

@@ -35,5 +35,10 @@ class ReusedCursor:
 
 def is_direct(driver: Any) -> bool:
     """Return whether the connection reaches the server without a pooler, which invents its ids."""
-    ((pid,),) = driver.execute("SELECT pg_backend_pid()")
-    return bool(pid == driver.info.backend_pid)
+    return bool(session_id(driver) == driver.info.backend_pid)
+
+
+def session_id(driver: Any) -> int:
+    """Return the id of the server process that runs this statement."""
+    ((pid,),) = driver.execute("SELECT pg_backend_pid()", prepare=False)
+    return int(pid)

@@ -13,6 +13,8 @@ import httpx
 import pytest
 from django.db import connections
 
+from django_mqlite.checks import checking
+from django_mqlite.checks.postgresql import check_server
 from django_mqlite.doorbell.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message
@@ -172,7 +174,7 @@ unix_socket_dir =
 auth_type = any
 pool_mode = {mode}
 default_pool_size = 2
-server_round_robin = 1
+server_round_robin = {rotates:d}
 logfile = {log}
 """
 
@@ -185,10 +187,12 @@ def pooler_log(port: int) -> Path:
 @pytest.fixture
 def pooler(request, tmp_path) -> Iterator[int]:
     """The port of a PgBouncer that, by default, gives each transaction another connection."""
-    mode = getattr(request, "param", "transaction")
+    mode, _, order = getattr(request, "param", "transaction").partition(" ")
     port, configuration = free_port(), tmp_path / "pgbouncer.ini"
     server, log = postgresql.socket_directory(), pooler_log(port)
-    configuration.write_text(POOLER.format(server=server, port=port, log=log, mode=mode))
+    configuration.write_text(
+        POOLER.format(server=server, port=port, log=log, mode=mode, rotates=order != "LIFO")
+    )
     user = ["-u", Path(postgresql.socket_directory()).owner()] if os.getuid() == 0 else []
     with subprocess.Popen([PGBOUNCER, "-q", *user, configuration]) as process:
         try:
@@ -210,6 +214,7 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
     assert database.handled() == accepted
     assert "ERROR" not in worker.output
     worker.stop()
+    assert state_of_sessions(database, pooler) == []
 
 
 @pytest.mark.rule("25.3")
@@ -233,8 +238,10 @@ def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constant
 
 
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
-@pytest.mark.parametrize("pooler", ["transaction", "session"], indirect=True)
-def test_listener_behind_a_pooler_is_never_muted(database, pooler, settings, monkeypatch):
+@pytest.mark.parametrize(
+    ("pooler", "listens"), [("transaction", False), ("session", True)], indirect=["pooler"]
+)
+def test_listener_behind_a_pooler_is_never_muted(database, pooler, listens, settings, monkeypatch):
     """Its next statement may reach a session that does not hold the lock."""
     monkeypatch.setattr("django_mqlite.doorbell.postgresql.MUTE_AFTER", 0)
     settings.MQLITE = {"LISTEN": {"HOST": "127.0.0.1", "PORT": pooler}}
@@ -243,7 +250,44 @@ def test_listener_behind_a_pooler_is_never_muted(database, pooler, settings, mon
         wakeup.wait(0, for_messages=False)
 
         assert not wakeup._doorbell._is_muted
-        assert not database.scalar(f"SELECT mqlite_is_free({LISTENERS})")
+        assert database.scalar(f"SELECT NOT mqlite_is_free({LISTENERS})") == listens
+        database.enqueue("jobs")
+        if listens:
+            assert wakeup.wait(PATIENCE, for_messages=False)
+    with checking(ALIAS):
+        assert ("mqlite.W025" not in [warning.id for warning in check_server([ALIAS])]) == listens
+
+
+SESSION_STATE = """
+    SELECT pg_listening_channels()
+     UNION ALL SELECT locktype FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()
+     UNION ALL SELECT name FROM pg_settings WHERE source = 'session' AND name <> 'TimeZone'
+     UNION ALL SELECT statement FROM pg_prepared_statements
+     UNION ALL SELECT statement FROM pg_cursors WHERE is_holdable
+"""
+
+
+def state_of_sessions(database, pooler):
+    """Return the state of both of the pooler's sessions. A transaction occupies each."""
+    address = f"host=127.0.0.1 port={pooler} user=mqlite dbname={database.name}"
+    connect = connections[ALIAS].Database.connect
+    with connect(address) as first, connect(address) as second:
+        return [*first.execute(SESSION_STATE), *second.execute(SESSION_STATE)]
+
+
+@pytest.mark.rule("25.3")
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+@pytest.mark.parametrize("pooler", ["transaction", "transaction LIFO"], indirect=True)
+@pytest.mark.parametrize("results", [False, True])
+def test_listener_leaves_nothing_in_the_sessions_of_a_pooler(database, pooler, settings, results):
+    settings.MQLITE = {"LISTEN": {"HOST": "127.0.0.1", "PORT": pooler}}
+
+    for _ in range(2):  # the pooler has one session at first, and then two
+        with closing(Wakeup(ALIAS, results=results)) as wakeup:
+            wakeup.wait(0)
+
+            assert state_of_sessions(database, pooler) == []
+            assert wakeup.poll_interval == SLOW_POLL
 
 
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
