@@ -3,10 +3,11 @@
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from django.apps import apps
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -23,6 +24,22 @@ _known: set[tuple[str, str]] = set()
 
 migrating: WeakSet[BaseDatabaseWrapper] = WeakSet()
 """The connections on which `migrate` is running."""
+
+
+def uses_psycopg2(connection: Any) -> bool:
+    """Return whether the connection has the PostgreSQL driver that the queue does not support."""
+    return bool(
+        connection.vendor == "postgresql" and connection.Database.__version__.startswith("2.")
+    )
+
+
+def check_driver(connection: BaseDatabaseWrapper) -> None:
+    """Raise ImproperlyConfigured for psycopg2, in processes that run no system checks."""
+    if uses_psycopg2(connection):
+        raise ImproperlyConfigured(
+            f"Database {connection.alias!r} uses psycopg2, but the queue requires psycopg 3 "
+            "(mqlite.E014): pip install 'django-mqlite[postgres]'."
+        )
 
 
 def check_schema(connection: BaseDatabaseWrapper) -> None:
@@ -49,7 +66,7 @@ def _file(connection: BaseDatabaseWrapper) -> tuple[str, str]:
 
 def start_migrating(connection: BaseDatabaseWrapper) -> None:
     """Add the connection to `migrating`, and forget that its tables have passed the check."""
-    if connection.vendor in VENDORS:
+    if connection.vendor in VENDORS and not uses_psycopg2(connection):
         migrating.add(connection)
         _known.discard(_file(connection))
 
@@ -86,6 +103,7 @@ def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
 
 def needs_migration(connection: BaseDatabaseWrapper) -> bool:
     """Return whether this code can use the tables only after `migrate` has upgraded them."""
+    check_driver(connection)
     connection.ensure_connection()
     with connection.wrap_database_errors:
         return for_connection(connection).schema.is_outdated()

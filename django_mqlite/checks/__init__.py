@@ -13,6 +13,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import get_settings
 from ..routers import queue_alias
+from ..schema import uses_psycopg2
 from ..transactions.django_internals import is_test_run
 from ..transactions.own_connections import own_settings
 
@@ -67,4 +68,6 @@ def queried_connection(
 ) -> BaseDatabaseWrapper | None:
     """Return checked_connection() if it is among the `databases` that a check may query."""
     connection = checked_connection(*vendors)
-    return connection if connection is not None and connection.alias in (databases or ()) else None
+    if connection is None or uses_psycopg2(connection):  # check_postgresql reports the driver
+        return None
+    return connection if connection.alias in (databases or ()) else None

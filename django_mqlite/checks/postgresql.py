@@ -11,6 +11,7 @@ from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..doorbell.postgresql import Listener
+from ..schema import uses_psycopg2
 from ..store import for_connection
 from ..store.postgresql.storage import Storage
 from ..store.rows import ServerFacts
@@ -82,7 +83,7 @@ def check_postgresql(**_: Any) -> list[CheckMessage]:
 
 def _check_driver(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     version = connection.Database.__version__.split()[0]
-    if int(version.split(".")[0]) < 3:
+    if uses_psycopg2(connection):
         yield Error(
             f"Database {connection.alias!r} uses psycopg2 {version}: the queue requires psycopg 3.",
             hint="Install the extra `postgres` (pip install 'django-mqlite[postgres]'). Django "

@@ -10,7 +10,6 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-import psycopg
 from django.db import Error, InternalError, OperationalError, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
@@ -199,7 +198,7 @@ def _with_timeout(driver: Any, exchange: Exchange) -> Exchange:
             deadline = time.monotonic() + ANSWER_TIMEOUT
         elif time.monotonic() > deadline:
             driver.pgconn.finish()
-            raise psycopg.OperationalError(f"the connection was silent for {ANSWER_TIMEOUT} s")
+            raise driver.OperationalError(f"the connection was silent for {ANSWER_TIMEOUT} s")
 
 
 def is_in_transaction(driver: Any) -> bool:

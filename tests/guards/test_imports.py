@@ -94,7 +94,7 @@ print(*sys.modules)
 WITHOUT_PSYCOPG = """
 import sys
 
-sys.modules["psycopg"] = None
+sys.modules["psycopg"] = sys.modules["psycopg2"] = None
 import django
 from django.core.management import call_command
 
