@@ -26,6 +26,7 @@ from .own_connections import (
     second_connection,
     short_lock_waits,
     without_query_log,
+    without_tracing,
 )
 
 __all__ = [
@@ -169,6 +170,7 @@ def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]
     with (
         own_settings(connection),
         without_query_log(connection),
+        without_tracing(connection),
         vendor.service_connection(connection, lock_timeout),
     ):
         yield

@@ -3,10 +3,13 @@
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
 
 from django.conf import settings
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
 SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
@@ -45,6 +48,35 @@ def without_query_log(connection: BaseDatabaseWrapper) -> Iterator[None]:
         yield
     finally:
         connection.queries_log = log
+
+
+class UntracedCursor(CursorWrapper):
+    """Django's cursor without the execute() that tools such as Sentry put on its class."""
+
+    def execute(self: Any, sql: Any, params: Any = None) -> Any:
+        return self._execute_with_wrappers(sql, params, many=False, executor=self._execute)
+
+
+class UntracedDebugCursor(CursorDebugWrapper, UntracedCursor):
+    """The same cursor with Django's query log."""
+
+
+@contextmanager
+def without_tracing(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Hide the queries from Sentry, which would send a trace for each poll.
+
+    The wrappers of connection.execute_wrapper() still see them.
+    """
+    attributes = vars(connection)
+    cursors = {"make_cursor": UntracedCursor, "make_debug_cursor": UntracedDebugCursor}
+    added = cursors.keys() - attributes.keys()  # none in a nested block
+    for name in added:
+        attributes[name] = partial(cursors[name], db=connection)
+    try:
+        yield
+    finally:
+        for name in added:
+            del attributes[name]
 
 
 @contextmanager

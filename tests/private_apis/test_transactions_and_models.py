@@ -15,6 +15,7 @@ from django.db.migrations import RunSQL
 from django_mqlite import enqueue
 from django_mqlite.models import Message
 from django_mqlite.transactions.django_internals import is_only_in_test_case, newest_commit_hooks
+from django_mqlite.transactions.own_connections import without_tracing
 from django_mqlite.verbs.support.orm_guards import GuardedQuerySet
 from tests.support.waiting import PATIENCE
 
@@ -109,3 +110,19 @@ def test_create_cursor_makes_plain_and_chunked_cursors(db, monkeypatch):
 
     with connection.cursor(), connection.chunked_cursor():
         assert create.call_count == 2
+
+
+@pytest.mark.parametrize("is_logged", [False, True])
+def test_untraced_cursor_calls_execute_with_wrappers(db, monkeypatch, is_logged):
+    wrapper, traced = Mock(wraps=lambda execute, *arguments: execute(*arguments)), Mock()
+    own = connections["default"]
+
+    with monkeypatch.context() as patch, own.execute_wrapper(wrapper):
+        patch.setattr(own, "force_debug_cursor", is_logged)
+        patch.setattr("django.db.backends.utils.CursorWrapper.execute", traced)
+        with without_tracing(own), without_tracing(own):
+            assert Message.objects.count() == 0
+        with own.cursor() as cursor:
+            cursor.execute("SELECT 1")
+
+    assert (wrapper.call_count, traced.call_count) == (1, 1)
