@@ -213,7 +213,8 @@ class QueueLimits:
         """
         if self.bucket is not None and self.bucket.is_restarted:
             return 0
-        lease = 0 if self.free_leases else (self.first_expiry or 0)
+        # Without an expiry ahead, the slots belong to late workers, which may still renew them.
+        lease = 0 if self.free_leases else (self.first_expiry or self.at + 1_000)
         token = 0 if self.tokens or self.bucket is None else (self.bucket.next_token_at or 0)
         return max(lease, token)
 

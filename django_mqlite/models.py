@@ -1,15 +1,17 @@
 """The models of the eight tables. Rows change through verbs, not save()."""
 
-from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import Any, ClassVar, Literal
 
 from django.core.validators import MinValueValidator
 from django.db import models
+from django.utils.functional import cached_property
 from django.utils.translation import gettext_lazy as _
 
 from . import message
+from .delivery import Delivery
 from .exceptions import LeaseVerb, LockLost
 from .fields import (
     ComputedTextField,
@@ -46,6 +48,7 @@ from .types import (
 from .utils.validation import checked_fraction, checked_text
 from .verbs.support.decorator import async_twin, verb
 from .verbs.support.orm_guards import GuardedModel
+from .verbs.under_lease import retrying
 
 __all__ = [
     "AccessKey",
@@ -244,50 +247,6 @@ class Message(GuardedModel):
     def __str__(self) -> str:
         return f"#{self.pk} of {self.queue}"
 
-    claimed_token: str | None = None
-    """The lock token that this instance was claimed with; None if it was only read."""
-
-    _claimed_at: datetime | None = None
-
-    _progress_at = 0
-    """The time of the last write by set_progress(), in epoch milliseconds."""
-
-    newest_progress: tuple[float, str] | None = None
-    """The arguments of the last call of set_progress(), which may not be written yet."""
-
-    written_progress: tuple[float, str] | None = None
-    """The arguments of set_progress() that were written last."""
-
-    lease_lost = False
-    """Set by the worker's lease renewer; read it as `message.lease.lost`."""
-
-    in_flight_limited = False
-    """True if the message counts towards a limit on leases, so that a settle wakes workers."""
-
-    read_error: BaseException | None = None
-    """The error that the project's `from_db()` or a receiver raised when a worker read the row."""
-
-    postponed_ms: int | None = None
-    """The delay of an uncounted retry, if this code could not start the delivery."""
-
-    on_completed: "Callable[[Sequence[Message]], object] | None" = None
-    """A callback to run after the completion is committed. One call may cover several messages."""
-
-    is_suspended = False
-    """True if the delivery ended because its workflow waits: neither a success nor a failure."""
-
-    has_retry = False
-    """True if another message retries the task, so that completing this one is no success."""
-
-    is_settled_for_good = False
-    """True if the handler has committed the outcome that it returns, so nothing can undo it."""
-
-    is_worker_stopping = False
-    """True once the worker is shutting down. A workflow then stops before its next step."""
-
-    batch: Any = None
-    """During a delivery, the batch of which the task is a member or the callback."""
-
     duplicate = False
     """True if enqueue() returned an existing message instead of storing a new one.
 
@@ -297,18 +256,24 @@ class Message(GuardedModel):
     replaced = False
     """True if a debounced enqueue() replaced this message's content. Implies `duplicate`."""
 
+    @cached_property
+    def delivery(self) -> Delivery:
+        """The state of the delivery that this instance was claimed for."""
+        return Delivery()
+
+    @property
+    def claimed_token(self) -> str | None:
+        """The lock token that this instance was claimed with; None if it was only read."""
+        return self.delivery.token
+
+    @claimed_token.setter
+    def claimed_token(self, token: str | None) -> None:
+        self.delivery = Delivery(token, vars(self).get("locked_at"))
+
     @property
     def claimed_at(self) -> datetime:
         """The `locked_at` of this instance's claim, even if a refresh has replaced that since."""
-        return self._claimed_at or self.locked_at
-
-    def refresh_from_db(
-        self, using: str | None = None, fields: Any = None, from_queryset: Any = None
-    ) -> None:
-        """Reload the row, by default from the instance's database rather than a replica."""
-        if self.claimed_token is not None:
-            self._claimed_at = self._claimed_at or vars(self).get("locked_at")
-        super().refresh_from_db(using, fields, from_queryset)
+        return self.delivery.claimed_at or self.locked_at
 
     @property
     def idempotency_key(self) -> str:
@@ -331,11 +296,12 @@ class Message(GuardedModel):
         A long handler should check `message.lease.lost` from time to time: once it is True, the
         handler can no longer settle the message.
         """
-        if self.claimed_token is None:
+        delivery = self.delivery
+        if delivery.token is None:
             return None
-        kind = LostLease if self.lease_lost else Lease
+        kind = LostLease if delivery.is_lost else Lease
         # This is faster than calling the class.
-        return tuple.__new__(kind, (self.queue, self.id, self.claimed_token))
+        return tuple.__new__(kind, (self.queue, self.id, delivery.token))
 
     @property
     def lease_fingerprint(self) -> str | None:
@@ -353,7 +319,8 @@ class Message(GuardedModel):
         Repeating the call within 30 minutes succeeds and changes nothing. Raises LockLost if the
         lease has ended or was settled in another way.
         """
-        is_child = self.batch is not None and self.reply_to  # a deleted child counts as failed
+        # A deleted child would count as failed.
+        is_child = self.delivery.batch is not None and self.reply_to
         self._settle("complete", Completion(retain_ms=1 if is_child else None))
 
     acomplete = async_twin(complete)
@@ -424,12 +391,12 @@ class Message(GuardedModel):
         """Renew the lease for `lock_duration` (timedelta or seconds), by default the queue's.
 
         The duration starts now; a lease is never shortened. Raises LockLost if the lease has ended:
-        an expired lease cannot be renewed.
+        an expired lease of claim() cannot be renewed.
 
         On PostgreSQL, a rollback does not undo it. A lease cannot be renewed while a transaction
         holds the message's row, for example after select_for_update().
         """
-        if not self._manager().renew_many([self], lock_duration)[0]:
+        if not retrying(self, partial(self._manager().renew_many, [self], lock_duration))[0]:
             raise LockLost(self.queue, self.pk, "renew")
 
     arenew = async_twin(renew)
@@ -444,20 +411,20 @@ class Message(GuardedModel):
         """
         fraction = checked_fraction(fraction, "fraction")
         text = checked_text(text, "text", min_length=0)
-        self.newest_progress = (fraction, text)
+        self.delivery.newest_progress = (fraction, text)
         now = now_ms()
-        if fraction < 1 and abs(now - self._progress_at) < PROGRESS_INTERVAL_MS:
+        if fraction < 1 and abs(now - self.delivery.progress_at) < PROGRESS_INTERVAL_MS:
             return
-        if not self._manager().set_progress(self, fraction, text):
+        if not retrying(self, partial(self._manager().set_progress, self, fraction, text)):
             raise LockLost(self.queue, self.pk, "set the progress of")
-        self._progress_at = now
+        self.delivery.progress_at = now
 
     aset_progress = async_twin(set_progress)
 
     def _settle(
         self, verb: LeaseVerb, outcome: Outcome, error: BaseException | str | None = None
     ) -> None:
-        if not self._manager().settle(self, outcome, error=error):
+        if not retrying(self, partial(self._manager().settle, self, outcome, error=error)):
             raise LockLost(self.queue, self.pk, verb)
 
     def _manager(self) -> "MessageManager[Message]":

@@ -111,7 +111,7 @@ def send_released_after_commit(
                 message_abandoned,
                 message,
                 sender=sender,
-                visible_at=moment(now),
+                visible_at=moment(message.visible_at if message.state == State.SCHEDULED else now),
                 error=text,
                 requested=False,
             )

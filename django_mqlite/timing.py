@@ -61,6 +61,11 @@ def now_ms() -> int:
     return _clock.now_ms()
 
 
+def monotonic_ms() -> int:
+    """Return the milliseconds of a clock that is never set, or those of a test's clock."""
+    return time.monotonic_ns() // 1_000_000 if isinstance(_clock, SystemClock) else _clock.now_ms()
+
+
 @contextmanager
 def use_clock(clock: Clock) -> Iterator[Clock]:
     """Use `clock` inside the block, in every thread of this process."""

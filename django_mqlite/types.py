@@ -39,6 +39,10 @@ class OrderingMode(StrEnum):
     STRICT_FIFO = "strict_fifo"
 
 
+WORKER_TOKEN = "w"  # noqa: S105 - a prefix
+"""The first character of a worker's lock tokens. All other tokens are hexadecimal."""
+
+
 class Lease(NamedTuple):
     """The right to settle one message until it expires."""
 

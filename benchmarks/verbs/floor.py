@@ -71,7 +71,6 @@ class Floor:
             "secret": secrets.token_hex(16),
             "worker": None,
             "lock_duration": None,
-            "at_least": 0,
             "within_limits": False,
         }
         with self._transaction():

@@ -102,7 +102,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     def _restore_group(self, group_id: str) -> Meta | None:
         if not is_storable(str(group_id)):
             return None
-        value = records().get("group", str(group_id))
+        value = read(lambda: records().get("group", str(group_id)))
         return {"result": result_from_tuple(self.decode(value), self.app)} if value else None
 
     def _delete_group(self, group_id: str) -> None:

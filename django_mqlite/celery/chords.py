@@ -22,7 +22,7 @@ from ..models import Message
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from . import envelope
-from .runs import Run, current_run, records, write_records
+from .runs import Run, current_run, read, records, write_records
 from .store import Records
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ def join(run: Run, app: Any) -> None:
     """Send the body of a chord whose members have all ended, or fail it."""
     request, backend = run.request, app.backend
     body, name = signature(request["chain"][0], app=app), request["group"]
-    if (chord := records().full_chord(name)) is None:
+    if (chord := read(lambda: records().full_chord(name))) is None:
         return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True
     # Celery derives the body's parent, root and priority from the task that is running.

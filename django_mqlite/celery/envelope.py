@@ -29,6 +29,11 @@ NEXT, JOIN, REPORT = "celery:next", "celery:join", "celery:report"
 """Values of `reply_to`, like CELERY_RETRY: a task that follows another, the end of a chord, and the
 errbacks and signals of a task that has failed outside Celery's tracer."""
 
+TIME_LIMITS = ("time_limit", "soft_time_limit")
+
+TASK_LIMITS = "mqlite.task_limits"
+"""The property that names the time limits which the worker reads from its own code."""
+
 REDIS_PRIORITIES = {"priority_steps", "queue_order_strategy"}
 """The transport options of a project that has used priorities on Redis, where 0 is the highest."""
 
@@ -82,9 +87,22 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
         options["ttl"] = min(max(0.001, expires - delay), MAX_DURATION_MS / 1000)
     if delay:
         options["delay"] = timedelta(milliseconds=math.ceil(delay * 1000))
-    if limit := (headers.get("timelimit") or [None])[0]:
-        options["properties"] = {"timeout_ms": str(math.ceil(limit * 1000))}
+    if properties := _limit_properties(headers, app):
+        options["properties"] = properties
     return options
+
+
+def _limit_properties(headers: dict[str, Any], app: Any) -> dict[str, str]:
+    """Return the hard limit, and the names of the limits that Celery has copied from the task."""
+    limits = dict(zip(TIME_LIMITS, headers.get("timelimit") or (), strict=False))
+    if not any(limits.values()):
+        return {}
+    properties, task = {}, app.tasks.get(headers["task"])
+    if hard := limits["time_limit"]:
+        properties["timeout_ms"] = str(math.ceil(hard * 1000))
+    if copied := [n for n, limit in limits.items() if limit and limit == getattr(task, n, None)]:
+        properties[TASK_LIMITS] = " ".join(copied)
+    return properties
 
 
 def _priority_sign(app: Any) -> int:

@@ -17,6 +17,7 @@ from kombu.exceptions import EncodeError
 from ..models import Message
 from ..transactions import after_commit
 from ..utils.foreign_code import get_logger
+from ..verbs.under_lease import holds_lease
 from .backend import ResultBackend
 from .runs import Abort, Run, current_run, read, records, write, write_records
 
@@ -46,7 +47,7 @@ def record(backend: Any, call: Callable[[], object]) -> None:
         write(call)
     elif run is None:
         call()
-    elif read(lambda: records().is_held(run.message.pk, run.message.lock_token)):
+    elif read(partial(holds_lease, run.message)):
         _record_externally(run, call)
 
 
@@ -67,7 +68,7 @@ def _record_externally(run: Run, call: Callable[[], object]) -> None:
 def _count_once(backend: Any, request: Any, state: str, result: Any, **options: Any) -> None:
     """Count a chord's member, unless it was counted as a failure before it was redriven."""
     name = f"{request.group}:{request.id}"
-    if records().get("counted", name) is not None:
+    if read(lambda: records().get("counted", name)) is not None:
         return
     type(backend).on_chord_part_return(backend, request, state, result, **options)
     if state in states.PROPAGATE_STATES:

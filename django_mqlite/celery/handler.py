@@ -20,9 +20,9 @@ from ..utils.foreign_code import is_interrupt
 from . import chords, envelope
 from .limits import is_postponed
 from .project import celery_app, import_tasks
-from .runs import Abort, Run, records, running
+from .runs import Abort, Run, read, records, running
 from .sweep import report
-from .time_limits import add_time_limit
+from .time_limits import hard_limit_ms
 from .tracer import trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
@@ -32,9 +32,9 @@ TIMEOUT = "builtins.TimeoutError"
 
 
 def handler_of(message: Message) -> Handler:
-    """Return the handler of the message. The worker reads its timeout afterwards."""
-    add_time_limit(message, celery_app().tasks.get(message.subject))
-    return Handler(queue=message.queue, function=handle, retries=RETRIES)
+    """Return the handler of the message."""
+    timeout_ms = hard_limit_ms(message, celery_app().tasks.get(message.subject))
+    return Handler(queue=message.queue, function=handle, timeout_ms=timeout_ms, retries=RETRIES)
 
 
 def handle(message: Message) -> HandlerResult:
@@ -72,7 +72,7 @@ def _may_start(run: Run, app: Any) -> bool:
     task = run.task = app.tasks.get(request.get("task"))
     if task is None:
         postpone(message)  # newer code may be about to take over
-        if message.postponed_ms is not None:
+        if message.delivery.postponed_ms is not None:
             raise NotRegistered(request.get("task"))
         raise DeadLetter("UnknownTask", f"no Celery task is registered as {message.subject!r}")
     unfinished = _unfinished_delivery(message)
@@ -115,7 +115,7 @@ def _refusal(run: Run, app: Any, unfinished: Mapping[str, Any] | None) -> Reject
     if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
         return Rejection(reason="TTLExpired", description="its time to live was over")
     is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT) or message.errors is not None
-    if is_later and records().get("revoked", request["id"]) is not None:
+    if is_later and read(lambda: records().get("revoked", request["id"])) is not None:
         return Rejection(reason="Discarded", description="the task was revoked")
     return None
 
@@ -139,7 +139,7 @@ def _run_task(run: Run) -> HandlerResult:
         return run.result()
     except BaseException as raised:
         error = raised.reason if isinstance(raised, Abort) else raised
-        if run.message.is_settled_for_good or is_interrupt(error):
+        if run.message.delivery.is_settled or is_interrupt(error):
             raise
         return HandlerResult(outcome=_outcome_of(error, run.task), error=error)
 
@@ -159,4 +159,4 @@ def _trace(run: Run) -> None:
         raise
     except Reject:  # by a hook, after the commit
         return
-    run.message.has_retry = info is not None and info.state == states.RETRY
+    run.message.delivery.has_retry = info is not None and info.state == states.RETRY

@@ -77,7 +77,7 @@ def serving(name: str, shutdown: "Shutdown") -> Iterator[None]:
         announce_shutdown()
         signals.worker_process_shutdown.send(name, pid=os.getpid(), exitcode=int(shutdown.failed))
         signals.worker_shutdown.send(worker)
-        if sentry := sys.modules.get("sentry_sdk"):  # a child process exits without atexit
+        if sentry := sys.modules.get("sentry_sdk"):  # atexit is skipped beside a stuck handler
             sentry.flush()
 
 

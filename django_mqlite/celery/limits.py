@@ -1,15 +1,17 @@
 """A task's rate limit, which holds across all workers."""
 
 import math
+from functools import partial
 
 from celery.utils.time import rate
 
 from ..exceptions import Reject, Retry
 from ..models import Message
 from ..transactions import write_transaction
-from ..types import Abandonment
+from ..types import Abandonment, Completion
 from ..verbs.settle import Settlement, restoring_states
 from ..verbs.support.decorator import verb
+from ..verbs.under_lease import holds_lease, retrying
 from .runs import Run
 from .store import Records
 
@@ -30,12 +32,16 @@ def is_postponed(run: Run) -> bool:
     except (KeyError, TypeError, ValueError):
         problem = f'{task.rate_limit!r} is not a valid rate_limit: use "10/s", "10/m" or "10/h"'
         raise Reject("InvalidRateLimit", problem) from None
-    return per_second > 0 and _postpone(run.using, run, round(1_000_000 / per_second))
+    if per_second <= 0:
+        return False
+    postpone = partial(_postpone, run.using, run, round(1_000_000 / per_second))
+    return retrying(run.message, postpone, find=lambda: None if holds_lease(run.message) else True)
 
 
 @verb(retries=True)
 def _postpone(using: str, run: Run, interval: int) -> bool:
     message, name = run.message, run.task.name
+    run.outcome = Completion()  # an earlier attempt may have been rolled back
     unchanged = restoring_states([Settlement(message, run.outcome)])
     with unchanged, write_transaction(using) as (connection, now_ms):
         records, now = Records(connection, now_ms), now_ms * 1000
@@ -54,5 +60,5 @@ def _postpone(using: str, run: Run, interval: int) -> bool:
         run.outcome = Abandonment(delay_ms=math.ceil((retry_at - now) / 1000), counts=False)
         cause = Retry(f"the task's rate_limit is {run.task.rate_limit}")
         Message.objects.db_manager(using).settle(message, run.outcome, error=cause)
-    message.is_suspended = True
+    message.delivery.mark_settled(suspended=True)
     return True

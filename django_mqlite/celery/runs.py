@@ -5,7 +5,6 @@ it calls the project's code in between. The writes are collected in memory and m
 transaction, so that none of that code runs inside it.
 """
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -14,18 +13,18 @@ from functools import partial
 from typing import Any, TypeVar
 
 from celery.exceptions import Reject
-from django.db import Error, InterfaceError, OperationalError, connections
+from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import atomic
 
 from .. import timing
-from ..exceptions import LockLost, MqliteError, TransactionLeftOpen
+from ..exceptions import MqliteError, TransactionLeftOpen
 from ..models import Message
 from ..transactions import in_callers_transaction, is_in_transaction, write_transaction
-from ..types import Completion, HandlerResult, Outcome, State
-from ..verbs.settle import Settlement, restoring_states, settle
-from ..verbs.support.decorator import verb
-from ..worker.database_errors import DatabaseErrors
+from ..transactions.outages import limited_waits
+from ..types import Completion, HandlerResult, Outcome
+from ..verbs.settle import Settlement
+from ..verbs.under_lease import commit, holds_lease, retrying, settle_in_transaction
 from .store import Records
 
 T = TypeVar("T")
@@ -65,12 +64,12 @@ class Run:
     @property
     def is_in_task(self) -> bool:
         """True during the task's before_start() and its body, which may call retry()."""
-        has_ended = self.is_collecting or self.message.is_settled_for_good
+        has_ended = self.is_collecting or self.message.delivery.is_settled
         return self.is_in_body or (self.task is not None and not (self.has_started or has_ended))
 
     def ends_with(self, task_id: str) -> bool:
         """Return whether a state that the tracer stores for this id is the end of the run."""
-        is_open = not (self.is_in_body or self.message.is_settled_for_good)
+        is_open = not (self.is_in_body or self.message.delivery.is_settled)
         return is_open and task_id == self.request["id"]
 
     def commit(self) -> None:
@@ -81,11 +80,11 @@ class Run:
             raise self.abort
         settlement = Settlement(self.message, self.outcome, self.error)
         try:
-            _reconnecting(self.using, partial(_commit, self.using, writes, settlement))
+            _refuse_open_transactions(self.using)
+            commit(settlement, partial(_write_end, settlement, writes))
         except (Error, MqliteError) as error:
             self.abort = Abort(error)
             raise self.abort from error
-        self.message.is_settled_for_good = True
 
     def result(self) -> HandlerResult:
         """Commit any writes. Without them, the worker settles the message in its next batch."""
@@ -98,41 +97,24 @@ class Run:
 
         def write_if_held() -> None:
             with write_transaction(self.using):
-                if records().is_held(self.message.pk, self.message.claimed_token):
+                if holds_lease(self.message):
                     action(records())
 
-        if self.is_collecting or self.message.is_settled_for_good:
+        if self.is_collecting or self.message.delivery.is_settled:
             write_records(action)
-        elif self.has_started:
-            write_if_held()
         else:
-            _reconnecting(self.using, write_if_held)
+            retrying(self.message, write_if_held)
 
 
-def _reconnecting(using: str, action: Callable[[], T]) -> T:
-    """Repeat the action for up to a minute while the database is busy or cannot be reached."""
-    errors = DatabaseErrors(using)
-    while True:
-        try:
-            return action()
-        except (InterfaceError, OperationalError) as error:
-            if connections[using].in_atomic_block:
-                raise
-            time.sleep(errors.failed(error))
+def _write_end(settlement: Settlement, writes: list[Write], now: int) -> None:
+    settle_in_transaction(settlement, now=now)
+    for write in writes:  # last, because the members of a chord wait for each other's commit
+        write()
 
 
-@verb(retries=True)
-def _commit(using: str, writes: list[Write], settlement: Settlement) -> None:
+def _refuse_open_transactions(using: str) -> None:
     if left_open := [c.alias for c in connections.all(initialized_only=True) if _is_open(c, using)]:
         raise TransactionLeftOpen(left_open)
-    message = settlement.message
-    with restoring_states([settlement]), write_transaction(using) as (connection, now):
-        if not settle(connection, [settlement], now=now)[0]:
-            raise LockLost(message.queue, message.pk, "complete")
-        if message.state == State.LOCKED:  # repeated: the last commit succeeded without an answer
-            return
-        for write in writes:  # last, because the members of a chord wait for each other's commit
-            write()
 
 
 def _is_open(connection: BaseDatabaseWrapper, using: str) -> bool:
@@ -160,7 +142,7 @@ def running(run: Run | None) -> Iterator[None]:
 def read(query: Callable[[], T]) -> T:
     """Run a query. The server may have closed the connection during a long task."""
     run = current_run.get()
-    return _reconnecting(run.using, query) if run is not None and run.is_collecting else query()
+    return query() if run is None else retrying(run.message, query)
 
 
 def write(action: Write) -> None:
@@ -194,5 +176,8 @@ def transaction() -> Iterator[Records]:
     """Open a write transaction, or join the current one without the cost of a savepoint."""
     using = Message.objects.database
     is_open = connections[using].in_atomic_block
-    with atomic(using, savepoint=False) if is_open else write_transaction(using):
+    with (
+        limited_waits(using),
+        atomic(using, savepoint=False) if is_open else write_transaction(using),
+    ):
         yield records()

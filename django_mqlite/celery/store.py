@@ -149,8 +149,6 @@ TAKE_UNLOCKED = Statement(f"""
 
 EXPIRE = Statement(f"UPDATE mqlite_celery SET expires_at = %(at)s WHERE {ROW} AND member = ''")
 
-HELD = Statement("SELECT 1 FROM mqlite_messages WHERE id = %(id)s AND lock_token = %(token)s")
-
 
 class Records(NamedTuple):
     """The table on one connection at one time."""
@@ -248,7 +246,3 @@ class Records(NamedTuple):
         if is_taken and kind == "chord":
             self.delete("part", name)
         return is_taken
-
-    def is_held(self, id: int, token: str | None) -> bool:
-        """Return whether the message still has this lease."""
-        return HELD.one(self.connection, id=id, token=token) is not None

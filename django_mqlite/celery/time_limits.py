@@ -1,84 +1,80 @@
 """A task's soft and hard time limit, which raise an exception in the thread of its body.
 
-Python delivers the exception when the thread next runs Python code, so it does not end a call that
-blocks, such as time.sleep() or a read from a socket. After the hard limit, the worker treats such a
-task as it does any handler that exceeds its timeout.
+The hard limit is the timeout of the delivery. `worker/interrupts.py` describes which calls an
+exception can end.
 """
 
-import ctypes
 import math
-import sys
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from threading import Event, Lock, Thread, get_ident
-from traceback import walk_stack
-from types import FrameType
+from threading import Event, Thread
 from typing import Any
 
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from django.db import Error, connections
 
-from .. import timing
 from ..message import timeout_ms_of
 from ..models import Message
 from ..utils.foreign_code import get_logger, is_interrupt
 from ..worker.cancellation import Activity, cancel_query, current_activity
-from ..worker.timeouts import is_overdue
+from ..worker.interrupts import (
+    RETRY_INTERVAL,
+    Interruption,
+    is_in_subprocess,
+    request,
+    try_to_raise,
+)
+from .envelope import TASK_LIMITS
 from .runs import Run
 
 logger = get_logger("django_mqlite.worker")
 
-FRAGILE_MODULES = (
-    "django_mqlite.", "django.db.backends.", "django.db.transaction", "django.db.utils", "psycopg",
-    "contextlib", "weakref", "_weakrefset",
-)  # fmt: skip
-FRAGILE_FUNCTIONS = ("acquire", "release", "__enter__", "__exit__")
-"""An exception in this code could leave a lock held, a transaction open or a connection busy."""
+QUERY_GRACE_MS = 100
+"""The time that a query may run past a limit. Cancelling it breaks the task's transaction."""
 
-UNINTERRUPTED = ("__del__", "start_tracked")
-"""A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
-
-CHECK_INTERVAL = 0.005
-
-QUERY_GRACE = 0.1
-"""Seconds that a query may run past a limit. Cancelling it breaks the task's transaction."""
+MAX_WAIT = 1.0
+"""Seconds between two reads of the delivery's clock, which a test may move."""
 
 
-class HardLimit(BaseException):
-    """End the body at its hard limit. `except Exception` and autoretry_for do not catch it."""
+def hard_limit_ms(message: Message, task: Any) -> int | None:
+    """Return the hard limit of the call, or else that of the task in this code."""
+    return _limit_ms("time_limit", timeout_ms_of(message), message, task)
 
 
-def add_time_limit(message: Message, task: Any) -> None:
-    """Give the delivery the task's hard limit if the sender, which may not know it, set none."""
-    limit = task and (task.time_limit or task.app.conf.task_time_limit)  # 5.6 lacks the default
-    if limit and timeout_ms_of(message) is None:
-        properties = message.properties if isinstance(message.properties, dict) else {}
-        message.properties = {**properties, "timeout_ms": str(math.ceil(limit * 1000))}
+def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> int | None:
+    copied = str((message.properties or {}).get(TASK_LIMITS, "")).split()
+    if task is None or (sent_ms and name not in copied):
+        return sent_ms
+    # A task of Celery 5.6 has not copied the setting.
+    return _milliseconds(getattr(task, name) or getattr(task.app.conf, f"task_{name}"))
+
+
+def _milliseconds(seconds: float | None) -> int | None:
+    return math.ceil(seconds * 1000) if seconds else None
 
 
 def call_within_limits(run: Run, body: Callable[[], Any]) -> Any:
     """Call the body. Raises TimeLimitExceeded if it ends after the hard limit, however it ends."""
-    message, hard_ms = run.message, timeout_ms_of(run.message)
-    soft = (run.request.get("timelimit") or (None, None))[1] or run.task.soft_time_limit
-    soft = soft or run.task.app.conf.task_soft_time_limit  # a task of Celery 5.6 lacks the default
-    if not (soft or hard_ms):
-        return body()
-    now = time.monotonic()
-    claimed = now - (timing.now_ms() - timing.epoch_ms(message.claimed_at)) / 1000
-    hard_at = claimed + hard_ms / 1000 if hard_ms else math.inf
+    message, delivery = run.message, run.message.delivery
+    sent_ms = _milliseconds((run.request.get("timelimit") or (None, None))[1])
+    soft_ms, hard_ms = _limit_ms("soft_time_limit", sent_ms, message, run.task), delivery.timeout_ms
+    if not (soft_ms or hard_ms):
+        try:
+            return body()
+        finally:
+            delivery.finish()
     activity = current_activity.get() or Activity()
     token, cause = current_activity.set(activity), None
+    delivery.start(hard_ms)
     try:
-        return Alarm(message, activity).call(body, now + soft if soft else math.inf, hard_at)
+        return Alarm(message, activity).call(body, soft_ms or math.inf, hard_ms or math.inf)
     except BaseException as error:
         cause = error
         raise
     finally:
         current_activity.reset(token)
-        is_late = time.monotonic() >= hard_at or isinstance(cause, HardLimit)
         is_ctrl_c = cause is not None and is_interrupt(cause)
-        if hard_ms and (is_late or is_overdue(message, hard_ms)) and not is_ctrl_c:
+        if hard_ms and delivery.is_overdue and not is_ctrl_c:
             activity.end_calls()  # or the worker would cancel the queries that record the failure
             activity.kill_processes()
             run.successors.clear()
@@ -89,93 +85,67 @@ class Alarm:
     """Raise exceptions in the current thread during one call, and never after it."""
 
     def __init__(self, message: Message, activity: Activity) -> None:
-        self._message, self._activity, self._thread = message, activity, get_ident()
-        self._guard, self._ended = Lock(), Event()
-        self._is_running = True
-        self._due: type[BaseException] | None = None
+        self._message, self._delivery, self._activity = message, message.delivery, activity
+        self._ended = Event()
         self._query: Any = None
         """The connection on which the thread waits for a query."""
 
-    def call(self, body: Callable[[], Any], soft_at: float, hard_at: float) -> Any:
-        """Call the body; the limits are times of the monotonic clock."""
-        times = (soft_at, hard_at)
+    def call(self, body: Callable[[], Any], soft_ms: float, hard_ms: float) -> Any:
+        """Call the body within these limits."""
+        limits = (soft_ms, hard_ms)
         with ExitStack() as wrappers:
+            wrappers.callback(self._ended.set)
             for connection in connections.all():
                 wrappers.enter_context(connection.execute_wrapper(self._execute))
             try:
-                Thread(target=self._watch, args=times, name="mqlite-alarm", daemon=True).start()
+                Thread(target=self._watch, args=limits, name="mqlite-alarm", daemon=True).start()
                 return body()
             finally:
-                self._is_running = False
-                with self._guard:  # an exception that is on its way arrives here
-                    self._ended.set()
+                self._delivery.finish()
 
-    def _watch(self, soft_at: float, hard_at: float) -> None:
-        if soft_at < hard_at and not self._ended.wait(soft_at - time.monotonic()):
+    def _watch(self, soft_ms: float, hard_ms: float) -> None:
+        if soft_ms < hard_ms and self._wait_for(soft_ms):
             message = self._message
             logger.warning("message #%s of %s is past its soft limit", message.pk, message.queue)
-            self._raise(SoftTimeLimitExceeded, until=hard_at)
-        if hard_at < math.inf and not self._ended.wait(hard_at - time.monotonic()):
-            self._raise(HardLimit, until=math.inf)
+            self._raise(SoftTimeLimitExceeded, until_ms=hard_ms)
+        if hard_ms < math.inf and self._wait_for(hard_ms):
+            self._raise(Interruption, until_ms=math.inf)
 
-    def _raise(self, error: type[BaseException], *, until: float) -> None:
+    def _wait_for(self, limit_ms: float) -> bool:
+        """Return True once the body exceeds the limit, or False if it ends before that."""
+        while (left_ms := limit_ms - self._delivery.elapsed_ms) >= 0:
+            if self._ended.wait(min((left_ms + 1) / 1000, MAX_WAIT)):
+                return False
+        return not self._ended.is_set()
+
+    def _raise(self, error: type[BaseException], *, until_ms: float) -> None:
         """Raise the error as soon as the thread is outside fragile code, or at its next query."""
-        self._due, cancel_at = error, time.monotonic() + QUERY_GRACE
-        while time.monotonic() < until:
-            with self._guard:
-                if not (self._is_running and self._due):
-                    return
+        delivery = self._delivery
+        request(delivery, error)
+        cancel_at = delivery.elapsed_ms + QUERY_GRACE_MS
+        while delivery.interruption and delivery.elapsed_ms <= until_ms:
+            with delivery.guard:
                 if self._query is None:
-                    self._interrupt(sys._current_frames()[self._thread], error)  # noqa: SLF001
-                elif time.monotonic() >= cancel_at:
+                    is_waiting = is_in_subprocess(delivery)
+                    if try_to_raise(delivery) and is_waiting:
+                        self._activity.kill_processes()
+                elif delivery.is_interruptible and delivery.elapsed_ms >= cancel_at:
                     cancel_query(self._query.connection)
-                    cancel_at += QUERY_GRACE
-            self._ended.wait(CHECK_INTERVAL)
-
-    def _interrupt(self, frame: FrameType, error: type[BaseException]) -> None:
-        is_fragile = _module(frame).startswith(FRAGILE_MODULES)
-        if is_fragile or frame.f_code.co_name in FRAGILE_FUNCTIONS:
-            return
-        stack = [outer for outer, _ in walk_stack(frame)]
-        is_waiting = any(_module(outer) == "subprocess" for outer in stack)
-        if any(map(_protects_its_calls, stack)):
-            return
-        if sys._current_frames()[self._thread] is not frame:  # noqa: SLF001 - it has moved on
-            return
-        ctypes.pythonapi.PyThreadState_SetAsyncExc(
-            ctypes.c_ulong(self._thread), ctypes.py_object(error)
-        )
-        self._due = None
-        if is_waiting:
-            self._activity.kill_processes()
+                    cancel_at += QUERY_GRACE_MS
+            if self._ended.wait(RETRY_INTERVAL):
+                return
 
     def _execute(self, execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
         """Raise a due exception instead of a query, or instead of the error of a cancelled one."""
         if "SAVEPOINT" in str(sql):  # atomic() must be able to roll back
             return execute(sql, params, many, context)
-        self._raise_due()
+        self._delivery.raise_interruption()
         self._query = context["connection"]
         try:
             return execute(sql, params, many, context)
         except Error:
-            self._raise_due()
+            self._delivery.raise_interruption()
             raise
         finally:
-            with self._guard:  # so that a late cancellation cannot hit the next query
+            with self._delivery.guard:  # so that a late cancellation cannot hit the next query
                 self._query = None
-
-    def _raise_due(self) -> None:
-        with self._guard:
-            due, self._due = self._due, None
-        if due is not None:
-            raise due
-
-
-def _protects_its_calls(frame: FrameType) -> bool:
-    name = frame.f_code.co_name
-    is_fragile = name in FRAGILE_FUNCTIONS and _module(frame).startswith(FRAGILE_MODULES)
-    return is_fragile or name in UNINTERRUPTED
-
-
-def _module(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))

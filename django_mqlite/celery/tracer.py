@@ -146,7 +146,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
 
     def handle_failure(self, task: Any, req: Any, *args: Any, **options: Any) -> Any:
         run = current_run.get()
-        if run is None or not run.message.is_settled_for_good:
+        if run is None or not run.message.delivery.is_settled:
             return super().handle_failure(task, req, *args, **options)
         # Celery would store a second outcome, and call the errbacks and on_failure again.
         logger.error("a hook of task %r has failed", task.name, exc_info=self.retval)

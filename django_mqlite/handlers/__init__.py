@@ -327,7 +327,7 @@ def open_queues() -> set[str]:
 
 def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
     """Return the handler of the message, or one that raises NoHandler if there is none."""
-    if message.read_error is not None:
+    if message.delivery.read_error is not None:
         return Handler(queue=message.queue, function=_raise_read_error)
     kind = _kinds.get(message.content_type or "")
     if kind is not None:
@@ -341,5 +341,5 @@ def _raise_no_handler(message: "Message") -> None:
 
 
 def _raise_read_error(message: "Message") -> None:
-    assert message.read_error is not None  # noqa: S101 - the caller checked it
-    raise message.read_error
+    assert message.delivery.read_error is not None  # noqa: S101 - the caller checked it
+    raise message.delivery.read_error

@@ -98,7 +98,7 @@ def postpone(message: "Message") -> None:
     """
     retries = message.uncounted_retries
     if retries < MAX_POSTPONEMENTS:
-        message.postponed_ms = min(1_000 * 2**retries, LONGEST_POSTPONEMENT_MS)
+        message.delivery.postponed_ms = min(1_000 * 2**retries, LONGEST_POSTPONEMENT_MS)
 
 
 def outcome_of(

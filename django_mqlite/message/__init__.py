@@ -13,7 +13,7 @@ from ..utils.validation import MAX_INTEGER, checked_integer, checked_text
 from .body_encoding import CELERY, JSON, TASK, TEXT, decode, encode, encode_again, is_json, is_text
 from .size_limits import MAX_PROPERTIES, check_body_size, check_properties_size
 from .strict_json import Encoder, decode_json, decode_own_json, encode_json
-from .task_properties import CELERY_RETRY, FROM_OUTSIDE, ORIGIN, stored_timeout_ms, timeout_ms_of
+from .task_properties import CELERY_RETRY, FROM_OUTSIDE, ORIGIN, timeout_ms_of
 
 __all__ = [
     "CELERY",
@@ -37,7 +37,6 @@ __all__ = [
     "is_json",
     "is_text",
     "new_message",
-    "stored_timeout_ms",
     "timeout_ms_of",
 ]
 

@@ -57,6 +57,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
         self.timeout = timeout
         self.writer_queue = writer_queue_for(database)
         self.is_waiting = False
+        self.is_interrupted = False
         self._usual_busy_timeout = 0.0
         self.may_wait = False
         """True while the open transaction has neither read nor written, so it can still wait."""
@@ -128,6 +129,11 @@ class Connection(Database.Connection):  # type: ignore[misc]
         finally:
             self.writer_queue.leave(self)
 
+    def interrupt(self) -> None:
+        """End the running statement, or the wait for the write lock, from another thread."""
+        self.is_interrupted = self.is_waiting
+        super().interrupt()
+
     def leave_if_ended(self) -> None:
         """Give the turn to the next writer, unless a transaction is still open."""
         if not self.in_transaction:
@@ -155,7 +161,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
     def _run_in_turn(self, operation: Callable[[], T], *, once: bool) -> T:
         deadline = time.monotonic() + self.timeout
-        self.is_waiting = True
+        self.is_waiting, self.is_interrupted = True, False
         try:
             if not self.writer_queue.enter(self, deadline=deadline):
                 raise _locked()
@@ -177,7 +183,8 @@ class Connection(Database.Connection):  # type: ignore[misc]
                 return operation()
             except Database.OperationalError as error:
                 rolled_back = was_open and not self.in_transaction
-                if rolled_back or not is_busy(error) or time.monotonic() >= deadline:
+                is_over = time.monotonic() >= deadline or (self.is_waiting and self.is_interrupted)
+                if rolled_back or not is_busy(error) or is_over:
                     raise
             time.sleep(retry_interval(time.monotonic() - started))
 

@@ -21,6 +21,8 @@ CHECK_INTERVAL = 0.05
 class Writer(Protocol):
     """A connection that waits for its turn."""
 
+    is_interrupted: bool
+
     @property
     def is_writing(self) -> bool:
         """True while a transaction is open or the connection is waiting for one."""
@@ -66,7 +68,7 @@ class WriterQueue:
                     self._admit_next()
                 if self._is_current(writer):
                     return True
-                if time.monotonic() >= deadline:
+                if time.monotonic() >= deadline or writer.is_interrupted:
                     self._queue.remove(turn)
                     return False
         return True

@@ -27,7 +27,6 @@ class Demand(NamedTuple):
     shares: Mapping[str | None, int]
     secret: str
     worker: str | None
-    at_least_ms: int
 
 
 class Exchange(NamedTuple):

@@ -5,6 +5,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from ..types import Lease
 from ..utils.validation import MAX_INTEGER
 
 
@@ -122,6 +123,16 @@ class Released(NamedTuple):
     delivery_count: int
     content_type: str | None
     subject: str | None
+    visible_at: int
+
+
+class LateLease(NamedTuple):
+    """A worker's lease that is past its deadline. `is_in_use`: a transaction holds its row."""
+
+    lease: Lease
+    locked_until: int
+    lock_duration_ms: int
+    is_in_use: bool
 
 
 class NextEvents(NamedTuple):

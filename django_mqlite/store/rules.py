@@ -1,13 +1,23 @@
 """The numbers, conditions and column lists that every store uses."""
 
 from ..message import CELERY, TASK
-from ..types import TEXT_OPTIONS
+from ..types import TEXT_OPTIONS, WORKER_TOKEN
 
 SCHEMA = "1"
 """Incremented by changes to the tables that older code cannot work with, not by additions."""
 
 UNFINISHED = "state IN ('active', 'locked', 'deferred', 'scheduled')"
 """The condition of the partial indexes on unfinished messages, which a statement must repeat."""
+
+OF_WORKER = f"substr(lock_token, 1, 1) = '{WORKER_TOKEN}'"
+"""The condition that a worker holds the lease, rather than a caller of claim()."""
+
+IS_HELD = f"(locked_until > %(now)s OR {OF_WORKER})"
+"""The condition that a lease is valid. A worker's lease outlasts its deadline until it is released:
+nobody else has had the message or its slot, so the worker can safely renew or settle it."""
+
+CRASHED_AGAIN = "m.delivery_count > 1 AND m.error_class = 'WorkerDied'"
+"""The condition that the previous delivery of the message `m` also ended with a dead worker."""
 
 TASK_TYPES = f"('{TASK}', '{CELERY}')"
 """The content types of the messages whose subject names a task."""

@@ -1,6 +1,7 @@
 """The backend for TASKS: a task is stored as a message, its result in the message's row."""
 
 import json
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from datetime import datetime
@@ -67,6 +68,12 @@ KEY_FIELDS = {"unique": "unique_key", "limit_key": "limit_key"}
 
 Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
 """A function from the arguments of a call to its message. Its errors name the argument."""
+
+
+def _declared_timeout(task: AnyTask) -> object:
+    """Return the timeout of the task that its module defines, as with `@task(timeout=…)`."""
+    module, _, name = task.module_path.rpartition(".")
+    return getattr(getattr(sys.modules.get(module), name, None), "timeout", None)
 
 
 class MqliteBackend(BaseTaskBackend):
@@ -278,7 +285,10 @@ class MqliteBackend(BaseTaskBackend):
             properties["run_after"] = _aware(task.run_after).isoformat()
         if options.timeout is not None:
             properties["timeout_ms"] = str(milliseconds(options.timeout, "timeout"))
-        if encoded := encode_options(task):
+        encoded = encode_options(task)
+        if "timeout" in encoded and options.timeout == _declared_timeout(task):
+            del encoded["timeout"]  # the worker reads it from its own code
+        if encoded:
             properties["options"] = json.dumps(encoded)
         return properties
 

@@ -272,12 +272,12 @@ class MqliteTaskContext(TaskContext):
     @property
     def lease_lost(self) -> bool:
         """True once the worker knows that the result of this attempt will be ignored."""
-        return self.message.lease_lost
+        return self.message.delivery.is_lost
 
     @property
     def batch(self) -> Any:
         """The Batch that this task belongs to as a member or the callback, or None."""
-        return self.message.batch
+        return self.message.delivery.batch
 
     def set_progress(self, fraction: float, text: str = "") -> None:
         """Record how much of the work is done, as Message.set_progress() does."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core.exceptions import ObjectDoesNotExist
-from django.db import connections
+from django.db import InterfaceError, OperationalError, connections
 from django.dispatch import receiver
 
 from ..conf import get_settings
@@ -21,14 +21,16 @@ from ..exceptions import DeadLettered, Discarded
 from ..extensions import role_extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
-from ..message import TASK, decode_own_json, encode_json
+from ..message import TASK, decode_own_json, encode_json, timeout_ms_of
 from ..message.task_properties import ROLE
 from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
+from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import is_interrupt, run_guarded
 from ..utils.lazy_dataclass import dataclass
+from ..verbs.under_lease import retrying
 from .codec import check_shape
 from .compat import (
     AnyTask,
@@ -145,7 +147,8 @@ def handler_of(message: "Message") -> Handler:
     except BaseException as error:
         if is_interrupt(error):
             raise
-        handler = Handler(queue=message.queue, function=run)  # which raises what is wrong
+        # run() raises what is wrong.
+        handler = Handler(queue=message.queue, function=run, timeout_ms=timeout_ms_of(message))
     if message.properties and ROLE in message.properties:
         return _extended(message, handler)
     return handler
@@ -171,6 +174,7 @@ def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
         queue=queue,
         function=run_async if iscoroutinefunction(task.func) else run,
         atomic=bool(options.atomic),
+        timeout_ms=None if options.timeout is None else milliseconds(options.timeout, "timeout"),
         retries=retry_policy(options.retry_on, options.give_up_on, options.backoff),
     )
 
@@ -253,7 +257,9 @@ class Attempt:
 
     def _decoded_call(self) -> Any:
         try:
-            return decoded(self.call.typed_call)
+            with suppress(InterfaceError, OperationalError):  # an instance could not be loaded
+                return decoded(self.call.typed_call)
+            return retrying(self.message, partial(decoded, self.call.typed_call))
         except UnknownType:
             postpone(self.message)
             raise
@@ -272,7 +278,7 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        self.message.on_completed = send_succeeded
+        self.message.delivery.on_completed = send_succeeded
         if value is None:
             self.message.result = None
             return _completed_with_none(self.retain_ms)

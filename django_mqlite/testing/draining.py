@@ -95,7 +95,7 @@ def drain(
                     f"drain() stopped after {limit} deliveries with more messages due; the last "
                     f"was {deliveries[-1]}. Pass a higher limit if this is expected."
                 )
-            for message in claim(queue, handlers.get(queue), manager.database, worker="drain()"):
+            for message in claim(queue, manager.database, worker="drain()"):
                 deliveries.append(message)
                 error = deliver(message, handlers, manager.database)
                 if raise_errors and error is not None:

@@ -67,6 +67,13 @@ def on_commit_first(connection: BaseDatabaseWrapper, function: Callable[[], None
     connection.run_on_commit.insert(0, (set(), function, False))
 
 
+def check_before_next_query(connection: BaseDatabaseWrapper, *, check: bool = True) -> None:
+    """Make Django test the connection before its next use, and replace it if it is broken."""
+    if connection.vendor == "postgresql" and not connection.in_atomic_block:
+        connection.health_check_enabled = check or connection.settings_dict["CONN_HEALTH_CHECKS"]
+        connection.health_check_done = not check
+
+
 class DirectAtomic(transaction.Atomic):
     """A faster outermost atomic block for an unobserved connection of the package's engine.
 

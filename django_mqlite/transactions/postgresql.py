@@ -18,7 +18,13 @@ from django.dispatch import receiver
 
 from .. import timing
 from ..observers import is_unobserved
-from ..store.postgresql.transactions import limit_waits, read_committed, sample_time, set_time
+from ..store.postgresql.transactions import (
+    limit_idle,
+    limit_waits,
+    read_committed,
+    sample_time,
+    set_time,
+)
 from .conflicts import TransactionConflict
 from .reused_cursor import ReusedCursor
 
@@ -86,7 +92,9 @@ class OneStatement:
         cursor: ReusedCursor | None = vars(connection).get("mqlite_cursor")
         with connection.wrap_database_errors:
             if cursor is None or cursor.driver is not driver:
-                cursor = ReusedCursor(driver, is_service="wait" in vars(driver))
+                cursor = ReusedCursor(
+                    driver, is_service=_is_service(connection) and "wait" in vars(driver)
+                )
                 vars(connection)["mqlite_cursor"] = cursor
             return cursor.execute(sql, params)
 
@@ -120,7 +128,7 @@ def yield_to_other_writers(connection: "Connection") -> AbstractContextManager[N
 
 
 def _is_service(connection: "Connection") -> bool:
-    return hasattr(connection, "service_lock_timeout")
+    return hasattr(connection, "service_lock_timeout") and not hasattr(connection, "is_borrowed")
 
 
 def _sqlstate(error: BaseException) -> str | None:
@@ -134,7 +142,7 @@ def _now(connection: "Connection", *, is_outermost: bool) -> int:
     transaction takes it back; within one, another verb may have set it.
     """
     clock = timing.clock_in_use()
-    if is_outermost and _is_service(connection):
+    if is_outermost and hasattr(connection, "service_lock_timeout"):
         limit = partial(
             limit_waits, connection, lock=connection.service_lock_timeout, idle=ANSWER_TIMEOUT
         )
@@ -161,8 +169,34 @@ def service_connection(connection: "Connection", lock_timeout: float) -> Iterato
             vars(connection.connection).pop("wait", None)
 
 
+@contextmanager
+def borrowed_connection(connection: "Connection", lock_timeout: float | None) -> Iterator[None]:
+    """Limit the waits as for a service, but keep single statements out of a transaction."""
+    attributes = vars(connection)
+    attributes["is_borrowed"] = True
+    if lock_timeout is not None:
+        connection.service_lock_timeout = lock_timeout
+    try:
+        if connection.connection is not None:
+            _prepare_service(connection)
+        yield
+    finally:
+        del attributes["is_borrowed"]
+        attributes.pop("service_lock_timeout", None)
+        if connection.connection is not None:
+            vars(connection.connection).pop("wait", None)
+
+
+def limit_idle_time(connection: "Connection") -> int:
+    """Limit the idle time of the open transaction; return the time."""
+    now, clock = limit_idle(connection, idle=ANSWER_TIMEOUT), timing.clock_in_use()
+    return now if isinstance(clock, timing.SystemClock) else set_time(connection, clock.now_ms())
+
+
 @receiver(connection_created)
 def _prepare_service(connection: "Connection", **_: Any) -> None:
+    if hasattr(connection, "is_borrowed"):
+        limit_silence(connection.connection)
     if not _is_service(connection):
         return
     limit_silence(connection.connection)

@@ -146,6 +146,11 @@ def service_connection(
     return nullcontext()
 
 
+def limit_idle_time(connection: "Connection") -> int:
+    """Return the time: there is no server that could end a transaction."""
+    return timing.now_ms()
+
+
 def is_in_transaction(driver: Any) -> bool:
     """Return whether the driver's connection has a transaction open."""
     return bool(driver.in_transaction)

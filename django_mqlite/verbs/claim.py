@@ -16,7 +16,7 @@ from ..store.lanes import Demand, Lane
 from ..store.statement import NotUtf8
 from ..timing import Duration
 from ..transactions import in_callers_transaction, write_transaction
-from ..types import Rejection
+from ..types import Lease, Rejection
 from ..utils.validation import checked_integer, checked_text, optional_text
 from .claim_rows import (
     MAX_BYTES,
@@ -43,7 +43,7 @@ Shares = Mapping[str | None, int]
 
 def _demand(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> Demand:
     limit = min(claim.limit, most_per_statement(claim.max_bytes))
-    return Demand(lanes, limit, shares, secrets.token_hex(16), claim.worker, claim.at_least_ms)
+    return Demand(lanes, limit, shares, claim.secret or secrets.token_hex(16), claim.worker)
 
 
 def _claim_in_order(
@@ -223,13 +223,13 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         *,
         limit: int,
         worker: str,
-        at_least_ms: int = 0,
+        secret: str | None = None,
         shares: Shares | None = None,
         positions: Positions | None = None,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
-        Claims from the queues in the given order; a lease lasts at least `at_least_ms`. Returns for
+        Claims from the queues in the given order; the lock tokens begin with `secret`. Returns for
         each settlement whether its lease was still held, and the claimed messages. None means that
         a long transaction holds the message's group: the lease was renewed, so try again later.
         `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
@@ -238,7 +238,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.
         """
-        claim = Claim(limit=limit, worker=worker, at_least_ms=at_least_ms, wait=False)
+        claim = Claim(limit=limit, worker=worker, secret=secret, wait=False)
         return self._settle_and_claim(
             settlements, list(queues), claim, shares or {None: limit}, positions or Positions()
         )
@@ -262,6 +262,11 @@ class ClaimVerbs(SettleVerbs[MessageT]):
             claims = list(_claim_in_order(connection, queues, claim, shares, positions, now=now))
         return held, self._readable(connection, *claims)
 
+    def of_leases(self, leases: Sequence[Lease]) -> list[MessageT]:
+        """Return the messages that still have these leases, as their claim returned them."""
+        rows = self._store.claim.claimed_rows(leases)
+        return self._readable(self.connection, Claimed(rows, in_flight_limited=True))
+
     def _readable(self, connection: BaseDatabaseWrapper, *claims: Claimed) -> list[MessageT]:
         """Return the claimed messages, and dead-letter those that another program has damaged.
 
@@ -284,7 +289,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         messages = from_worker_rows(self.model, using, claimed.rows)
         if claimed.in_flight_limited:
             for message in messages:
-                message.in_flight_limited = True
+                message.delivery.in_flight_limited = True
         return messages
 
     @contextmanager

@@ -21,15 +21,15 @@ MAX_BYTES = 64 * 1024 * 1024
 class Claim(NamedTuple):
     """The parameters of a claim. `lock_ms` None means the queue's lock duration.
 
-    `at_least_ms` is the minimum for a worker that could not renew a shorter lease in time. After
-    `max_bytes` of bodies, no more messages are claimed. Without `wait`, nothing is claimed from a
-    queue whose limits another transaction is using.
+    `secret` begins the lock tokens, and is random by default. After `max_bytes` of bodies, no more
+    messages are claimed. Without `wait`, nothing is claimed from a queue whose limits another
+    transaction is using.
     """
 
     limit: int = 1
     worker: str | None = None
     lock_ms: int | None = None
-    at_least_ms: int = 0
+    secret: str | None = None
     attempt_id: str | None = None
     max_bytes: int = MAX_BYTES
     wait: bool = True
@@ -132,10 +132,9 @@ def claim_deferred_rows(
 
 def _lease_values(claim: Claim) -> dict[str, Any]:
     return {
-        "secret": secrets.token_hex(16),
+        "secret": claim.secret or secrets.token_hex(16),
         "worker": claim.worker,
         "lock_duration": claim.lock_ms,
-        "at_least": claim.at_least_ms,
     }
 
 

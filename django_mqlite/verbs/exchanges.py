@@ -75,7 +75,7 @@ def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Complet
         lease = message.lease
         if lease is None or lease in completions or not isinstance(outcome, Completion):
             return None
-        if message.newest_progress and has_unwritten(message):
+        if message.delivery.newest_progress and has_unwritten(message):
             return None
         completions[lease] = outcome
     return completions

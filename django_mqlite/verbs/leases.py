@@ -16,7 +16,7 @@ from ..transactions import (
     would_hold_rows,
     write_transaction,
 )
-from ..types import UNFINISHED, Lease, fingerprint
+from ..types import UNFINISHED, WORKER_TOKEN, Lease, fingerprint
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer, checked_text
 from .progress import set_progress
@@ -41,7 +41,11 @@ def renew_free(
     in_use = store.leases.leases_in_use(leases)
     free = [lease for lease in leases if lease not in in_use]
     renewed = store.leases.renew(free, now=now, lock_duration=lock_duration, at_least=at_least)
-    return renewed | {lease: until for lease, until in in_use.items() if until > now}
+    return renewed | {
+        lease: until
+        for lease, until in in_use.items()
+        if until > (0 if lease.lock_token.startswith(WORKER_TOKEN) else now)
+    }
 
 
 def refuse_iterator(values: object, name: str) -> None:
@@ -65,9 +69,9 @@ class LeaseVerbs(Verbs[MessageT]):
         """Renew the leases in one statement; return for each whether it was still held.
 
         The new lease lasts `lock_duration` (timedelta or seconds) from now, by default the queue's,
-        and is stored in `locked_until`. A lease is never shortened, and an expired one never
-        renewed. Repeating the call renews again. Unless `wait`, a message that another transaction
-        holds keeps its deadline. Raises ValueError for messages of another database.
+        and is stored in `locked_until`. A lease is never shortened, and an expired one of claim()
+        is never renewed. Repeating the call renews again. Unless `wait`, a message that another
+        transaction holds keeps its deadline. Raises ValueError for messages of another database.
         """
         self._check_messages(messages)
         leases = [lease for message in messages if (lease := message.lease)]

@@ -45,20 +45,20 @@ def write_newest_progress(using: str, messages: Sequence["Message"]) -> None:
     with write_transaction(using) as (connection, now):
         in_use = for_connection(connection).leases.leases_in_use(list(unwritten))
         for lease, message in unwritten.items():
-            if lease not in in_use and message.newest_progress:
-                _write(connection, message, lease, message.newest_progress, now=now)
+            if lease not in in_use and message.delivery.newest_progress:
+                _write(connection, message, lease, message.delivery.newest_progress, now=now)
 
 
 def has_unwritten(message: "Message") -> bool:
     """Return whether the newest progress of the message has not been written."""
-    return message.newest_progress not in (None, message.written_progress)
+    return message.delivery.newest_progress not in (None, message.delivery.written_progress)
 
 
 def keep_newest_progress(connection: BaseDatabaseWrapper, message: "Message", *, now: int) -> None:
     """Write the unwritten progress of a message that this transaction has just settled."""
-    if not (message.newest_progress and has_unwritten(message)):
+    if not (message.delivery.newest_progress and has_unwritten(message)):
         return
-    message.progress = _document(message.newest_progress, now)
+    message.progress = _document(message.delivery.newest_progress, now)
     for_connection(connection).leases.keep_progress(message.id, json.dumps(message.progress))
 
 
@@ -73,7 +73,7 @@ def _write(
     document = _document(progress, now)
     is_held = for_connection(connection).leases.set_progress(lease, json.dumps(document), now=now)
     if is_held:  # under the lock, so that the last of two threads to write is the last to say so
-        message.progress, message.written_progress = document, progress
+        message.progress, message.delivery.written_progress = document, progress
     return is_held
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
+from ..delivery import Delivery
 from ..doorbell import ring_after_commit, ring_results_after_commit
 from ..exceptions import Retry
 from ..message import TASK
@@ -64,6 +65,7 @@ class LeasedMessage:
     """A stand-in for a message of which the caller has only the lease, with what a settle uses."""
 
     lease: Lease
+    delivery: Delivery
     line: str | None = None
     message_id: str | None = None
     subject: str | None = None
@@ -73,9 +75,6 @@ class LeasedMessage:
     locked_at: datetime | None = None
     finished_at: datetime | None = None
     state: str = State.LOCKED
-    in_flight_limited: bool = False
-
-    on_completed = newest_progress = written_progress = None
 
     @property
     def id(self) -> int:
@@ -91,11 +90,11 @@ def _leased_messages(connection: BaseDatabaseWrapper, leases: Sequence[Lease]) -
     rows = for_connection(connection).leases.held(leases)
     messages = []
     for lease in leases:
-        message = LeasedMessage(lease=lease)
+        message = LeasedMessage(lease=lease, delivery=Delivery())
         if lease in rows:
             row = rows[lease]
             message.line, message.locked_by = row.line, row.locked_by
-            message.in_flight_limited = bool(row.in_flight_limited)
+            message.delivery.in_flight_limited = bool(row.in_flight_limited)
             message.message_id, message.subject = row.message_id, row.subject
             message.content_type, message.delivery_count = row.content_type, row.delivery_count
             message.locked_at = moment(row.locked_at)
@@ -138,7 +137,8 @@ def ring_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Sett
     has_task = False
     for settlement in settlements:
         message = settlement.message
-        if message.line is not None or message.in_flight_limited:  # another may be claimable now
+        # Another message may be claimable now.
+        if message.line is not None or message.delivery.in_flight_limited:
             ring_after_commit(connection)  # waiting for a result uses both doorbells
             return
         has_task = has_task or message.content_type == TASK
@@ -181,9 +181,18 @@ def _complete(
 ) -> dict[Lease, SettleResult]:
     completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
     results = for_connection(connection).settle.complete(completions, now=now)
-    new = [settlements[lease].message for lease, result in results.items() if not result.repeated]
+    new = [
+        settlements[lease].message
+        for lease, result in results.items()
+        if not result.repeated or _is_unreported(settlements[lease].message)
+    ]
     report_completed(connection, new, now=now)
     return results
+
+
+def _is_unreported(message: "Message") -> bool:
+    """Return whether a worker repeats a completion because the reply to the first one was lost."""
+    return message.delivery.is_in_worker and message.state == State.LOCKED
 
 
 def report_completed(
@@ -195,7 +204,7 @@ def report_completed(
     by_callback: dict[Callable[[Sequence[Message]], object], list[Message]] = {}
     for message in messages:
         message.state, message.finished_at = state, finished_at
-        if message.newest_progress:
+        if message.delivery.newest_progress:
             keep_newest_progress(connection, message, now=now)
         if has_listeners:
             send_after_commit(
@@ -205,11 +214,11 @@ def report_completed(
                 sender=_sender(message),
                 worker=message.locked_by,
             )
-        if message.on_completed is not None:
+        if message.delivery.on_completed is not None:
             if has_listeners:  # the signals of one message stay together
-                after_commit(using, partial(message.on_completed, [message]))
+                after_commit(using, partial(message.delivery.on_completed, [message]))
             else:
-                by_callback.setdefault(message.on_completed, []).append(message)
+                by_callback.setdefault(message.delivery.on_completed, []).append(message)
     for callback, completed in by_callback.items():
         after_commit(using, partial(callback, completed))
 

@@ -1,7 +1,7 @@
 """The sweeps of the reaper; each call handles one bounded batch in one transaction."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -11,7 +11,7 @@ from .. import timing
 from ..doorbell import ring_after_commit
 from ..signals import send_dead_letter_after_commit, send_released_after_commit
 from ..store import for_connection
-from ..store.rows import LinePosition, Released
+from ..store.rows import LateLease, LinePosition, Released
 from ..transactions import write_transaction
 from ..types import Lease
 from ..utils.foreign_code import get_logger
@@ -28,11 +28,19 @@ if TYPE_CHECKING:
 logger = get_logger("django_mqlite")
 
 
-def release_expired_leases(using: str, *, limit: int, since: int = 0) -> int:
+Keep = Callable[[list[LateLease]], list[LateLease]]
+"""A function that chooses the workers' expired leases that must not be released yet."""
+
+
+def release_expired_leases(
+    using: str, *, limit: int, since: int = 0, keep: Keep | None = None
+) -> int:
     """End at most `limit` expired leases; requeue or dead-letter their messages."""
     with write_transaction(using) as (connection, now):
-        store = for_connection(connection)
-        released = store.leases.release_expired_leases(now=now, limit=limit, since=since)
+        leases = for_connection(connection).leases
+        kept = keep(leases.late_leases(now=now, since=since)) if keep else []
+        ids = [late.lease.id for late in kept]
+        released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 

@@ -9,7 +9,6 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
-from ..message import stored_timeout_ms
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import Lease, Tallies, WorkerRecord
@@ -199,8 +198,6 @@ class HeldLease:
     ran_ms: int
     left_ms: int
     lock_duration_ms: int
-    timeout_ms: int | None = None
-    """The timeout that was stored with a task; None means its queue's."""
 
     @property
     def is_late(self) -> bool:
@@ -219,9 +216,8 @@ def held_leases(using: str, workers: Sequence[str]) -> list[HeldLease]:
             ran_ms=now - locked_at,
             left_ms=locked_until - now,
             lock_duration_ms=duration,
-            timeout_ms=stored_timeout_ms(timeout),
         )
-        for worker, queue, id, token, locked_at, locked_until, duration, timeout in rows
+        for worker, queue, id, token, locked_at, locked_until, duration in rows
     ]
 
 

@@ -31,8 +31,6 @@ class Activity:
     """The queries, subprocesses, asyncio tasks and calls in threads of one delivery."""
 
     def __init__(self) -> None:
-        self.atomic_database: BaseDatabaseWrapper | None = None
-        """The connection of an atomic handler, whose transaction cannot commit after a timeout."""
         self._guard = Lock()
         self._calls: dict[object, Iterable[BaseDatabaseWrapper]] = {}
         """For each synchronous call in progress, the database connections of its thread."""
@@ -79,15 +77,6 @@ class Activity:
                     for database in self._calls.get(key, ()):
                         cancel_query(database.connection)
             time.sleep(REPEAT_AFTER)
-
-    def release_write_lock(self) -> None:
-        """Roll a stuck atomic handler back on SQLite, where nothing else can write until then."""
-        database = self.atomic_database
-        if database is not None and database.vendor == "sqlite":
-            with suppress(Exception):  # the handler may have closed the connection
-                # First, so that a handler that goes on cannot write outside its transaction.
-                database.connection.execute("PRAGMA query_only = ON")
-                database.connection.rollback()
 
     def kill_processes(self) -> None:
         kill(with_descendants(self._processes))

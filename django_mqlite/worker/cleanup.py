@@ -20,6 +20,7 @@ from ..exceptions import TransactionLeftOpen
 from ..handlers import Handler
 from ..models import Message
 from ..transactions import is_in_transaction, leave_standby
+from ..transactions.django_internals import check_before_next_query
 from ..types import State
 from ..utils.foreign_code import get_logger
 from .delivery_result import DeliveryResult, failed
@@ -27,12 +28,15 @@ from .sqlite_cursors import close_unread_cursors
 
 logger = get_logger("django_mqlite.worker")
 
+IDLE_AFTER = 0.1
+"""Seconds between two deliveries of a thread after which its connections may have been dropped."""
+
 
 def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResult:
     """Clean up the connections of this thread and return the result of the delivery."""
     clear_frame_locals(result.error)
     rolled_back = clean_up_connections()
-    is_certain = handler.atomic or result.message.is_suspended or result.message.is_settled_for_good
+    is_certain = handler.atomic or result.message.delivery.is_settled
     if result.settled and (rolled_back or not is_certain):
         sync_state_from_database(result.message)
         close_old_connections()  # the query may have taken one from the pool
@@ -96,6 +100,8 @@ class _OfThread(threading.local):
     has_used_server = False
     """True once the thread has connected to a database other than SQLite."""
 
+    checked_at = 0.0
+
 
 _of_thread = _OfThread()
 
@@ -109,12 +115,17 @@ def _remember_server(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
 def close_old_connections() -> None:
     """Close this thread's connections that have outlived CONN_MAX_AGE, except those to SQLite.
 
-    A server or a firewall may have ended them while the thread was idle.
+    A server or a firewall may have ended them while the thread was idle, so after a pause the
+    others are tested before their next query.
     """
     if not _of_thread.has_used_server:  # listing the connections is slow
         return
+    before, _of_thread.checked_at = _of_thread.checked_at, time.monotonic()
+    was_idle = _of_thread.checked_at - before >= IDLE_AFTER
     for connection in connections.all(initialized_only=True):
         if connection.vendor != "sqlite" and not connection.in_atomic_block:
+            if was_idle:
+                check_before_next_query(connection)
             close_at = getattr(connection, "close_at", None)
             if close_at is not None and time.monotonic() >= close_at:
                 with suppress(Error):
@@ -142,10 +153,11 @@ def clean_up_connections() -> list[str]:
 
 def _clean_up(connection: BaseDatabaseWrapper) -> None:
     connection.queries_log.clear()  # with DEBUG, Django keeps all queries
-    if connection.in_atomic_block:
+    if connection.in_atomic_block or "is_aborted" in vars(connection):
         _close(connection)
         del connections[connection.alias]  # closed inside a block, it could not be reopened
     elif connection.vendor != "sqlite" and not is_in_transaction(connection):
+        check_before_next_query(connection, check=False)
         connection.close_if_unusable_or_obsolete()
     elif connection.errors_occurred or _left_open(connection):
         _close(connection)

@@ -4,8 +4,9 @@ import math
 import time
 from collections.abc import Callable, Sequence
 
-from django.db import Error
+from django.db import Error, connections
 
+from ..delivery import Delivery
 from ..doorbell.wakeup import Wakeup
 from ..exceptions import QueueNotFound
 from ..extensions import extensions
@@ -14,10 +15,11 @@ from ..utils.foreign_code import get_logger
 from ..verbs.claim import Shares
 from ..verbs.claim_rows import most_per_statement
 from ..verbs.turns import recall
+from .child_status import ChildStatus
 from .database_errors import DatabaseErrors
 from .delivery_result import DeliveryResult
+from .handler_connections import has_open_transaction
 from .isolation import Isolation, give_back
-from .lease_renewal import LeaseRenewer
 from .options import WorkerOptions
 from .pending_settles import PendingSettles
 from .pool import Pool
@@ -50,23 +52,30 @@ class Consumer:
         shutdown: Shutdown,
         reaper: Reaper | None = None,
         entry: WorkerEntry | None = None,
-        renewer: LeaseRenewer | None = None,
+        status: ChildStatus | None = None,
     ) -> None:
         self.claimed = 0
         self.on_claimed: Callable[[int], None] = lambda claimed: None
-        self.timed_out: Callable[[Message], DeliveryResult | None] = lambda message: None
-        """Return the result of an unfinished delivery if it has exceeded its timeout."""
+        self.timed_out: Callable[[Message], DeliveryResult] = lambda message: DeliveryResult(
+            message, message.delivery.timeout_error()
+        )
+        """Return the result of an unfinished delivery that has exceeded its timeout."""
+        self.is_retiring = False
+        self._claims_beside: set[Delivery] = set()
         self._options = options
         self._pool = pool
         self._wakeup = wakeup
         self._shutdown = shutdown
         self._entry = entry
-        self._renewer = renewer
+        self._status = status
         self._queues = QueueChoice(options)
         if entry is not None:
             self._queues.standby.on_added = entry.set_queues
         self._sweeps = SweepTimer(reaper)
         self._settles = PendingSettles(options, pool, entry=entry, on_retry=self._sweeps.run_soon)
+        self.unsettled = self._settles.messages
+        if reaper is not None:
+            reaper.late_leases.own_tokens = self._tokens
         self._isolation = Isolation()
         self._memory = Memory(options.max_memory_mb)
         self._database_errors = DatabaseErrors(options.using)
@@ -87,6 +96,21 @@ class Consumer:
             seconds = self.poll()
             self._wait(seconds)
         self._finish_running()
+
+    def retire(self) -> None:
+        """End once the healthy handlers have ended, because one is stuck. Any thread may call this.
+
+        Without a supervisor there is no replacement, so claims go on beside those handlers.
+        """
+        if self._status is not None:
+            self._status.is_retiring = True
+        elif not self.is_retiring:
+            self._claims_beside = {message.delivery for message in self._pool.awaited}
+        self.is_retiring = True
+        self._wakeup.notify()
+
+    def _tokens(self) -> set[str | None]:
+        return {message.claimed_token for message in (*self._pool.running, *self.unsettled())}
 
     def _wait(self, seconds: float) -> None:
         """Wait for an event. If all threads are busy, first wait briefly for their handlers.
@@ -109,22 +133,46 @@ class Consumer:
         if awaited := len(self._pool.awaited):
             logger.info("no more claims; waiting for %d running handlers", awaited)
         timeout = self._options.shutdown_timeout
-        while self._has_unfinished and timeout > 0 and not self._shutdown.requested:
-            self._wakeup.wait(min(timeout, self.poll(claim=False)), for_messages=False)
+        # A worker that is recycled often would otherwise never outlast a grace period.
+        while not self._shutdown.requested and (
+            self._has_unfinished or self._sweeps.awaits_late_workers
+        ):
+            self._poll_without_claims(math.inf)
         for message in self._pool.running:
-            message.is_worker_stopping = True
+            message.delivery.is_worker_stopping = True
         deadline = time.monotonic() + timeout
         while self._has_unfinished and (left := deadline - time.monotonic()) > 0:
-            self._wakeup.wait(min(left, self.poll(claim=False)), for_messages=False)
+            self._poll_without_claims(left)
         if self._has_unfinished or self._pool.running:
             self._settles.release_running(self.timed_out)
 
+    def _poll_without_claims(self, max_wait: float) -> None:
+        seconds = self.poll(claim=False)
+        if self._has_unfinished or self._sweeps.awaits_late_workers:
+            self._wakeup.wait(min(max_wait, seconds), for_messages=False)
+
     @property
     def _has_unfinished(self) -> bool:
+        return self._holds_deliveries or self._settles.lost_claims.are_unchecked
+
+    @property
+    def _holds_deliveries(self) -> bool:
         return bool(self._pool.awaited or self._settles.ready or self._settles.postponed)
 
     @property
+    def _may_give_up(self) -> bool:
+        """True if an exit would repeat no healthy work, or is the only way to free SQLite."""
+        if connections[self._options.using].vendor != "sqlite":
+            return not self._has_unfinished
+        # A stuck handler may hold the write lock on a connection that Django does not know.
+        return not self._holds_deliveries or (self.is_retiring and not has_open_transaction())
+
+    @property
     def _done(self) -> bool:
+        if self.is_retiring and not any(
+            message.delivery in self._claims_beside for message in self._pool.awaited
+        ):
+            return True
         if self._shutdown.requested or self._quota == 0 or self._memory.exceeded:
             return True
         return self._options.burst and self._idle
@@ -166,6 +214,8 @@ class Consumer:
         if self._skipped and not self._skipped <= self._full_queues():
             self._queues.may_have_work = True
         try:
+            if recovered := self._settles.lost_claims.recover():
+                self._accept(recovered)
             if queues := self._guess() if claim else []:
                 self._claim_guessed(queues)
             else:
@@ -180,10 +230,11 @@ class Consumer:
             self._queues.positions.declined.add(error.queue)
             return 0
         except Error as error:
-            return self._database_errors.failed(error)
+            return self._database_errors.failed(error, may_give_up=self._may_give_up)
         self._database_errors.cleared()
         is_busy = self._pool.is_busy or self._settles.postponed
-        has_work = queues or is_busy or self._sweeps.has_ticks_left
+        self._report(is_busy=bool(is_busy))
+        has_work = queues or is_busy or self._sweeps.has_work_left
         self._idle = self._queues.is_exhausted and not (has_work or waits_for_keys)
         return self._seconds_to_wait(can_claim=claim and self._free > 0)
 
@@ -262,28 +313,34 @@ class Consumer:
             self._entry.refresh(in_flight=len(self._pool.running))
 
     def _settle_and_claim(self, queues: list[str], *, limit: int) -> None:
-        at_least_ms = 0 if self._renewer is None else self._renewer.minimum_lease_ms
         started = time.monotonic()
         has_settles = bool(self._settles.ready)
         messages = self._settles.write(
             queues,
             limit=limit,
-            at_least_ms=at_least_ms,
             shares=self._shares,
             positions=self._queues.positions,
         )
         self._queues.record_claim(is_empty=not (messages or has_settles))
+        messages = self._accept(messages)
+        if messages and (self._pool.free == 0 or self._fill_their_queues(messages)):
+            self._gather_seconds = min(time.monotonic() - started, MAX_GATHER)
+            self._queues.record_full_claim(messages[-1].queue)
+
+    def _accept(self, messages: list[Message]) -> list[Message]:
+        """Start the claimed messages, except those that have to run alone; return the former."""
         if suspects := self._isolation.set_aside(messages, is_busy=self._pool.is_busy):
             self._settles.ready += map(give_back, suspects)
             messages = [message for message in messages if message not in suspects]
         self.claimed += len(messages)
         self.on_claimed(self.claimed)
-        if at_least_ms and self._renewer is not None:
-            self._renewer.log_stall(messages, at_least_ms)
+        self._report(is_busy=True)
         self._start(messages)
-        if messages and (self._pool.free == 0 or self._fill_their_queues(messages)):
-            self._gather_seconds = min(time.monotonic() - started, MAX_GATHER)
-            self._queues.record_full_claim(messages[-1].queue)
+        return messages
+
+    def _report(self, *, is_busy: bool) -> None:
+        if self._status is not None:
+            self._status.has_started, self._status.is_busy = True, is_busy
 
     def _fill_their_queues(self, messages: Sequence[Message]) -> bool:
         full = self._full_queues()

@@ -1,4 +1,4 @@
-"""Retry database errors with backoff; log the first; give up after a minute."""
+"""Retry database errors with backoff; log the first; if idle, give up after a minute."""
 
 import time
 
@@ -11,7 +11,7 @@ from ..utils.foreign_code import get_logger
 logger = get_logger("django_mqlite.worker")
 
 FIRST_RETRY_DELAY = 0.1
-MAX_RETRY_DELAY = 5.0
+MAX_RETRY_DELAY = 1.0
 GIVE_UP_AFTER = 60.0
 """Seconds of continuous failure after which the process exits, so that it can be restarted."""
 
@@ -56,11 +56,13 @@ class DatabaseErrors:
         self._using = using
         self._since: float | None = None
         self._delay = FIRST_RETRY_DELAY
+        self._remind_at = 0.0
 
-    def failed(self, error: Error) -> float:
+    def failed(self, error: Error, *, may_give_up: bool = True) -> float:
         """Return the seconds to wait before a retry; raise `error` after GIVE_UP_AFTER.
 
-        The retry gets a new connection if this one is broken.
+        The retry gets a new connection if this one is broken. A process must not give up while it
+        holds deliveries, because they would be repeated.
         """
         close_broken_connection(self._using)
         now = time.monotonic()
@@ -68,7 +70,11 @@ class DatabaseErrors:
             self._since, self._delay = now, FIRST_RETRY_DELAY
             logger.error("the database failed: %s (%s); retrying", error, advice(error))
         elif now - self._since > GIVE_UP_AFTER:
-            raise error
+            if may_give_up:
+                raise error
+            if now >= self._remind_at:
+                self._remind_at = now + GIVE_UP_AFTER
+                logger.error("the database is still failing: %s (%s)", error, advice(error))
         delay, self._delay = self._delay, min(self._delay * 2, MAX_RETRY_DELAY)
         return delay
 

@@ -15,14 +15,16 @@ from threading import Lock, Thread, local
 from typing import Any, TypeVar
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone, translation
 
+from ..delivery import Delivery
 from ..logs import CurrentMessage, current_message
 from ..models import Message
 from .cancellation import interruptible
 from .cleanup import close_old_connections
 from .forks import end_forked_children
+from .handler_connections import handler_thread
 
 T = TypeVar("T")
 
@@ -31,13 +33,15 @@ class DeliveryContexts:
     """The context variables, language and time zone of the worker, and its idle threads."""
 
     def __init__(
-        self, on_thread_died: Callable[[BaseException], None] = lambda error: None
+        self,
+        on_thread_died: Callable[[BaseException], None] = lambda error: None,
+        using: str = DEFAULT_DB_ALIAS,
     ) -> None:
         self._context = copy_context()
         self._language = translation.get_language()
         self._time_zone = timezone.get_current_timezone()
         self._of_thread = local()
-        self._threads = SyncThreads(on_thread_died)
+        self._threads = SyncThreads(on_thread_died, using)
 
     def new_context(self) -> Context:
         """Return a copy of the worker's context for one delivery to run in, in this thread."""
@@ -59,7 +63,7 @@ class DeliveryContexts:
     def enter(self, message: Message) -> "DeliveryThread":
         """Prepare the current context for a delivery; return the thread for synchronous calls."""
         current_message.set(CurrentMessage.of(message))
-        own_thread = DeliveryThread(self._threads)
+        own_thread = DeliveryThread(self._threads, message.delivery)
         # asgiref 3.9 has no public way to choose the executor; see tests/private_apis.
         context = ThreadSensitiveContext()
         SyncToAsync.thread_sensitive_context.set(context)
@@ -74,8 +78,9 @@ class DeliveryContexts:
 class SyncThreads:
     """A pool of idle threads with open connections, for later deliveries."""
 
-    def __init__(self, on_died: Callable[[BaseException], None]) -> None:
+    def __init__(self, on_died: Callable[[BaseException], None], using: str) -> None:
         self._on_died = on_died
+        self._using = using
         self._idle: list[SyncThread] = []
 
     def take(self) -> "SyncThread":
@@ -83,7 +88,7 @@ class SyncThreads:
         try:
             return self._idle.pop()
         except IndexError:
-            return SyncThread(self._on_died)
+            return SyncThread(self._on_died, self._using)
 
     def put_back(self, thread: "SyncThread") -> None:
         """Keep the thread for another delivery."""
@@ -119,12 +124,14 @@ class SyncThread:
     A ThreadPoolExecutor would keep the process alive for a stuck call, and hide a dead thread.
     """
 
-    def __init__(self, on_died: Callable[[BaseException], None]) -> None:
+    def __init__(self, on_died: Callable[[BaseException], None], using: str) -> None:
         self._on_died = on_died
+        self._using = using
         self._is_closed = False
         self._inbox: SimpleQueue[_Call | None] = SimpleQueue()
         self._thread = Thread(target=self._work, name="mqlite-sync", daemon=True)
         self._thread.start()
+        self.ident = self._thread.ident
 
     def submit(self, function: Callable[[], T]) -> futures.Future[T]:
         """Make the call after all earlier ones."""
@@ -141,9 +148,10 @@ class SyncThread:
 
     def _work(self) -> None:
         try:
-            while (call := self._inbox.get()) is not None:
-                _make(call)
-                del call
+            with handler_thread(self._using):
+                while (call := self._inbox.get()) is not None:
+                    _make(call)
+                    del call
         except BaseException as error:  # raised from outside, at any moment
             if not self._is_closed:
                 self._on_died(error)
@@ -158,7 +166,8 @@ def _first_call(call: Callable[[], T]) -> T:
 class DeliveryThread(futures.Executor):
     """An executor for the synchronous calls of one delivery; the first call takes a thread."""
 
-    def __init__(self, threads: SyncThreads) -> None:
+    def __init__(self, threads: SyncThreads, delivery: Delivery) -> None:
+        self._delivery = delivery
         self._threads = threads
         self._thread: SyncThread | None = None
         self._guard = Lock()
@@ -174,6 +183,7 @@ class DeliveryThread(futures.Executor):
             call = partial(end_forked_children, interruptible(fn), *args, **kwargs)
             if self._thread is None:
                 self._thread, call = self._threads.take(), partial(_first_call, call)
+                self._delivery.sync_thread = self._thread.ident
             return self._thread.submit(call)
 
     def end(self, clean_up: Callable[[], T]) -> futures.Future[T]:
@@ -184,5 +194,10 @@ class DeliveryThread(futures.Executor):
         with self._guard:
             thread, self._thread = self._thread or self._threads.take(), None
         future = thread.submit(clean_up)
-        future.add_done_callback(lambda _: self._threads.put_back(thread))
+        future.add_done_callback(lambda _: self._put_back(thread))
         return future
+
+    def _put_back(self, thread: SyncThread) -> None:
+        with self._delivery.guard:
+            self._delivery.sync_thread = None
+        self._threads.put_back(thread)

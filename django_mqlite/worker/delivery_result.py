@@ -33,8 +33,8 @@ class DeliveryResult:
         if self.error is None:
             self.outcome = self.returned or COMPLETION
             return
-        if self.message.postponed_ms is not None:
-            self.outcome = Abandonment(delay_ms=self.message.postponed_ms, counts=False)
+        if self.message.delivery.postponed_ms is not None:
+            self.outcome = Abandonment(delay_ms=self.message.delivery.postponed_ms, counts=False)
         else:
             attempt = self.message.delivery_count
             self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)
@@ -43,7 +43,7 @@ class DeliveryResult:
     @property
     def settled(self) -> bool:
         """True if the handler settled the message itself, or in its atomic transaction."""
-        return self.message.state != State.LOCKED
+        return self.message.state != State.LOCKED or self.message.delivery.is_settled
 
     def settlement(self) -> Settlement:
         return Settlement(

@@ -6,9 +6,12 @@ A handler cannot end the loop: SystemExit, also from a task that it awaits, ends
 
 import asyncio
 import contextlib
+import math
+import time
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from dataclasses import replace
+from functools import partial
 from threading import Lock, Thread
 from typing import Any
 
@@ -22,6 +25,9 @@ logger = get_logger("django_mqlite.worker")
 CANCEL_TIMEOUT = 1.0
 """Seconds that cancelled tasks have to end when the loop is closed."""
 
+BLOCKED_AFTER = 5.0
+"""Seconds without a callback after which the loop counts as blocked."""
+
 OnFinished = Callable[[DeliveryResult], None]
 
 
@@ -34,15 +40,18 @@ class EventLoop:
         *,
         new_context: Callable[[], Context] = copy_context,
         on_broken: Callable[[], None] = lambda: None,
+        has_thread: bool = True,
     ) -> None:
         """Create an event loop; `new_context` returns the context for a message's task.
 
         `on_broken` is called if the loop fails permanently, for example because a handler has
-        closed one of its file descriptors.
+        closed one of its file descriptors. Without `has_thread`, the loop runs only in start().
         """
         self._run = run
         self._new_context = new_context
         self._on_broken = on_broken
+        self._has_thread = has_thread
+        self._pinged_at = math.inf
         self._closing = False
         self._guard = Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -53,7 +62,17 @@ class EventLoop:
 
     def start(self, message: Message, on_finished: OnFinished) -> None:
         """Run the message's handler as a task; `on_finished` is called in the loop's thread."""
-        self._running_loop().call_soon_threadsafe(self._begin, message, on_finished)
+        loop = self._running_loop()
+        loop.call_soon_threadsafe(self._begin, message, on_finished)
+        if not self._has_thread:
+            self._run_while(lambda: not message.delivery.has_ended)
+
+    def is_blocked(self) -> bool:
+        """Return whether the loop has long ignored the callback that an earlier call scheduled."""
+        if self._pinged_at == math.inf:
+            self._pinged_at = time.monotonic()
+            self._running_loop().call_soon_threadsafe(setattr, self, "_pinged_at", math.inf)
+        return time.monotonic() - self._pinged_at >= BLOCKED_AFTER
 
     def cancel(self, message: Message, reason: BaseException) -> None:
         """Cancel the message's task; `reason` becomes the error of its delivery."""
@@ -85,16 +104,17 @@ class EventLoop:
         with self._guard:
             if self._loop is None:
                 self._loop = new_event_loop()
-                run = self._run_until_closed
+            if self._thread is None and self._has_thread:
+                run = partial(self._run_while, lambda: not self._closing)
                 self._thread = Thread(target=run, name="mqlite-event-loop", daemon=True)
                 self._thread.start()
             return self._loop
 
-    def _run_until_closed(self) -> None:
-        """Run the loop until close(); restart it if a handler stops it, because other tasks run."""
+    def _run_while(self, is_needed: Callable[[], bool]) -> None:
+        """Run the loop; restart it if a handler stops it, because other tasks run."""
         assert self._loop is not None  # noqa: S101 - set before the thread starts
         try:
-            while not self._closing:
+            while is_needed():
                 self._run_until_stopped(self._loop)
         except BaseException:
             logger.exception(
@@ -114,7 +134,7 @@ class EventLoop:
             name = type(error).__name__
             logger.exception("a task or callback of an async handler raised %s", name)
         else:
-            if not self._closing:
+            if not self._closing and (self._has_thread or self._tasks):
                 logger.error("an async handler stopped the event loop; the loop was restarted")
 
     def _begin(self, message: Message, on_finished: OnFinished) -> None:
@@ -124,6 +144,8 @@ class EventLoop:
         )
         self._tasks[id(message)] = task
         task.add_done_callback(lambda done: on_finished(self._end(message, done)))
+        if not self._has_thread:
+            task.add_done_callback(lambda done: done.get_loop().stop())
 
     def _cancel(self, message: Message, reason: BaseException) -> None:
         task = self._tasks.get(id(message))

@@ -5,24 +5,28 @@ An exception fails only the delivery that raised it, even if its attributes or `
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
-from threading import Thread
+from threading import Thread, get_ident
 
 from django.db import connections
 
+from ..delivery import Delivery
 from ..handlers import Handler, handler_of
-from ..message import TASK
+from ..message import TASK, timeout_ms_of
 from ..models import Message
 from ..tracing import delivery_span
-from .cancellation import Activity, current_activity
+from .cancellation import REPEAT_AFTER, Activity, current_activity
 from .cleanup import clean_up_delivery, clear_frame_locals, close_old_connections
 from .delivery_context import DeliveryContexts, DeliveryThread
 from .delivery_result import DeliveryResult, failed
-from .handler_calls import handle, handle_async
-from .timeouts import call_within, is_overdue, overdue_error, timeout_ms
+from .handler_calls import handle, handle_async, is_overdue
+from .handler_connections import abort_transactions
+from .interrupts import interrupt
+from .timeouts import timeout_of
 
 POLICY_TIMEOUT = 2.0
 """Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""
@@ -35,15 +39,30 @@ class Executor:
     handlers: Mapping[str, Handler]
     using: str
     contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
+    in_main_thread: bool = False
+    """True if handlers run in the main thread, where each of them can be interrupted."""
+    on_deadline: Callable[[int, Delivery], None] = lambda id, delivery: None
+    """A callback for changes of a deadline; it also receives the id of the message."""
     _activities: dict[int, Activity] = field(default_factory=dict)
-    """The running deliveries that have a timeout, by the id() of their message."""
+    """The running deliveries that can be interrupted, by the id() of their message."""
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
         if message.content_type != TASK:  # only a task may import code of the project
             return handler_of(message, self.handlers).is_async
-        context = self.contexts.new_context()
-        return context.run(handler_of, message, self.handlers).is_async
+        of_queue = self.handlers.get(message.queue)
+        self._start(message, timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None))
+        try:  # the import may hang
+            return self.contexts.new_context().run(handler_of, message, self.handlers).is_async
+        finally:
+            message.delivery.finish()
+
+    def _start(self, message: Message, timeout_ms: int | None) -> bool:
+        """Start the delivery's timeout; return whether the delivery can be interrupted."""
+        if is_watched := timeout_ms is not None or self.in_main_thread:
+            message.delivery.on_deadline = partial(self.on_deadline, message.pk)
+        message.delivery.start(timeout_ms)
+        return is_watched
 
     def run(self, message: Message) -> DeliveryResult:
         """Run the message's handler and return the result; exceptions are not propagated."""
@@ -52,25 +71,23 @@ class Executor:
     def _run(self, message: Message) -> DeliveryResult:
         handler = handler_of(message, self.handlers)
         own_thread = self.contexts.enter(message)
+        message.delivery.thread = get_ident()
         close_old_connections()
         with delivery_span(message) as finish:
-            if (limit_ms := timeout_ms(message, self.handlers)) is None:
-                result = handle(handler, message, self.using)
+            if self._start(message, timeout_of(handler, self.handlers)):
+                result = self._handle_interruptibly(handler, message)
             else:
-                result = self._result_within(limit_ms, handler, message)
+                result = handle(handler, message, self.using)
             result = clean_up_delivery(handler, result)
             if own_thread.is_used:  # by an event loop that the handler ran itself
                 result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
             finish(result.error)
         return result
 
-    def _result_within(self, limit_ms: int, handler: Handler, message: Message) -> DeliveryResult:
-        """Run the handler with a timeout. An atomic handler that exceeds it is rolled back."""
-        limited = replace(handler, function=partial(call_within, limit_ms, handler))
+    def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
         with self._activity(message) as activity:
-            activity.atomic_database = connections[self.using] if handler.atomic else None
-            result = activity.call(handle, limited, message, self.using)
-        if is_overdue(message, limit_ms):
+            result = activity.call(handle, handler, message, self.using)
+        if is_overdue(message) or message.delivery.is_interrupted:
             activity.kill_processes()
         return result
 
@@ -85,25 +102,33 @@ class Executor:
             del self._activities[id(message)]
 
     def interrupt(self, message: Message) -> None:
-        """End the queries and subprocesses that a handler past its timeout may be waiting for."""
+        """End the handler's queries and subprocesses, and in the main thread the handler itself."""
+        if self.in_main_thread:
+            interrupt(message.delivery)
         if (activity := self._activities.get(id(message))) is not None:
             activity.interrupt()
 
-    def release_write_lock(self, message: Message) -> None:
-        """Let others write beside a stuck handler. The process must take no more messages."""
-        if (activity := self._activities.get(id(message))) is not None:
-            activity.release_write_lock()
+    def isolate(self, message: Message) -> None:
+        """Keep a stuck handler from doing harm until its process ends, which may take long."""
+        delivery = message.delivery
 
-    def timed_out(self, message: Message) -> DeliveryResult | None:
-        """Return the result of an unfinished delivery if it has exceeded its timeout.
+        def release_locks() -> None:
+            while not delivery.has_ended:
+                with delivery.guard:
+                    abort_transactions(delivery.thread)
+                    abort_transactions(delivery.sync_thread)
+                time.sleep(REPEAT_AFTER)
+
+        interrupt(delivery)
+        Thread(target=release_locks, name="mqlite-isolate", daemon=True).start()
+
+    def timed_out(self, message: Message) -> DeliveryResult:
+        """Return the result of an unfinished delivery that has exceeded its timeout.
 
         The retry policy is read in another thread: the handler may be stuck in the import of its
         task, and a backoff function is foreign code.
         """
-        limit_ms = timeout_ms(message, self.handlers)
-        if limit_ms is None or not is_overdue(message, limit_ms):
-            return None
-        error = overdue_error(limit_ms)
+        error = message.delivery.timeout_error()
         results = [DeliveryResult(message, error)]
 
         def apply_policy() -> None:
@@ -128,10 +153,10 @@ class Executor:
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
         handler = handler_of(message, self.handlers)
-        if (limit_ms := timeout_ms(message, self.handlers)) is None:
-            result = await handle_async(handler, message)
+        if self._start(message, timeout_of(handler, self.handlers)):
+            result = await self._handle_async_within(handler, message)
         else:
-            result = await self._handle_async_within(limit_ms, handler, message)
+            result = await handle_async(handler, message)
         if own_thread.is_used or result.settled:
             return await _wait_for_thread(
                 own_thread.end(partial(clean_up_delivery, handler, result))
@@ -139,14 +164,12 @@ class Executor:
         clear_frame_locals(result.error)
         return result
 
-    async def _handle_async_within(
-        self, limit_ms: int, handler: Handler, message: Message
-    ) -> DeliveryResult:
+    async def _handle_async_within(self, handler: Handler, message: Message) -> DeliveryResult:
         with self._activity(message) as activity:
             result = await handle_async(handler, message)
-            if is_overdue(message, limit_ms):
+            if is_overdue(message):
                 if not _handles_cancel(message):
-                    result = failed(handler, message, overdue_error(limit_ms))
+                    result = failed(handler, message, message.delivery.timeout_error())
                 await activity.end()
         return result
 
@@ -157,7 +180,7 @@ def _handles_cancel(message: Message) -> bool:
     Such a coroutine may catch the cancellation and return. Its lease ends after the grace period.
     """
     task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0 and not message.lease_lost
+    return task is not None and task.cancelling() > 0 and not message.delivery.is_lost
 
 
 async def _wait_for_thread(future: Future[DeliveryResult]) -> DeliveryResult:

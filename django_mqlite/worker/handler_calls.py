@@ -9,13 +9,15 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 from ..conf import get_settings
-from ..exceptions import LockLost
 from ..handlers import Handler, check_has_run
 from ..models import Message
-from ..transactions import write_transaction
-from ..types import HandlerResult, Outcome, State
+from ..types import HandlerResult, State
+from ..utils.foreign_code import is_interrupt
+from ..verbs.settle import Settlement
+from ..verbs.under_lease import find_settled, run_atomically, settle_in_transaction
 from .delivery_result import COMPLETION, DeliveryResult, delivery_result, failed
 from .forks import ForkGuard, end_forked_children
+from .interrupts import Interruption
 from .middleware import await_in_middleware, call_in_middleware
 
 # The frames of these two functions are in the traceback of the error, so their locals must not
@@ -56,6 +58,17 @@ async def _call_async(handler: Handler, message: Message) -> object:
 
 def run_handler(handler: Handler, message: Message, using: str) -> object:
     """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
+    try:
+        return _run_admitted(handler, message, using)
+    except Interruption as error:  # of a middleware, or after a discard
+        if is_overdue(message):
+            raise message.delivery.timeout_error() from error
+        raise
+    finally:
+        message.delivery.finish()
+
+
+def _run_admitted(handler: Handler, message: Message, using: str) -> object:
     if handler.admits and not handler.admits(message):
         return None
     if get_settings().middleware:
@@ -67,35 +80,55 @@ def run_handler(handler: Handler, message: Message, using: str) -> object:
 
 
 def _run_atomic(handler: Handler, message: Message, using: str) -> object:
-    committed: list[bool] = []
+    settlement = Settlement(message, COMPLETION)
+
+    def run() -> object:
+        # Registered first, so that a hook of the handler that raises runs after it.
+        transaction.on_commit(message.delivery.mark_settled, using=using)
+        return call(handler, message)
+
     try:
-        with write_transaction(using):
-            # Registered first, so that a hook of the handler that raises runs after it.
-            transaction.on_commit(partial(committed.append, True), using=using)
-            returned = call(handler, message)
-            if message.state == State.LOCKED:
-                _settle_as(message, returned)
+        return run_atomically(
+            message, run, partial(_settle_as, settlement), find=partial(find_settled, settlement)
+        )
     except BaseException:
-        if not committed:
+        if not message.delivery.is_settled:
             message.state = State.LOCKED  # the completion, if any, was rolled back
         raise
+
+
+def _settle_as(settlement: Settlement, returned: object, now: int) -> object:
+    """Complete the message in the handler's transaction; raise the error of a failed task."""
+    if settlement.message.state == State.LOCKED:
+        if isinstance(returned, HandlerResult):
+            if returned.error is not None:
+                raise returned.error
+            settlement.outcome = returned.outcome
+        settle_in_transaction(settlement, now=now)
     return returned
 
 
-def _settle_as(message: Message, returned: object) -> None:
-    """Complete the message in the handler's transaction; raise the error of a failed task."""
-    outcome: Outcome = COMPLETION
-    if isinstance(returned, HandlerResult):
-        if returned.error is not None:
-            raise returned.error
-        outcome = returned.outcome
-    if not Message.objects.db_manager(message._state.db).settle(message, outcome):
-        raise LockLost(message.queue, message.pk, "complete")
+def is_overdue(message: Message) -> bool:
+    """Return True if the handler exceeded its timeout and has not settled the message."""
+    return message.delivery.is_overdue and message.state == State.LOCKED
 
 
 def call(handler: Handler, message: Message) -> object:
-    """Call the handler and return its result; awaitables are run to completion."""
-    result = end_forked_children(_call, handler, message)
+    """Call the handler and return its result; awaitables are run to completion.
+
+    Raises TimeoutError if it returns or raises after its timeout.
+    """
+    try:
+        try:
+            result = end_forked_children(_call, handler, message)
+        finally:
+            message.delivery.finish()
+    except BaseException as error:
+        if is_overdue(message) and not is_interrupt(error):
+            raise message.delivery.timeout_error() from error
+        raise
+    if is_overdue(message):
+        raise message.delivery.timeout_error()
     if type(result) is not HandlerResult:
         check_has_run(result)
     return result

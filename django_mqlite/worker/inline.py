@@ -19,9 +19,9 @@ from .cleanup import sync_state_from_database
 from .delivery_result import DeliveryResult, delivery_result, failed
 from .handler_calls import run_handler
 from .inline_connections import worker_connections
-from .inline_timeouts import with_timeout
+from .inline_timeouts import start_timeout
 from .reaper import run_round, urgent_sweeps
-from .timeouts import timeout_ms
+from .timeouts import timeout_of
 
 LEASE = timedelta(hours=1)
 """The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
@@ -57,7 +57,7 @@ class InlineWorker:
         while (message := self._read(task_id, queue)) and message.state == State.ACTIVE:
             if self.deliveries_left == 0:
                 break
-            claimed = claim(message.queue, handlers.get(message.queue), using, worker=self._name)
+            claimed = claim(message.queue, using, worker=self._name)
             if not claimed:
                 break
             self.deliveries_left -= 1
@@ -94,7 +94,8 @@ class InlineWorker:
 
     @worker_connections()
     def _read(self, task_id: str, queue: str) -> Message | None:
-        while any(run_round(urgent_sweeps(), self._messages.database).values()):
+        sweeps = urgent_sweeps(keep=list)  # the leases of workers are left to their reapers
+        while any(run_round(sweeps, self._messages.database).values()):
             pass  # more messages may be due
         message = self._messages.of_task(task_id, queue)
         is_debounced = message and message.debounce_until and message.unique_key
@@ -111,7 +112,7 @@ class InlineWorker:
 
     def _skip_backoff(self, message: Message) -> bool:
         """Make the message due now, unless its task keeps polling with Retry(counts=False)."""
-        if message.state != State.SCHEDULED or message.is_suspended:
+        if message.state != State.SCHEDULED or message.delivery.is_suspended:
             return False
         stored = self._messages.using(self._messages.database).filter(pk=message.pk)
         is_polling = stored.filter(uncounted_retries__gt=MAX_POSTPONEMENTS).exists()
@@ -119,22 +120,16 @@ class InlineWorker:
 
 
 @worker_connections()
-def claim(queue: str, handler: Handler | None, using: str, *, worker: str) -> list[Message]:
-    """Claim a message with a lease that outlasts its delivery.
-
-    A worker would renew the lease. It could not renew it during the transaction of an atomic
-    handler, whose message gets the lock duration of its queue.
-    """
+def claim(queue: str, using: str, *, worker: str) -> list[Message]:
+    """Claim a message with a lease that outlasts its delivery, because nobody renews it."""
     lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
-    is_atomic = handler is not None and handler.atomic
-    return Message.objects.db_manager(using).claim(
-        queue, lock_duration=None if is_atomic else lease, worker=worker
-    )
+    return Message.objects.db_manager(using).claim(queue, lock_duration=lease, worker=worker)
 
 
 def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
     """Run and settle one message; return the error of a failed delivery."""
-    handler = with_timeout(handler_of(message, handlers), timeout_ms(message, handlers), message)
+    handler = handler_of(message, handlers)
+    handler = start_timeout(handler, message, timeout_of(handler, handlers))
     with worker_connections() as left_open:
         # In a context of its own, so that the next delivery does not see its language, for example.
         result = copy_context().run(_run, message, handler, using)

@@ -17,7 +17,7 @@ MAX_WAIT = 60.0
 
 def is_suspect(message: Message) -> bool:
     """Return True if the worker died during each of the message's last two deliveries."""
-    if message.delivery_count < 3 or message.read_error is not None:
+    if message.delivery_count < 3 or message.delivery.read_error is not None:
         return False
     failures = [error for error in stored_failures(message.errors) if not is_interruption(error)]
     return [error.get("class") in DEATHS for error in failures[-2:]] == [True, True]

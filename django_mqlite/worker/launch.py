@@ -34,7 +34,7 @@ def run_worker(
     If handlers are still running then, exit the process at once. If the database does not recover,
     raise its error.
     """
-    if processes > 1:
+    if processes > 1 or options.in_main_thread:
         return Supervisor(options, handlers, shutdown, processes=processes).run()
     return _exit_code(run_worker_process(options, handlers, shutdown), shutdown)
 

@@ -27,7 +27,8 @@ class WorkerOptions:
     """The options of `runworker`; times are in seconds.
 
     Queues are served strictly in order or, if `round_robin` is true, in rotation. If
-    `supervised` is true, a supervisor enforces timeouts by killing the process.
+    `supervised` is true, the process is a supervisor's child; with `in_main_thread`, it runs one
+    handler at a time, in its main thread.
     `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
     `standby_queues` are served too, once a task is next in them.
     """
@@ -44,4 +45,5 @@ class WorkerOptions:
     shutdown_timeout: float = 30.0
     reaper: bool = True
     supervised: bool = False
+    in_main_thread: bool = False
     name: str = field(default_factory=worker_name)

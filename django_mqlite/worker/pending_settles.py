@@ -22,6 +22,8 @@ from ..verbs.settle import POSTPONED_LEASE_MS, Settlement
 from ..verbs.sweeps import interrupt
 from .database_errors import concerns_some_rows, summary
 from .delivery_result import DeliveryResult
+from .handler_calls import is_overdue
+from .lost_claims import LostClaims, new_secret
 from .options import WorkerOptions
 from .pool import Pool
 from .registry import WorkerEntry
@@ -48,6 +50,7 @@ class PendingSettles:
         """The settlements of the next transaction."""
         self.postponed: list[Settlement] = []
         self.postponed_until = math.inf
+        self.lost_claims = LostClaims(options.using, options.name)
         self._options = options
         self._pool = pool
         self._entry = entry
@@ -59,6 +62,10 @@ class PendingSettles:
         """True if every ready settlement is a completion."""
         return all(isinstance(settlement.outcome, Completion) for settlement in self.ready)
 
+    def messages(self) -> list[Message]:
+        """Return the messages that await their settle. Any thread may call this."""
+        return [settlement.message for settlement in (*self.ready, *self.postponed)]
+
     def collect(self) -> None:
         """Queue the finished deliveries of the pool, and the postponed settles that are due."""
         if time.monotonic() >= self.postponed_until:
@@ -69,7 +76,7 @@ class PendingSettles:
                 self.ready.append(finished.settlement())
                 continue
             self._count(finished)
-            is_recorded = finished.message.is_settled_for_good and finished.returned is not None
+            is_recorded = finished.message.delivery.is_settled and finished.returned is not None
             if finished.error is not None and not is_recorded:
                 _log_failed_after_settle(finished.message, finished.error)
 
@@ -78,11 +85,11 @@ class PendingSettles:
         queues: Sequence[str] = (),
         *,
         limit: int = 0,
-        at_least_ms: int = 0,
         shares: Shares | None = None,
         positions: Positions | None = None,
     ) -> list[Message]:
         """Write the ready settlements and claim in one transaction; return the claimed messages."""
+        secret = new_secret()
         try:
             with short_lock_waits(self._options.using) if self.ready else nullcontext():
                 held, messages = self._messages.settle_and_claim(
@@ -90,19 +97,19 @@ class PendingSettles:
                     queues,
                     limit=limit,
                     worker=self._options.name,
-                    at_least_ms=at_least_ms,
+                    secret=secret,
                     shares=shares,
                     positions=positions,
                 )
         except (Error, MessageReferenced) as error:
+            if queues:
+                self.lost_claims.add(secret)
             if not (self.ready and concerns_some_rows(error)):
                 raise
             self._write_singly()
             if not queues:
                 return []
-            return self.write(
-                queues, limit=limit, at_least_ms=at_least_ms, shares=shares, positions=positions
-            )
+            return self.write(queues, limit=limit, shares=shares, positions=positions)
         for settlement, is_held in zip(self.ready, held, strict=True):
             self._record(settlement, is_held=is_held)
         self.ready = []
@@ -142,19 +149,21 @@ class PendingSettles:
         if self._entry is not None:
             self._entry.count(ended.message, ended.ended_ms)
 
-    def release_running(self, timed_out: Callable[[Message], DeliveryResult | None]) -> None:
+    def release_running(self, timed_out: Callable[[Message], DeliveryResult]) -> None:
         """Make the messages of running handlers claimable at once.
 
-        These deliveries are not counted. Those that exceeded their timeout fail instead.
+        These deliveries are not counted. Those that exceeded their timeout fail instead; a
+        supervisor records that after the exit, so that the retry cannot overlap the handler.
         """
         self.postponed_until = 0
         self.collect()
         running = [message for message in self._pool.running if message.state == State.LOCKED]
         interrupted = []
         for message in running:
-            if (result := timed_out(message)) is not None:
-                self.ready.append(result.settlement())
-            elif message.lease_lost:
+            if is_overdue(message):
+                if not self._options.supervised or message.delivery.deadline is None:
+                    self.ready.append(timed_out(message).settlement())
+            elif message.delivery.is_lost:
                 reason = "the handler lost its lease and was still running when the worker stopped"
                 self.ready.append(Settlement(message, Abandonment(delay_ms=0), reason))
             else:

@@ -1,17 +1,18 @@
 """The threads in which handlers run."""
 
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from threading import Event, Thread
 
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 
 from ..models import Message
 from .delivery_result import DeliveryResult
 from .event_loop import EventLoop
+from .handler_connections import handler_thread
+from .main_thread import restoring_signals
 
 
 class Pool:
@@ -24,7 +25,7 @@ class Pool:
     message has been given back. This rules out ThreadPoolExecutor.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         run: Callable[[Message], DeliveryResult],
         *,
@@ -33,7 +34,13 @@ class Pool:
         is_async: Callable[[Message], bool] = lambda message: False,
         loop: EventLoop | None = None,
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
+        using: str = DEFAULT_DB_ALIAS,
+        in_main_thread: bool = False,
     ) -> None:
+        """With `in_main_thread`, no thread is started: the main thread has to call work()."""
+        self._slots = threads
+        self._using = using
+        self._deliver = restoring_signals()(self._begin) if in_main_thread else self._begin
         self._run = run
         self._on_finished = on_finished
         self._is_async = is_async
@@ -44,8 +51,6 @@ class Pool:
         self._all_finished: SimpleQueue[None] = SimpleQueue()
         self.busy = Event()
         """Set when a message is started. The lease renewer waits for it while no handler runs."""
-        self.busy_since = 0.0
-        """The time at which `busy` was set, on the monotonic clock."""
         # Keyed by id(): after a lost lease two deliveries of one message may run at once.
         self._running: dict[int, Message] = {}
         self._in_loop: set[int] = set()
@@ -56,8 +61,8 @@ class Pool:
         self._is_waking = False
         self._is_closed = False
         self._threads = [
-            Thread(target=self._work, name=f"mqlite-handler-{n}", daemon=True)
-            for n in range(threads)
+            Thread(target=self.work, name=f"mqlite-handler-{n}", daemon=True)
+            for n in range(0 if in_main_thread else threads)
         ]
         for thread in self._threads:
             thread.start()
@@ -69,17 +74,22 @@ class Pool:
 
     @property
     def awaited(self) -> list[Message]:
-        """The messages in `running` that have not been given up."""
-        return [message for message in self.running if id(message) not in self._given_up]
+        """The messages in `running` that are not stuck, or in the loop behind a stuck one."""
+        stuck = self._given_up.copy()
+        if stuck & self._in_loop and self._loop is not None and self._loop.is_blocked():
+            stuck |= self._in_loop
+        return [message for message in self.running if id(message) not in stuck]
 
     def give_up(self, message: Message) -> None:
         """Do not wait for the message's handler when the process ends."""
-        self._given_up.add(id(message))
+        with message.delivery.guard:
+            if not message.delivery.has_ended:
+                self._given_up.add(id(message))
 
     @property
     def free(self) -> int:
         """The number of messages that could start now."""
-        return len(self._threads) - len(self._running)
+        return max(0, self._slots - len(self._running))
 
     @property
     def is_busy(self) -> bool:
@@ -91,7 +101,6 @@ class Pool:
         self._waiting.append(message)
         self._wake_thread()
         if not self.busy.is_set():
-            self.busy_since = time.monotonic()
             self.busy.set()
 
     def cancel(self, message: Message, reason: BaseException) -> bool:
@@ -132,7 +141,7 @@ class Pool:
     def close(self) -> None:
         """End idle threads and close their connections; do not wait for running handlers."""
         self._is_closed = True
-        for _ in self._threads:
+        for _ in range(self._slots):
             self._wakeups.put(False)
         if not self._running:
             for thread in self._threads:
@@ -146,11 +155,13 @@ class Pool:
             self._is_waking = True
             self._wakeups.put(True)
 
-    def _work(self) -> None:
+    def work(self) -> None:
+        """Run handlers in this thread until the pool is closed."""
         try:
-            while self._wakeups.get():
-                self._is_waking = False  # before the messages are read, so that none is missed
-                self._run_waiting()
+            with handler_thread(self._using):
+                while self._wakeups.get():
+                    self._is_waking = False  # before the messages are read, so that none is missed
+                    self._run_waiting()
         except BaseException as error:
             if not self._is_closed:
                 self._on_thread_died(error)
@@ -164,7 +175,7 @@ class Pool:
             except IndexError:
                 return
             self._wake_thread()
-            self._begin(message)
+            self._deliver(message)
 
     def _begin(self, message: Message) -> None:
         """Run the handler. is_async is called here because it may import the module of a task."""
@@ -180,6 +191,7 @@ class Pool:
             self._finish(self._run(message))
 
     def _finish(self, finished: DeliveryResult) -> None:
+        finished.message.delivery.end()
         self._finished.append(finished)
         if not self._is_gathering:
             self._on_finished()

@@ -11,6 +11,7 @@ from importlib import import_module
 
 from django.db import Error
 
+from ..delivery import Delivery
 from ..doorbell.wakeup import Wakeup
 from ..extensions import extensions
 from ..formatting.workers import queue_labels
@@ -19,12 +20,14 @@ from ..models import Message, Queue
 from ..transactions import service_connection
 from ..utils.foreign_code import get_logger
 from .cancellation import track_subprocesses
+from .child_status import SharedMemory
 from .consumer import Consumer
 from .delivery_context import DeliveryContexts
 from .dispatcher import Dispatcher
 from .event_loop import EventLoop
 from .executor import Executor
-from .lease_renewal import CANCEL_GRACE_MS, LeaseRenewer
+from .lease_renewal import LeaseRenewer
+from .main_thread import swap_threads
 from .options import WorkerOptions
 from .pool import Pool
 from .progress_bar import progress_bar
@@ -63,7 +66,10 @@ class ProcessResult:
 
 
 def run_worker_process(
-    options: WorkerOptions, handlers: Mapping[str, Handler], shutdown: Shutdown
+    options: WorkerOptions,
+    handlers: Mapping[str, Handler],
+    shutdown: Shutdown,
+    shared: SharedMemory | None = None,
 ) -> ProcessResult:
     """Run a worker until shutdown, until its quota is used up, or in a burst until idle.
 
@@ -73,59 +79,120 @@ def run_worker_process(
         for extension in extensions.values():
             if serving := getattr(extension, "serving", None):
                 apps.enter_context(serving(options.name, shutdown))
-        return _run(options, handlers, shutdown)
+        return WorkerProcess(options, handlers, shutdown, shared).run()
 
 
-def _run(
-    options: WorkerOptions, handlers: Mapping[str, Handler], shutdown: Shutdown
-) -> ProcessResult:
-    wakeup = Wakeup(options.using)
-    shutdown.on_request(wakeup.notify)
-    end_subprocesses = _watch_subprocesses(options.name)
-    shutdown.on_exit_now(end_subprocesses)
-    contexts = DeliveryContexts(on_thread_died=partial(_exit_after_thread_died, shutdown))
-    executor = Executor(handlers=handlers, using=options.using, contexts=contexts)
-    pool = _pool(options, executor, wakeup, shutdown)
-    renewer = _renewer(options, executor, pool, shutdown)
-    renewer.start()
-    entry = WorkerEntry(options)
-    consumer = Consumer(
-        options,
-        pool=pool,
-        wakeup=wakeup,
-        shutdown=shutdown,
-        reaper=_reaper(options),
-        entry=entry,
-        renewer=None if options.supervised else renewer,
-    )
-    consumer.timed_out = executor.timed_out
-    error = None
-    try:
+class WorkerProcess:
+    """The parts of a worker process, and the events that pass between them."""
+
+    def __init__(
+        self,
+        options: WorkerOptions,
+        handlers: Mapping[str, Handler],
+        shutdown: Shutdown,
+        shared: SharedMemory | None,
+    ) -> None:
+        self._options, self._shutdown, self._shared = options, shutdown, shared
+        self._wakeup = Wakeup(options.using)
+        shutdown.on_request(self._wakeup.notify)
+        self._end_subprocesses = _watch_subprocesses(options.name)
+        shutdown.on_exit_now(self._end_subprocesses)
+        self._executor = Executor(
+            handlers=handlers,
+            using=options.using,
+            contexts=DeliveryContexts(partial(_exit_after_thread_died, shutdown), options.using),
+            in_main_thread=options.in_main_thread,
+            on_deadline=self._watch_deadline,
+        )
+        self._pool = _pool(options, self._executor, self._wakeup, shutdown)
+        self._timeouts = Timeouts(
+            self._pool,
+            on_timeout=self._executor.interrupt,
+            on_stuck=self._retire,
+            on_poll=shared.beat if shared else lambda: None,
+        )
+        self._entry = WorkerEntry(options)
+        self._consumer = Consumer(
+            options,
+            pool=self._pool,
+            wakeup=self._wakeup,
+            shutdown=shutdown,
+            reaper=_reaper(options),
+            entry=self._entry,
+            status=shared.status if shared else None,
+        )
+        self._consumer.timed_out = self._executor.timed_out
+
+    def run(self) -> ProcessResult:
+        if self._options.in_main_thread:
+            return swap_threads(self._serve, self._pool.work)
+        return self._serve()
+
+    def _serve(self) -> ProcessResult:
+        options, consumer, renewer = self._options, self._consumer, self._renewer()
+        renewer.start()
+        error = None
+        try:
+            self._consume()
+        except Error as caught:
+            error = caught
+        finally:
+            self._close(renewer)
+        logger.info("worker %s stopped after %d messages", options.name, consumer.claimed)
+        needs_restart = consumer.is_retiring and not options.supervised
+        failed = self._shutdown.failed or consumer.started_over_memory_limit or needs_restart
+        result = ProcessResult(running=len(self._pool.running), error=error, failed=failed)
+        if options.in_main_thread and result.running:  # the main thread cannot return the result
+            self._shutdown.exit_now(result.code)
+        return result
+
+    def _consume(self) -> None:
+        options = self._options
         with (
-            watched(options.using, shutdown, supervised=options.supervised),
+            watched(options.using, self._shutdown, supervised=options.supervised),
             _burst_progress(options) as show_claimed,
             service_connection(options.using),
             tracked_cursors(),
         ):
             queues = queue_labels(options.queues, options.queue_threads)
             logger.info("worker %s serves %s", options.name, ", ".join(queues))
-            consumer.on_claimed = show_claimed
-            consumer.run()
-    except Error as caught:
-        error = caught
-    finally:
-        if pool.running:
-            end_subprocesses()
+            self._consumer.on_claimed = show_claimed
+            self._consumer.run()
+
+    def _close(self, renewer: LeaseRenewer) -> None:
+        if self._pool.running:
+            self._end_subprocesses()
         renewer.stop()
-        pool.close()
-        contexts.close()
-        wakeup.close()
+        self._pool.close()
+        self._executor.contexts.close()
+        self._wakeup.close()
         # Stale entries are recognized by their age.
-        with contextlib.suppress(Error), service_connection(options.using):
-            entry.remove()
-    logger.info("worker %s stopped after %d messages", options.name, consumer.claimed)
-    failed = shutdown.failed or consumer.started_over_memory_limit
-    return ProcessResult(running=len(pool.running), error=error, failed=failed)
+        with contextlib.suppress(Error), service_connection(self._options.using):
+            self._entry.remove()
+
+    def _renewer(self) -> LeaseRenewer:
+        """Return the renewer. After a discard, only a process that is replaced may retire."""
+        options = self._options
+        return LeaseRenewer(
+            options.using,
+            self._pool,
+            unsettled=self._consumer.unsettled,
+            on_discard=self._executor.interrupt if options.in_main_thread else lambda message: None,
+            on_stuck=self._retire if options.supervised else lambda message: None,
+            on_failed=partial(self._shutdown.request, failed=True),
+        )
+
+    def _watch_deadline(self, id: int, delivery: Delivery) -> None:
+        if self._shared is not None:
+            self._shared.publish(id, delivery)
+        self._timeouts.watch()
+
+    def _retire(self, message: Message) -> None:
+        log = logger.error if message.delivery.is_overdue else logger.warning
+        log("message %s is stuck; this process will exit after its other handlers", message)
+        self._pool.give_up(message)
+        self._consumer.retire()
+        self._executor.isolate(message)
 
 
 def _watch_subprocesses(worker: str) -> Callable[[], None]:
@@ -181,6 +248,7 @@ def _pool(options: WorkerOptions, executor: Executor, wakeup: Wakeup, shutdown: 
         executor.run_async,
         new_context=executor.contexts.new_context,
         on_broken=partial(shutdown.request, failed=True),
+        has_thread=not options.in_main_thread,
     )
     return Pool(
         executor.run,
@@ -188,47 +256,7 @@ def _pool(options: WorkerOptions, executor: Executor, wakeup: Wakeup, shutdown: 
         on_finished=wakeup.notify,
         is_async=executor.is_async,
         loop=loop,
+        using=options.using,
+        in_main_thread=options.in_main_thread,
         on_thread_died=partial(_exit_after_thread_died, shutdown),
-    )
-
-
-def _renewer(
-    options: WorkerOptions, executor: Executor, pool: Pool, shutdown: Shutdown
-) -> LeaseRenewer:
-    """Return the lease renewer, which also enforces timeouts.
-
-    A supervisor kills a process with a stuck handler first, unless the handler's lease has ended.
-    """
-
-    def shut_down(message: Message) -> None:
-        logger.error(
-            "message #%s of %s is stuck; the worker is shutting down", message.pk, message.queue
-        )
-        pool.give_up(message)
-        shutdown.request(failed=True)
-        executor.release_write_lock(message)
-
-    def end_process(message: Message) -> None:
-        logger.warning(
-            "message #%s of %s was discarded and its handler has not ended; this process is "
-            "ending and will be replaced",
-            message.pk,
-            message.queue,
-        )
-        pool.give_up(message)
-        shutdown.request()
-
-    timeouts = Timeouts(
-        pool,
-        {queue: handler.timeout_ms for queue, handler in executor.handlers.items()},
-        grace_ms=CANCEL_GRACE_MS * (2 if options.supervised else 1),
-        on_timeout=executor.interrupt,
-        on_stuck=shut_down,
-    )
-    return LeaseRenewer(
-        options.using,
-        pool,
-        timeouts=timeouts,
-        on_discarded=end_process if options.supervised else None,
-        on_failed=partial(shutdown.request, failed=True),
     )

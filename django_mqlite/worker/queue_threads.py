@@ -57,4 +57,4 @@ def free_threads(options: WorkerOptions, running: Iterable[Message]) -> dict[str
     free.update(own.items())
     for message in running:
         free[message.queue if message.queue in own else None] -= 1
-    return free
+    return {queue: max(0, threads) for queue, threads in free.items()}

@@ -18,6 +18,7 @@ from ..verbs.match_counts import merge_match_counts
 from ..verbs.retention import Retention
 from ..verbs.sweep_window import SweepWindow
 from ..verbs.sweeps import (
+    Keep,
     activate_due,
     expire,
     has_leftovers,
@@ -32,6 +33,7 @@ from ..verbs.sweeps import (
 from ..verbs.turns import admit_noted
 from .database_errors import DatabaseErrors
 from .dispatcher import Dispatcher
+from .late_leases import LateLeases
 from .options import WorkerOptions
 from .registry import WorkerEntry, release_dead_workers
 from .shutdown import Shutdown
@@ -42,18 +44,20 @@ BATCH = 250
 
 Sweep = Callable[..., int]
 
-URGENT: Mapping[str, Sweep] = {
-    "leases released": release_expired_leases,
-    "schedules activated": activate_due,
-    "messages expired": expire,
-}
-"""Sweeps that messages wait for; they run as soon as they are due."""
 
-
-def urgent_sweeps() -> Mapping[str, Sweep]:
-    """Return URGENT and the sweeps of the optional apps."""
+def core_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
+    """Return the sweeps that messages wait for; they run as soon as they are due."""
     return {
-        **URGENT,
+        "leases released": partial(release_expired_leases, keep=keep),
+        "schedules activated": activate_due,
+        "messages expired": expire,
+    }
+
+
+def urgent_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
+    """Return core_sweeps() and the sweeps of the optional apps."""
+    return {
+        **core_sweeps(keep),
         **{f"rows of {label} checked": app.sweep for label, app in extensions.items()},
     }
 
@@ -76,15 +80,18 @@ def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
 
 def run_all(using: str) -> dict[str, int]:
     """Run all sweeps until nothing is due; return the row count of each."""
-    retention = Retention()
-    sweeps = {**urgent_sweeps(), **housekeeping(retention)}
+    retention, late = Retention(), LateLeases()
+    sweeps = {**urgent_sweeps(late.keep), **housekeeping(retention)}
     total = dict.fromkeys(sweeps, 0)
     started = timing.now_ms()
     while True:
         with yield_to_other_writers(using):
             counts = run_round(sweeps, using)
         total = {name: total[name] + count for name, count in counts.items()}
-        if not _has_more(using, retention, swept=max(counts.values()), started=started):
+        if late.is_waiting:
+            total["leases released"] += release_dead_workers(using)
+            time.sleep(IN_USE_PAUSE)
+        elif not _has_more(using, retention, swept=max(counts.values()), started=started):
             return total
 
 
@@ -130,11 +137,12 @@ class Reaper:
     def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
         self.is_dispatching = False
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
+        self.late_leases = LateLeases()
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()
         self._window = SweepWindow()
-        self._urgent = deque(URGENT.values())
+        self._urgent = deque(core_sweeps(self.late_leases.keep).values())
         self._housekeeping = deque(housekeeping(self._retention).values())
         self._housekeeping_at = 0.0
         self._round_started = 0
@@ -157,6 +165,7 @@ class Reaper:
         waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
         if sum(app.sweep(self._using, limit=BATCH) for app in extensions.values()) >= BATCH:
             waits.append(BATCH_PAUSE)
+        self.late_leases.record_availability()
         return min(wait for wait in waits if wait is not None)
 
     def _repair_lines(self) -> None:
@@ -187,6 +196,8 @@ class Reaper:
             wait = next_event_in(self._using, self._window)
             if wait == 0 and swept == 0:
                 wait = IN_USE_PAUSE
+        else:
+            self.late_leases.is_waiting = False
         if time.monotonic() >= self._housekeeping_at:
             self._housekeeping_at = self._keep_house()
         until_batch = self._housekeeping_at - time.monotonic() if self._round_started else math.inf
@@ -198,7 +209,9 @@ class Reaper:
         started = time.monotonic()
         self._round_started = self._round_started or timing.now_ms()
         swept = self._run_batch(self._housekeeping)
-        if not _has_more(self._using, self._retention, swept=swept, started=self._round_started):
+        # A lease in its grace period is due, and would keep the round going.
+        due_at = 0 if self.late_leases.is_waiting else self._round_started
+        if not _has_more(self._using, self._retention, swept=swept, started=due_at):
             self._round_started = 0
             return time.monotonic() + HOUSEKEEPING_INTERVAL
         seconds = time.monotonic() - started

@@ -61,11 +61,11 @@ class WorkerEntry:
 
         The run ends with the handler, so that a wait for the database does not make it look slow.
         """
-        if message.is_suspended:
+        if message.delivery.is_suspended:
             return
         task = (message.subject, message.id) if message.content_type in kind_content_types else None
         now = ended_ms or timing.now_ms()
-        state = State.SCHEDULED if message.has_retry else message.state
+        state = State.SCHEDULED if message.delivery.has_retry else message.state
         self._ended.append(
             (message.queue, state, message.visible_at, message.claimed_at, now, task)
         )

@@ -1,5 +1,6 @@
 """A request to shut down, and the signals that make it."""
 
+import logging
 import os
 import signal
 import socket
@@ -23,6 +24,9 @@ DEFAULTS: Mapping[signal.Signals, Any] = {
 REPEAT_PERIOD = 0.1
 """Seconds after a first signal in which further ones repeat it. Programs that start a worker may
 send a signal to it and to its process group: timeout(1) does, and npm, which forwards Ctrl-C."""
+
+FLUSH_TIMEOUT = 1.0
+"""Seconds that an immediate exit waits for buffered log records to be written."""
 
 
 class Shutdown:
@@ -60,6 +64,11 @@ class Shutdown:
         try:
             for callback in self._exit_callbacks:
                 callback()
+            # In a thread, because a stuck handler may hold the lock of a log handler.
+            flush_logs = Thread(target=logging.shutdown, name="mqlite-flush", daemon=True)
+            with suppress(RuntimeError):  # the interpreter is already exiting
+                flush_logs.start()
+                flush_logs.join(FLUSH_TIMEOUT)
             flush_streams()
         finally:
             os._exit(code)

@@ -17,29 +17,27 @@ from threading import Event
 
 from django.db import Error, reset_queries
 
+from .. import timing
 from ..handlers import Handler
-from ..models import Message
 from ..transactions import service_connection
 from ..utils.foreign_code import get_logger
-from ..verbs.sweeps import interrupt
-from ..verbs.workers import registered_workers, unregister
+from ..verbs.workers import unregister
 from .child_process import work
-from .database_errors import DatabaseErrors, advice
-from .executor import Executor
-from .lease_renewal import SupervisedLeases
+from .child_status import SharedMemory
+from .database_errors import DatabaseErrors
 from .options import WorkerOptions, unique_part, worker_name
 from .registry import release_all
 from .shutdown import Shutdown
 from .subprocesses import MARK, children_of, kill, mark_subprocesses, marked_by, with_descendants
+from .supervised_leases import SupervisedLeases
+from .timeouts import CANCEL_GRACE_MS
 from .watchdogs import watched
 
 logger = get_logger("django_mqlite.worker")
 
-STARTUP_PERIOD = 5.0
-"""Seconds during which the death of a child counts as a failed start."""
-
+FIRST_START_DELAY = 1.0
 MAX_START_DELAY = 30.0
-"""Maximum seconds between two attempts to start a child."""
+"""Seconds until the next attempt after a child has failed to start; the delay doubles."""
 
 MAX_FAILED_STARTS = 10
 """Number of consecutive failed starts after which the supervisor exits."""
@@ -47,21 +45,33 @@ MAX_FAILED_STARTS = 10
 KILL_AFTER = 5.0
 """Seconds after the shutdown timeout until children that have not exited are killed."""
 
+SILENT_AFTER = 5.0
+"""Seconds without a heartbeat after which a handler of the child must be holding the GIL."""
+
+MAX_GROWTH = 4
+"""The limit on all children, including the retiring ones, as a multiple of --processes."""
+
 
 class Child:
     """A worker process, and the worker name that its leases are held under."""
 
     def __init__(self, options: WorkerOptions) -> None:
-        self.started_at = time.monotonic()
+        self.shared = SharedMemory(options.threads)
+        self.status = self.shared.status
+        self.overdue: dict[tuple[int, int], int] = {}
+        """The deliveries that were past their timeout when the process ended."""
         self.killed = ""
         unique = unique_part()
         spawn = multiprocessing.get_context("spawn")
-        self.process = spawn.Process(target=work, args=(replace(options, supervised=True), unique))
+        reader, self._pipe = spawn.Pipe(duplex=False)
+        arguments = (replace(options, supervised=True), unique, self.shared, reader)
+        self.process = spawn.Process(target=work, args=arguments)
         self.mark = secrets.token_hex(8)
         """The mark of the child's forks, which show only the environment that it started with."""
         mark_subprocesses(self.mark)
         self.process.start()
         del os.environ[MARK]
+        reader.close()
         self.name = worker_name(pid=self.process.pid, unique=unique)
 
     def kill(self, reason: str) -> None:
@@ -73,9 +83,15 @@ class Child:
         self.process.kill()
         kill(subprocesses)
 
+    def stop(self) -> None:
+        """Request shutdown. A process that is still starting does not read its pipe yet."""
+        self._pipe.close()
+        if not self.status.has_started:
+            self.process.terminate()
+
     @property
-    def age(self) -> float:
-        return time.monotonic() - self.started_at
+    def is_silent(self) -> bool:
+        return bool(time.monotonic() - self.status.alive_at >= SILENT_AFTER)
 
 
 class Supervisor:
@@ -93,13 +109,14 @@ class Supervisor:
         self._shutdown = shutdown
         self._processes = processes
         self._children: list[Child] = []
+        self._exited: list[Child] = []
+        """The children whose leases have not been released yet."""
         self._failures = 0
         self._burst_failed = False
         self._start_at = 0.0
         self._is_exiting = False
         queues = (*options.queues, *options.standby_queues)
         self._leases = SupervisedLeases(options.using, handlers, queues)
-        self._executor = Executor(handlers=handlers, using=options.using)
         self._database_errors = DatabaseErrors(options.using)
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         shutdown.on_request(partial(self._wakeup_writer.sendall, b"!"))
@@ -125,134 +142,109 @@ class Supervisor:
 
     @property
     def _done(self) -> bool:
-        burst_is_over = self._options.burst and self._started_all and not self._children
+        burst_is_over = not (self._processes or self._children or self._exited)
         return self._shutdown.requested or burst_is_over or self._cannot_start
 
     @property
     def _cannot_start(self) -> bool:
-        return self._failures >= MAX_FAILED_STARTS
+        return self._failures >= MAX_FAILED_STARTS and not self._is_busy
 
     @property
-    def _started_all(self) -> bool:
-        return self._start_at > 0
+    def _is_busy(self) -> bool:
+        """True if a child holds deliveries, which an exit would interrupt."""
+        return any(child.status.is_busy for child in self._children)
 
     def poll(self) -> float:
-        """Replace exited children and renew leases; return the seconds to wait."""
+        """Replace children and look after their leases; return the seconds to wait."""
         self._remove_exited()
-        self._start_missing()
-        wait_for = self._renew_leases()
+        if not self._missing and all(child.status.has_started for child in self._children):
+            self._failures = 0
+        wait_for = self._check_leases(may_give_up=not self._is_busy)
+        if time.monotonic() >= self._start_at:
+            self._children += [Child(self._options) for _ in range(self._missing)]
         if self._missing:
             wait_for = max(0.0, min(wait_for, self._start_at - time.monotonic()))
         return wait_for
 
     @property
     def _missing(self) -> int:
-        if self._options.burst and self._started_all:
-            return 0
-        return self._processes - len(self._children)
-
-    def _start_missing(self) -> None:
-        if time.monotonic() >= self._start_at:
-            missing = self._missing
-            self._start_at = self._start_at or time.monotonic()
-            self._children += [Child(self._options) for _ in range(missing)]
+        working = sum(not child.status.is_retiring for child in self._children)
+        room = self._processes * MAX_GROWTH - len(self._children)
+        return max(0, min(self._processes - working, room))
 
     def _remove_exited(self) -> None:
         for child in [child for child in self._children if child.process.exitcode is not None]:
             if self._is_exiting:
                 Event().wait()  # another thread ends the process, with its own exit code
             self._children.remove(child)
+            self._exited.append(child)
+            child.overdue = child.shared.overdue(timing.monotonic_ms())
             code = child.process.exitcode
             expected = code == 0 or self._shutdown.requested
             log = logger.info if expected else logger.error
             log("worker process %s exited with code %s", child.name, code)
-            # A burst does not replace it, so its messages may remain unprocessed.
-            self._burst_failed |= self._options.burst and not expected
-            has_failed = code != 0 and (
-                child.age < STARTUP_PERIOD or not self._has_registered(child)
-            )
+            if self._options.burst and not child.status.is_retiring:
+                self._processes -= 1  # it is not replaced, so its messages may remain unprocessed
+                self._burst_failed |= not expected
             if code != 0:
                 kill([*marked_by(child.name), *marked_by(child.mark)])
-            if child.killed or (self._shutdown.requested and code == 1):
-                self._interrupt(child)
-            end = f"was killed: {child.killed}" if child.killed else f"exited with code {code}"
-            self._release(child, f"its worker process {end}")
-            self._failures = self._failures + 1 if has_failed else 0
-            if has_failed:
-                delay = min(2.0 ** (self._failures - 1), MAX_START_DELAY)
-                self._start_at = time.monotonic() + delay
+            self._count_start(has_failed=not (expected or child.status.has_started))
 
-    def _has_registered(self, child: Child) -> bool:
-        """Return True if the child registered, which means that it started working."""
+    def _count_start(self, *, has_failed: bool) -> None:
+        self._failures = self._failures + 1 if has_failed else 0
+        if has_failed:
+            delay = min(FIRST_START_DELAY * 2 ** min(self._failures - 1, 20), MAX_START_DELAY)
+            self._start_at = time.monotonic() + delay
+
+    def _check_leases(self, *, may_give_up: bool) -> float:
+        """Kill blocked children, and renew and release leases; return the seconds to wait."""
         try:
-            workers = registered_workers(self._options.using)
-            return any(record.worker == child.name for record in workers)
-        except Error:
-            return False
-
-    def _interrupt(self, child: Child) -> None:
-        """Release the messages of a killed child without counting their deliveries.
-
-        The delivery of a handler that exceeded its timeout fails instead.
-        """
-        messages = Message.objects.db_manager(self._options.using)
-        try:
-            for message in self._leases.timed_out(child.name):
-                if (result := self._executor.timed_out(message)) is not None:
-                    messages.settle_and_claim([result.settlement()], [], limit=0, worker=child.name)
-            leases = self._leases.within_timeout(child.name)
-            interrupt(self._options.using, leases, reason="its worker process was killed")
+            self._kill_blocked()
+            seconds = self._leases.renew([child.name for child in self._children])
+            self._exited = [child for child in self._exited if not self._release(child)]
         except Error as error:
-            logger.error(
-                "could not release the messages of worker %s without counting their deliveries: "
-                "%s (%s)",
-                child.name,
-                error,
-                advice(error),
-            )
-
-    def _release(self, child: Child, reason: str) -> None:
-        try:
-            release_all(self._options.using, child.name, reason)
-            unregister(self._options.using, child.name, died=True)
-        except Error as error:
-            logger.error(
-                "could not release the leases of worker %s, so they must expire: %s (%s)",
-                child.name,
-                error,
-                advice(error),
-            )
-
-    def _renew_leases(self) -> float:
-        by_name = {child.name: child for child in self._children}
-        try:
-            overdue = self._leases.renew(list(by_name))
-        except Error as error:
-            return self._database_errors.failed(error)
+            return self._database_errors.failed(error, may_give_up=may_give_up)
         self._database_errors.cleared()
-        for name in overdue:
-            by_name[name].kill("one of its handlers exceeded its timeout")
-        return self._leases.check_interval
+        return seconds
 
-    def _renew_while_draining(self) -> float:
-        try:
-            return self._renew_leases()
-        except Error:
-            return MAX_START_DELAY
+    def _kill_blocked(self) -> None:
+        """Kill the children whose stuck handler holds the GIL, so that they cannot retire."""
+        for child in [child for child in self._children if child.is_silent]:
+            if child.shared.overdue(timing.monotonic_ms() - CANCEL_GRACE_MS):
+                child.kill("one of its handlers exceeded its timeout")
+            elif self._options.in_main_thread:
+                ids = [slot.id for slot in child.shared.slots if slot.id]
+                if self._leases.is_any_discarded(ids):
+                    child.kill("its message was discarded")
+
+    def _release(self, child: Child) -> bool:
+        """End the leases of a child that has exited; return False if that has to be repeated."""
+        code, using = child.process.exitcode, self._options.using
+        if child.overdue and not self._leases.fail_overdue(child.name, child.overdue):
+            return False
+        if child.killed or (self._shutdown.requested and code == 1):
+            self._leases.interrupt(child.name)
+        end = f"was killed: {child.killed}" if child.killed else f"exited with code {code}"
+        release_all(using, child.name, f"its worker process {end}")
+        unregister(using, child.name, died=True)
+        return True
 
     def _shut_down(self) -> None:
-        """Terminate the children; kill those that are still running after the shutdown timeout."""
+        """Stop the children; kill those that are still running after the shutdown timeout."""
         for child in self._children:
-            child.process.terminate()
+            child.stop()
         deadline = time.monotonic() + self._options.shutdown_timeout + KILL_AFTER
-        while self._alive and time.monotonic() < deadline:
-            wait([child.process.sentinel for child in self._alive], self._renew_while_draining())
-            if any(child.process.exitcode for child in self._children):
-                self._remove_exited()  # at once, because other workers wait for the supervisor
+        while self._children and time.monotonic() < deadline:
+            seconds = self._check_leases(may_give_up=False)
+            wait([child.process.sentinel for child in self._children], seconds)
+            self._remove_exited()
         self._kill_all("it did not exit in time")
         for child in self._children:
             child.process.join()
         self._remove_exited()
+        self._check_leases(may_give_up=False)
+        for child in self._exited:
+            logger.error("could not release the leases of worker %s; they will expire", child.name)
 
     @property
     def _alive(self) -> list[Child]:

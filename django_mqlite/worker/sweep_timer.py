@@ -44,9 +44,14 @@ class SweepTimer:
         return time.monotonic() < self.due_at + REAP_DELAY_LIMIT
 
     @property
-    def has_ticks_left(self) -> bool:
-        """True while the reaper works through the batches of due schedules."""
-        return self.reaper is not None and self.reaper.is_dispatching
+    def has_work_left(self) -> bool:
+        """True while the reaper works through due schedules, or waits for late workers."""
+        return self.reaper is not None and (self.reaper.is_dispatching or self.awaits_late_workers)
+
+    @property
+    def awaits_late_workers(self) -> bool:
+        """True while the reaper gives other workers time to renew their expired leases."""
+        return self.reaper is not None and self.reaper.late_leases.is_waiting
 
     def run_soon(self, *, has_backlog: bool = False, within: float = math.inf) -> None:
         """Bring the next sweep forward, because a commit may have added an earlier event."""

@@ -14,9 +14,9 @@ from ..task_backend import ReturnValueRefused
 from ..task_backend.options import options_of
 from ..task_backend.results import MqliteTaskContext, shared_backend
 from ..task_backend.runner import encoded_value
-from ..transactions import write_transaction
 from ..types import Abandonment
 from ..utils.error_text import describe_error
+from ..verbs.under_lease import run_atomically
 from .exceptions import WorkflowError
 from .replay import Replay
 from .store import Row
@@ -34,31 +34,40 @@ class Attempts:
 
     def make(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
         """Run and record the step. Raise its error instead if the run has another attempt."""
-        if self._message.is_worker_stopping:  # due in the past, so another worker goes on at once
+        if self._message.delivery.is_worker_stopping:
+            # Due in the past, so that another worker goes on at once.
             self._replay.suspend_if_open(step._replace(due=1))
-        using, attempt = self._journal.using, self._message.delivery_count
+        attempt = self._message.delivery_count
         committed: list[bool] = []
         try:
-            if not atomic:
-                value = self._value_of(step, function)
-            else:
-                with write_transaction(using):
-                    transaction.on_commit(partial(committed.append, True), using=using)
-                    value = self._value_of(step, function)
-                    if transaction.get_rollback(using):
-                        raise transaction.TransactionManagementError(
-                            f"Step {step.name!r} returned, but its transaction is marked for "
-                            "rollback: catch database errors outside an inner atomic()."
-                        )
-                    return self._journal.record_end(step, "done", value)
+            if atomic:
+                return run_atomically(
+                    self._message,
+                    partial(self._atomic_value_of, step, function, committed),
+                    lambda value, now: self._journal.record_end(step, "done", value),
+                    find=partial(self._journal.find_recorded, step.name),
+                )
+            value = self._value_of(step, function)
         except (Exception, SystemExit) as error:
             if committed:  # the error is that of an on_commit() callback
                 raise
             self._message.delivery_count = attempt  # a failed commit has not reset it
-            if not self._is_last(error):
+            if not self._journal.retrying(partial(self._is_last, error)):
                 raise
             return self._journal.record_end(step, "failed", _as_json(error))
         return self._journal.record_end(step, "done", value)
+
+    def _atomic_value_of(
+        self, step: Row, function: Callable[[], object], committed: list[bool]
+    ) -> str:
+        transaction.on_commit(partial(committed.append, True), using=self._journal.using)
+        value = self._value_of(step, function)
+        if transaction.get_rollback(self._journal.using):
+            raise transaction.TransactionManagementError(
+                f"Step {step.name!r} returned, but its transaction is marked for "
+                "rollback: catch database errors outside an inner atomic()."
+            )
+        return value
 
     def _value_of(self, step: Row, function: Callable[[], object]) -> str:
         """Call the function, and return its value as JSON."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -17,6 +17,7 @@ from ..task_backend.results import new_result_id, unchecked_task
 from ..transactions import write_transaction
 from ..types import NewMessage
 from ..verbs.support.decorator import verb
+from ..verbs.under_lease import retrying
 from .children import Children, drafts_of, listed, outcome_of
 from .exceptions import Cancelled, StepOutcome
 from .journal import Journal, retrying_database_errors
@@ -44,7 +45,8 @@ class Batch:
 
     @cached_property
     def _counts(self) -> Counts:
-        return steps_of(connections[self._using]).counts(*self._step)
+        steps = steps_of(connections[self._using])
+        return retrying(self._message, lambda: steps.counts(*self._step))
 
     @property
     def total(self) -> int:
@@ -64,7 +66,8 @@ class Batch:
 
     def outcomes(self) -> list[StepOutcome]:
         """Return the outcomes of the members that have ended, in the order of the calls."""
-        rows = steps_of(connections[self._using]).children(*self._step)
+        steps = steps_of(connections[self._using])
+        rows = retrying(self._message, lambda: steps.children(*self._step))
         return [outcome_of(row) for row in rows if row.state != "open"]
 
     async def aoutcomes(self) -> list[StepOutcome]:
@@ -159,7 +162,7 @@ def batch_of(message: Message) -> Batch | None:
 def admits_callback(message: Message) -> bool:
     """Return whether all members have ended; if not, suspend the batch again. Raises Cancelled."""
     journal = Journal(message)
-    step = journal.steps.find(message.pk, BATCH)
+    step = journal.retrying(partial(journal.steps.find, message.pk, BATCH))
     if step is not None and step.state == "open":
         step = journal.join(step)
         if step.state == "open":
@@ -167,5 +170,5 @@ def admits_callback(message: Message) -> bool:
             return False
     if step is not None and step.state == "cancelled":
         raise Cancelled(BATCH)
-    message.batch = _counted(message)
+    message.delivery.batch = _counted(message)
     return True

@@ -8,14 +8,15 @@ from typing import Any, Self
 from asgiref.sync import sync_to_async
 from django.db import connections
 
-from ..exceptions import LockLost
-from ..handlers import Handler, get_handlers
+from ..handlers import Handler
 from ..message.task_properties import ROLE
 from ..models import Message
 from ..task_backend import Call
 from ..task_backend.runner import send_succeeded
-from ..transactions import write_transaction
+from ..transactions.outages import limited_waits
 from ..types import Completion, HandlerResult, State
+from ..verbs.settle import Settlement
+from ..verbs.under_lease import commit, settle_in_transaction
 from .batches import Batch
 from .children import Children
 from .exceptions import WorkflowError
@@ -34,7 +35,7 @@ class Member(Batch):
         self._can_add = message.properties[ROLE] == "child"
 
     def __enter__(self) -> Self:
-        self._message.batch = self
+        self._message.delivery.batch = self
         return self
 
     def __exit__(self, *details: object) -> None:
@@ -74,7 +75,7 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
     outcome = result.outcome
     if not isinstance(outcome, Completion) or message.state != State.LOCKED:
         return result
-    message.on_completed = _after_commit
+    message.delivery.on_completed = _after_commit
     if not outcome.retain_ms:  # the trigger would not see the value of a message that is deleted
         outcome = replace(outcome, retain_ms=1)
     if siblings:
@@ -84,28 +85,24 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
 
 @retrying_database_errors()
 def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
-    from ..worker.timeouts import is_overdue, overdue_error, timeout_ms  # noqa: PLC0415
+    if message.delivery.is_overdue:  # the worker's own check would follow the completion
+        raise message.delivery.timeout_error()
+    using, settlement = str(message._state.db), Settlement(message, completion)
 
-    if (limit_ms := timeout_ms(message, get_handlers())) and is_overdue(message, limit_ms):
-        raise overdue_error(limit_ms)  # the worker's own check would follow the completion
-    using = str(message._state.db)
-    try:
-        with write_transaction(using) as (connection, now):
-            parent = steps_of(connection).parent(message.pk)
-            if parent is None or parent[2] != "open":
-                raise WorkflowError(
-                    "batch.add() came too late, because nothing waits for this member any more: "
-                    "enqueue it in a new batch()."
-                )
-            run, name, _ = parent
-            for children in siblings:
-                with as_misuse(name):
-                    children.store(using, run, name, now=now, new=False)
-            if not Message.objects.db_manager(using).settle(message, completion):
-                raise LockLost(message.queue, message.pk, "complete")
-    except BaseException:
-        message.state = State.LOCKED
-        raise
+    def write(now: int) -> None:
+        parent = steps_of(connections[using]).parent(message.pk)
+        if parent is None or parent[2] != "open":
+            raise WorkflowError(
+                "batch.add() came too late, because nothing waits for this member any more: "
+                "enqueue it in a new batch()."
+            )
+        run, name, _ = parent
+        for children in siblings:
+            with as_misuse(name):
+                children.store(using, run, name, now=now, new=False)
+        settle_in_transaction(settlement, now=now)
+
+    commit(settlement, write)
     for children in siblings:
         children.announce()
 
@@ -113,5 +110,6 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
 def _after_commit(messages: Sequence[Message]) -> None:
     send_succeeded(messages)
     using = str(messages[0]._state.db)
-    if runs := steps_of(connections[using]).finished_parents(message.pk for message in messages):
-        sweep_promptly(using, runs)
+    with limited_waits(using):
+        if runs := steps_of(connections[using]).finished_parents(m.pk for m in messages):
+            sweep_promptly(using, runs)

@@ -12,6 +12,7 @@ from django.db import connections
 from ..doorbell import ring_after_commit
 from ..models import Message
 from ..transactions import write_transaction
+from ..transactions.outages import limited_waits
 from ..verbs.support.decorator import verb
 from .store import steps_of
 
@@ -38,7 +39,7 @@ def sweep(using: str, *, limit: int) -> int:
 @verb(retries=True)
 def sweep_promptly(using: str, runs: Sequence[int]) -> None:
     """Sweep the rows of these runs, or wake the reapers if another transaction has them."""
-    with write_transaction(using) as (connection, now):
+    with limited_waits(using), write_transaction(using) as (connection, now):
         if unseen := steps_of(connection).lock_unseen_of(runs, limit=PROMPT_BATCH):
             _check(using, unseen, limit=PROMPT_BATCH, now=now)
         else:

@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from threading import Barrier
+from types import SimpleNamespace
 
 import pytest
 from celery import chord, exceptions, signals
@@ -14,9 +15,10 @@ from django_mqlite.celery.models import Record
 from django_mqlite.celery.sweep import RETRY_MS, sweep
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
-from django_mqlite.worker import database_errors
+from django_mqlite.verbs import under_lease
 from django_mqlite.worker.executor import Executor
 from tests.support.transactions import another_connection, lock_tables
+from tests.support.verbs import claim_as_worker, outage
 from tests.support.waiting import PATIENCE
 
 commits = pytest.mark.django_db(transaction=True)
@@ -25,7 +27,7 @@ on_postgresql = pytest.mark.postgresql_only("needs a server")
 
 @pytest.fixture(autouse=True)
 def no_pause(monkeypatch):
-    monkeypatch.setattr(database_errors, "FIRST_RETRY_DELAY", 0)
+    monkeypatch.setattr(under_lease, "time", SimpleNamespace(sleep=lambda seconds: None))
 
 
 def subjects():
@@ -34,15 +36,15 @@ def subjects():
 
 def run_as_worker(message=None):
     """Run a delivery on the thread's own connection, which drain() would not let close."""
-    message = message or Message.objects.claim("celery")[0]
+    message = message or claim_as_worker("celery")[0]
     result = Executor(handlers={}, using="default").run(message)
     if not result.settled:
         Message.objects.settle(message, result.outcome, error=result.error)
 
 
-def fail_commits(monkeypatch, times, *, after=False):
+def fail_commits(monkeypatch, times, *, after=False, error=None):
     """Break the connection before a run's next commits, or before their answers."""
-    begin, left = runs.write_transaction, [None] * times
+    begin, left = under_lease.write_transaction, [None] * times
 
     @contextmanager
     def failing(using):
@@ -50,12 +52,12 @@ def fail_commits(monkeypatch, times, *, after=False):
             yield begun
             if left and not after:
                 left.pop()
-                raise OperationalError("the connection is closed")
+                raise error or outage()
         if left:
             left.pop()
-            raise OperationalError("the connection is closed")
+            raise error or outage()
 
-    monkeypatch.setattr(runs, "write_transaction", failing)
+    monkeypatch.setattr(under_lease, "write_transaction", failing)
 
 
 @commits
@@ -81,10 +83,21 @@ def test_failure_survives_a_failed_commit(fail, monkeypatch):
 
 
 @commits
-def test_outage_is_not_recorded_as_the_error_of_the_task(add, monkeypatch):
-    monkeypatch.setattr(database_errors, "GIVE_UP_AFTER", -1)
+@pytest.mark.rule("10.9")
+def test_commit_outlasts_a_long_outage(add, monkeypatch):
     result = (add.s(1, 1) | add.s(1)).delay()
-    fail_commits(monkeypatch, 2)
+    fail_commits(monkeypatch, 400)
+
+    run_as_worker()
+    drain()
+
+    assert result.result == 3
+
+
+@commits
+def test_permanent_database_error_is_not_recorded_as_that_of_the_task(add, monkeypatch):
+    result = (add.s(1, 1) | add.s(1)).delay()
+    fail_commits(monkeypatch, 1, error=OperationalError("no such table"))
 
     run_as_worker()
     drain()
@@ -127,11 +140,10 @@ def test_commit_waits_for_a_busy_database(task, add, monkeypatch):
             monkeypatch.setitem(connection.settings_dict["OPTIONS"], "timeout", 0)
             return 1
 
-        def release(errors, error):
+        def release(seconds):
             other.execute("ROLLBACK")
-            return 0
 
-        monkeypatch.setattr(database_errors.DatabaseErrors, "failed", release)
+        monkeypatch.setattr(under_lease.time, "sleep", release)
         result = (block.s() | add.s(1)).delay()
 
         run_as_worker()

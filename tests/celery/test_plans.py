@@ -51,7 +51,6 @@ EXPECTED = {
     "DUE": {"INDEX mqlite_celery_due (expires_at<?)"},
     "FORGET": {BY_TASK},
     "FORGET_POSTPONEMENTS": {"INTEGER PRIMARY KEY (rowid=?)"},
-    "HELD": {"INTEGER PRIMARY KEY (rowid=?)"},
     "MESSAGES": {BY_TASK},
     "PARTS": {BY_NAME, BY_MEMBER},
     "RESULT": {BY_MEMBER, BY_TASK},

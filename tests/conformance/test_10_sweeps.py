@@ -196,7 +196,8 @@ def test_run_all_ends_although_more_messages_become_due(clock, make_queue, monke
     make_queue("jobs")
     enqueue_many("jobs", [Draft(None, delay=seconds) for seconds in range(1, 6)])
     clock.advance(1)
-    monkeypatch.setitem(reaper.URGENT, "time passes", lambda using, limit: clock.advance(1) or 0)
+    sweeps = {**reaper.core_sweeps(), "time passes": lambda using, limit: clock.advance(1) or 0}
+    monkeypatch.setattr(reaper, "core_sweeps", lambda keep: sweeps)
 
     assert reaper.run_all("default")["schedules activated"] == 1
 

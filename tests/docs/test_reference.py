@@ -20,13 +20,11 @@ from . import write_api
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
 WITHOUT_PROMISE = {
-    "Message": """batch claimed_at claimed_token has_retry in_flight_limited is_settled_for_good
-        is_suspended is_worker_stopping lease_lost newest_progress on_completed postponed_ms
-        read_error save written_progress""",
+    "Message": "claimed_at claimed_token delivery save",
     "Queue": "save",
     "MessageManager": """arrivals claimable claimable_limits connection data_version database
-        get_queryset heads_of ids_enqueued newest_id of_task renew_leases set_progress settle
-        settle_and_claim settle_each settle_leases unfinished_ids_of_class""",
+        get_queryset heads_of ids_enqueued newest_id of_leases of_task renew_leases set_progress
+        settle settle_and_claim settle_each settle_leases unfinished_ids_of_class""",
     "DeadLetterManager": "connection database get_queryset matching",
     "QueueManager": """check_deletable connection database declare get_queryset oldest_enqueued_at
         set_paused""",

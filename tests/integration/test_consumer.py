@@ -2,7 +2,7 @@
 
 import logging
 from contextlib import closing, contextmanager
-from datetime import timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -16,11 +16,10 @@ from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker import consumer as consumer_module
-from django_mqlite.worker import pending_settles, queue_choice, sweep_timer
+from django_mqlite.worker import lost_claims, pending_settles, queue_choice, sweep_timer
 from django_mqlite.worker.consumer import Consumer
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.delivery_result import DeliveryResult
-from django_mqlite.worker.lease_renewal import LeaseRenewer
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.reaper import Reaper
 from django_mqlite.worker.registry import release_all
@@ -29,7 +28,7 @@ from django_mqlite.worker.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
 from tests.settings import ENGINE
 from tests.support.statements import writes_of
 from tests.support.transactions import connect_driver, lock_tables
-from tests.support.verbs import reap, row_of, state_of
+from tests.support.verbs import outage, reap, row_of, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -95,7 +94,7 @@ def make_consumer(pool, shutdown, clock, monkeypatch):
         monkeypatch.setattr(module, "time", time)
     with closing(Wakeup("default")) as wakeup:
 
-        def make(*, reaper=False, entry=None, renewer=None, **options):
+        def make(*, reaper=False, entry=None, **options):
             return Consumer(
                 WorkerOptions(**{"using": "default", "queues": ("jobs",), **options}),
                 pool=pool,
@@ -103,7 +102,6 @@ def make_consumer(pool, shutdown, clock, monkeypatch):
                 shutdown=shutdown,
                 reaper=Reaper("default") if reaper else None,
                 entry=entry,
-                renewer=renewer,
             )
 
         yield make
@@ -339,7 +337,7 @@ def test_settle_that_cannot_be_written_is_retried_and_logged_once(start_one, poo
 def test_running_message_is_given_back_at_the_end(start_one, shutdown, lease_lost, counts, error):
     """A handler that lost its lease by its own fault uses up a delivery."""
     consumer, message = start_one(shutdown_timeout=0)
-    message.lease_lost = lease_lost
+    message.delivery.is_lost = lease_lost
     shutdown.request()
 
     consumer.run()
@@ -355,6 +353,7 @@ def test_running_message_is_given_back_at_the_end(start_one, shutdown, lease_los
 def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, pool, queue, fair):
     consumer, other = start_one()
     suspect, later = enqueue(queue, 2)
+    Queue.objects.configure("jobs", backoff_base=0)
     for _ in range(2):
         Message.objects.claim("jobs", worker="gone")
         release_all("default", "gone", "it was killed")
@@ -387,24 +386,31 @@ def test_finished_message_is_settled_at_the_end(make_consumer, pool, shutdown, q
     assert [state_of(finished), state_of(running)] == ["gone", "active"]
 
 
-@pytest.mark.parametrize(("stall", "lease"), [(30.0, 90), (1.0, 30)], ids=["long", "short"])
-def test_leases_are_longer_after_a_long_stall_which_is_logged_once(
-    start_one, pool, queue, caplog, stall, lease
+@pytest.mark.rule("10.9")
+@pytest.mark.parametrize("commits_late", [False, True])
+def test_messages_of_a_claim_without_a_reply_start_once(
+    make_consumer, pool, queue, monkeypatch, commits_late
 ):
-    pool.threads = 1
-    renewer = LeaseRenewer("default", pool)
-    renewer.longest_stall = stall
-    consumer, first = start_one(renewer=renewer)
-    enqueue(queue, 1)
-    pool.end(first)
-    poll_until_idle(consumer)
+    consumer, calls = make_consumer(), []
+    enqueue(queue, 2)
+    write = MessageManager.settle_and_claim
+    monkeypatch.setattr(lost_claims, "CHECK_INTERVAL", 0)
 
-    (second,) = pool.running
-    for message in (first, second):
-        assert message.locked_until - message.locked_at == timedelta(seconds=lease)
-    warnings = [text for text in caplog.messages if "lock_duration" in text]
-    assert len(warnings) == (lease == 90)
-    assert all("30.0 s" in text for text in warnings)
+    def lose_reply(*args, **options):
+        calls.append(partial(write, *args, **options))
+        raise outage()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MessageManager, "settle_and_claim", lose_reply)
+        consumer.poll()
+    if commits_late:
+        consumer.poll(claim=False)
+    calls[0]()
+
+    consumer.poll()
+    consumer.poll()
+
+    assert [message.delivery_count for message in pool.running] == [1, 1]
 
 
 # Waiting
@@ -658,6 +664,7 @@ def test_only_a_backlog_of_the_first_queue_saves_the_query(
 @pytest.mark.rule("10.8")
 def test_waiting_suspect_is_given_back_before_another_starts(make_consumer, pool, queue):
     messages = enqueue(queue, 2)
+    Queue.objects.configure("jobs", backoff_base=0)
     for _ in range(2):
         Message.objects.claim("jobs", limit=2, worker="gone")
         release_all("default", "gone", "it was killed")

@@ -13,10 +13,12 @@ from django.contrib.auth.models import Group
 from django.db import OperationalError, connections
 
 from django_mqlite import enqueue_many
+from django_mqlite.transactions import write_transaction
 from django_mqlite.worker.process import ProcessResult
+from django_mqlite.worker.registry import release_all
 from tests.support.steps import run_handler
 from tests.support.subsets import short_and_long
-from tests.support.verbs import row_of
+from tests.support.verbs import claim_as_worker, row_of
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -62,11 +64,17 @@ def test_handler_whose_lease_is_lost_is_cancelled_and_not_settled(jobs, clock, c
     (message,) = enqueue_many("jobs", [None])
     lost = []
 
+    def pass_on():
+        """Act as another worker would if this process had been stopped for a whole lease."""
+        with write_transaction("default"):
+            release_all("default", row_of(message)["locked_by"], "it was silent")
+            claim_as_worker("jobs")
+
     async def lose_the_lease(message):
         if message.delivery_count > 1:
             return
-        clock.advance(jobs.lock_duration)  # as if the process had been stopped for so long
         try:
+            await sync_to_async(pass_on)()
             await asyncio.sleep(60)
         except asyncio.CancelledError:
             lost.append(message.lease.lost)
@@ -76,7 +84,7 @@ def test_handler_whose_lease_is_lost_is_cancelled_and_not_settled(jobs, clock, c
 
     assert lost == [True]
     row = row_of(message)
-    assert (row["state"], row["delivery_count"], row["errors"]) == ("locked", 1, None)
+    assert (row["state"], row["delivery_count"], len(row["errors"])) == ("locked", 2, 1)
     assert sum("is lost" in text for text in caplog.messages) == 1
 
 

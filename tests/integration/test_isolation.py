@@ -24,6 +24,7 @@ def after(queue, clock):
             (message,) = Message.objects.claim("jobs", worker="gone")
             if end == "died":
                 release_all("default", "gone", "it was killed")
+                Message.objects.run_now(message.pk)  # skip the backoff of a repeated crash
             elif end == "expired":
                 clock.advance(30)
                 reap()

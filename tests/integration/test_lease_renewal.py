@@ -3,6 +3,7 @@
 import logging
 from contextlib import contextmanager
 from datetime import timedelta
+from functools import partial
 from threading import Event
 from types import SimpleNamespace
 from unittest import mock
@@ -16,16 +17,16 @@ from django_mqlite.handlers import Handler
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.worker import lease_renewal
+from django_mqlite.worker.child_status import SharedMemory, key_of
 from django_mqlite.worker.delivery_result import DeliveryResult
 from django_mqlite.worker.lease_renewal import (
     MAX_CHECK_INTERVAL,
     MIN_CHECK_INTERVAL,
     LeaseRenewer,
-    SupervisedLeases,
 )
 from django_mqlite.worker.pool import Pool
+from django_mqlite.worker.supervised_leases import SupervisedLeases
 from django_mqlite.worker.timeouts import Timeouts
-from tests.support.steps import plain_task
 from tests.support.verbs import enqueue_and_claim, reap, row_of, state_of
 from tests.support.waiting import wait_until
 
@@ -40,7 +41,7 @@ def running():
 
 @pytest.fixture
 def renewer(running, seconds):
-    """A renewer that notices no stall unless the test moves `seconds`."""
+    """A renewer that reads its time from `seconds`."""
     return LeaseRenewer("default", SimpleNamespace(running=running, cancel=lambda *_: False))
 
 
@@ -306,7 +307,7 @@ def test_handler_of_a_discarded_message_is_reported_once_after_its_grace(
     running.append(held)
     reported = []
     pool = SimpleNamespace(running=running, cancel=lambda *_: False)
-    renewer = LeaseRenewer("default", pool, on_discarded=reported.append)
+    renewer = LeaseRenewer("default", pool, on_stuck=reported.append)
     Message.objects.discard(held.pk)
     renewer.poll()
     seconds.at += lease_renewal.CANCEL_GRACE_MS / 1_000 - 0.1
@@ -320,50 +321,12 @@ def test_handler_of_a_discarded_message_is_reported_once_after_its_grace(
     assert reported == [held]
 
 
-# Stalls
-
-
 @pytest.fixture
 def seconds(monkeypatch):
     """The monotonic clock of the renewer, which the test moves."""
     now = SimpleNamespace(at=100.0)
     monkeypatch.setattr(lease_renewal, "time", SimpleNamespace(monotonic=lambda: now.at))
     return now
-
-
-@pytest.mark.usefixtures("clock")
-@pytest.mark.parametrize(("late", "least_ms"), [(0.0, 0), (2.6, 7_800), (86_400.0, 600_000)])
-def test_minimum_lease_is_three_times_the_longest_stall(seconds, renewer, late, least_ms):
-    seconds.at += renewer.poll() + late
-
-    renewer.poll()
-    renewer.poll()
-
-    assert renewer.minimum_lease_ms == least_ms
-
-
-def test_lease_is_renewed_for_the_minimum_lease(seconds, renewer, claim, make_queue, clock):
-    make_queue("short", lock_duration=3)
-    seconds.at += renewer.poll() + 10
-    renewer.poll()
-    message = claim("short")
-    clock.advance(1)
-
-    renewer.poll()
-
-    assert row_of(message)["locked_until"] == clock.now + timedelta(seconds=30)
-
-
-def test_failing_database_is_a_stall_until_a_renewal_succeeds(seconds, renewer, message, clock):
-    clock.advance(LEASE / 3)
-    with failing_renewals():
-        for _ in range(3):
-            renewer.poll()
-            seconds.at += 1
-
-    renewer.poll()
-
-    assert renewer.longest_stall == pytest.approx(3.0)
 
 
 # Timeouts
@@ -373,13 +336,8 @@ def test_failing_database_is_a_stall_until_a_renewal_succeeds(seconds, renewer, 
 def test_coroutine_that_ignores_its_cancellation_is_stuck(running, message, clock):
     stuck = []
     pool = SimpleNamespace(running=running, cancel=lambda *_: True)
-    timeouts = Timeouts(
-        pool,
-        {"jobs": 1_000},
-        grace_ms=lease_renewal.CANCEL_GRACE_MS,
-        on_timeout=lambda message: None,
-        on_stuck=stuck.append,
-    )
+    timeouts = Timeouts(pool, on_timeout=lambda message: None, on_stuck=stuck.append)
+    message.delivery.start(1_000)
     clock.advance(1.1)
     timeouts.poll()
     assert (stuck, message.lease.lost) == ([], False)
@@ -393,74 +351,58 @@ def test_coroutine_that_ignores_its_cancellation_is_stuck(running, message, cloc
 
 def test_timeout_is_noticed_while_the_renewer_waits_for_the_database(running, message, clock):
     pool, noticed = SimpleNamespace(running=running, cancel=lambda *_: True), Event()
-    timeouts = Timeouts(
-        pool, {"jobs": 1_000}, grace_ms=5_000, on_timeout=lambda _: noticed.set(), on_stuck=print
-    )
-    LeaseRenewer("default", pool, timeouts=timeouts).poll()
+    message.delivery.start(1_000)
+    Timeouts(pool, on_timeout=lambda _: noticed.set(), on_stuck=print).watch()
 
     clock.advance(1.1)
 
-    wait_until(noticed.is_set, "the timeout, without another poll of the renewer")
+    wait_until(noticed.is_set, "the timeout, without a poll of the renewer")
     running.clear()
 
 
 @pytest.mark.rule("14.3")
-@pytest.mark.parametrize("is_async", [False, True])
-def test_supervisor_kills_after_a_grace_period_beyond_the_timeout(make_queue, clock, is_async):
-    def function(message): ...
-
-    async def coroutine(message): ...
-
-    make_queue("jobs", lock_duration=2)
-    handler = Handler(queue="jobs", function=coroutine if is_async else function, timeout_ms=1_500)
-    supervised = SupervisedLeases("default", {"jobs": handler}, ["jobs"])
-    Message.objects.enqueue("jobs", None)
-    (message,) = Message.objects.claim("jobs", worker="child", lock_duration=60)
-    before = row_of(message)
+def test_supervisor_fails_only_the_overdue_deliveries_of_a_child(queue, clock):
+    for _ in range(4):
+        Message.objects.enqueue("jobs", None)
+    messages, shared = Message.objects.claim("jobs", limit=4, worker="child"), SharedMemory(4)
+    for message, timeout_ms in zip(messages, [1_500, 1_500, 9_000, None], strict=True):
+        message.delivery.on_deadline = partial(shared.publish, message.pk)
+        message.delivery.start(timeout_ms)
+    messages[1].delivery.finish()
     clock.advance(2)
 
-    assert supervised.renew(["child"]) == set()
-    assert supervised.within_timeout("child") == []
+    assert SupervisedLeases("default", {}, ["jobs"]).fail_overdue("child", shared.overdue(clock.ms))
 
-    clock.advance(lease_renewal.CANCEL_GRACE_MS / 1_000)
-    assert supervised.renew(["child"]) == {"child"}
-    assert row_of(message) == before
+    assert list(map(state_of, messages)) == ["scheduled", "locked", "locked", "locked"]
+    assert row_of(messages[0])["errors"][0]["message"].endswith("its timeout, 1.5 s")
 
 
 @pytest.mark.rule("14.3")
-def test_supervisor_renews_until_the_grace_period_is_over(make_queue, clock):
-    """Otherwise the lease could expire first, and nobody would kill the process."""
+def test_deadline_of_an_earlier_delivery_does_not_fail_the_next(queue, clock):
+    first = enqueue_and_claim(queue)
+    release(first)
+    (second,) = Message.objects.claim("jobs", worker="child")
+    overdue = {(first.pk, key_of(first.claimed_token)): 1_000}
+
+    SupervisedLeases("default", {}, ["jobs"]).fail_overdue("child", overdue)
+
+    assert state_of(second) == "locked"
+
+
+@pytest.mark.rule("14.3")
+def test_supervisor_renews_a_lease_beyond_its_timeout(make_queue, clock):
+    """Otherwise the retry could start beside the handler."""
     make_queue("jobs", lock_duration=2)
     handler = Handler(queue="jobs", function=print, timeout_ms=500)
     supervised = SupervisedLeases("default", {"jobs": handler}, ["jobs"])
     Message.objects.enqueue("jobs", None)
     (message,) = Message.objects.claim("jobs", worker="child")
-    ran = 0.0
 
-    while supervised.renew(["child"]) == set():
+    for _ in range(40):
+        supervised.renew(["child"])
         clock.advance(0.5)
-        ran += 0.5
-        assert ran < 60
 
-    assert ran == 6
-    assert state_of(message) == "locked"
-
-
-@pytest.mark.rule("14.1")
-@pytest.mark.parametrize("queues", [3_600_000, None], ids=["the queue has one", "it has none"])
-def test_supervisor_knows_the_timeout_of_a_task(make_queue, clock, queues):
-    make_queue("jobs", lock_duration=60)
-    supervised = SupervisedLeases(
-        "default", {"jobs": Handler(queue="jobs", function=print, timeout_ms=queues)}, ["jobs"]
-    )
-    plain_task.using(queue_name="jobs", timeout=1).enqueue()
-    Message.objects.claim("jobs", worker="child")
-    clock.advance(1.1)
-    assert supervised.within_timeout("child") == []
-
-    clock.advance(lease_renewal.CANCEL_GRACE_MS / 1_000)
-
-    assert supervised.renew(["child"]) == {"child"}
+    assert (reap(), state_of(message)) == ([], "locked")
 
 
 @pytest.mark.parametrize(("duration", "interval"), [(0.001, 0.01), (0.6, 0.1), (60, 1)])
@@ -469,9 +411,7 @@ def test_idle_supervisor_checks_in_time_for_the_next_lease(make_queue, duration,
     make_queue("not-served", lock_duration=0.3)
     supervised = SupervisedLeases("default", {}, ["jobs"])
 
-    supervised.renew(["child"])
-
-    assert supervised.check_interval == interval
+    assert supervised.renew(["child"]) == interval
 
 
 def test_stall_after_a_renewal_does_not_delay_the_next(renewer, message, clock, monkeypatch):

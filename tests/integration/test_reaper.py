@@ -22,8 +22,8 @@ from django_mqlite.worker.reaper import (
     MAX_POLL_INTERVAL,
     STANDALONE_POLL_INTERVAL,
     SUPERVISOR_GRACE,
-    URGENT,
     Reaper,
+    core_sweeps,
     housekeeping,
     run_all,
     run_round,
@@ -131,7 +131,7 @@ def test_sweeps_share_a_batch_and_take_turns(reaper, queue, clock):
 @pytest.mark.usefixtures("small_batches")
 def test_each_batch_is_a_transaction_of_its_own(queue, clock):
     expire(queue, clock, 3)
-    sweeps = {"leases released": URGENT["leases released"]}
+    sweeps = {"leases released": core_sweeps()["leases released"]}
 
     with CaptureQueriesContext(connection) as captured:
         run_round(sweeps, "default")
@@ -146,7 +146,12 @@ def test_run_all_sweeps_and_counts_everything_due(queue, clock):
     schedule(queue, 1, count=3)
     expire(queue, clock, 5)
     nothing = dict.fromkeys(
-        [*URGENT, *(f"rows of {app} checked" for app in extensions), *housekeeping(Retention())], 0
+        [
+            *core_sweeps(),
+            *(f"rows of {app} checked" for app in extensions),
+            *housekeeping(Retention()),
+        ],
+        0,
     )
 
     swept = run_all("default")

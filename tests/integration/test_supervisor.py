@@ -10,7 +10,7 @@ import signal
 import pytest
 
 from django_mqlite.verbs.workers import registered_workers
-from django_mqlite.worker.lease_renewal import CANCEL_GRACE_MS
+from django_mqlite.worker.timeouts import CANCEL_GRACE_MS
 from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, wait_until
 from tests.support.workers import wait_all_gone
@@ -39,7 +39,7 @@ def quick_supervisor(set_constants):
     set_constants(
         {
             "worker.supervisor.MAX_START_DELAY": 0.01,
-            "worker.lease_renewal.MAX_SUPERVISED_INTERVAL": 0.1,
+            "worker.supervised_leases.MAX_CHECK_INTERVAL": 0.1,
         }
     )
 

@@ -14,10 +14,11 @@ from django_mqlite.signals import message_completed
 from django_mqlite.transactions import service_connection, write_transaction
 from django_mqlite.types import Completion, Deferral
 from django_mqlite.verbs.sweeps import interrupt
-from django_mqlite.worker.lease_renewal import LeaseRenewer, SupervisedLeases
+from django_mqlite.worker.lease_renewal import LeaseRenewer
 from django_mqlite.worker.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.queue_choice import MAX_EMPTY_CLAIM_PAUSE
 from django_mqlite.worker.reaper import Reaper
+from django_mqlite.worker.supervised_leases import SupervisedLeases
 from tests.integration.test_consumer import (  # noqa: F401 - fixtures
     make_consumer,
     poll_until_idle,

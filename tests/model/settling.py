@@ -70,7 +70,7 @@ class Settling(Claiming):
         if not self.world.held:
             return
         message = self.world.pick(place)
-        lease, since = message.lease, abs(self.clock.ms - message._progress_at)
+        lease, since = message.lease, abs(self.clock.ms - message.delivery.progress_at)
         assert lease is not None
 
         def expected() -> None:

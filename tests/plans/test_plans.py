@@ -35,6 +35,7 @@ READS = [
 
 BY_ID = "INTEGER PRIMARY KEY (rowid=?)"
 HEADS = "INDEX mqlite_messages_active (queue=? AND blocked=?)"
+LEASES = "INDEX mqlite_messages_locked (queue=?)"
 LIVE_LEASES = "INDEX mqlite_messages_locked (queue=? AND locked_until>?)"
 DEAD = "INDEX mqlite_messages_dead (queue=?)"
 DEAD_SINCE = "INDEX mqlite_messages_dead (queue=? AND finished_at<?)"
@@ -158,10 +159,12 @@ EXPECTED = {
         BY_ID,
         "INDEX mqlite_messages_locked (queue=? AND locked_until<?)",
     },
-    "limits.LIMITS": {LIVE_LEASES},
+    "limits.LIMITS": {LEASES, LIVE_LEASES},
     "leases.RELEASE_WORKER": {BY_ID, "INDEX mqlite_messages_locked (queue=?)"},
-    "workers.BUSY_SLOTS": {LIVE_LEASES},
-    "workers.HELD_LEASES": {LIVE_LEASES},
+    "workers.BUSY_SLOTS": {LEASES},
+    "workers.HELD_LEASES": {LEASES},
+    "leases.LATE_LEASES": {"INDEX mqlite_messages_locked (queue=? AND locked_until<?)"},
+    "claim.CLAIMED_ROW": {BY_ID},
     "dead_letters.COPY_DEAD_LETTERS": {BY_ID},
     "dead_letters.COPY_EDITED": {BY_ID, UNIQUE_KEY},
     "dead_letters.COUNT_BY_ERROR": {"INDEX mqlite_messages_died (finished_at>?)"},

@@ -120,7 +120,7 @@ def deploy(run: Any, function: Callable[..., Any]) -> None:
 
 
 def claim(queue: str = "default") -> Message:
-    (message,) = inline.claim(queue, None, "default", worker="test")
+    (message,) = inline.claim(queue, "default", worker="test")
     return message
 
 

@@ -2,13 +2,14 @@
 
 from typing import Any
 
-from django.db import connection, models
+from django.db import OperationalError, connection, models
 
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.store.rows import Released
 from django_mqlite.types import WorkerRecord
+from django_mqlite.worker.lost_claims import new_secret
 from django_mqlite.worker.reaper import BATCH_PAUSE, Reaper
 
 
@@ -16,6 +17,18 @@ def claim_one(queue: Queue | str, **options: Any) -> Message:
     """Claim and return a message; fail unless there is exactly one."""
     (message,) = Message.objects.claim(str(queue), **options)
     return message
+
+
+def claim_as_worker(queue: Queue | str, limit: int = 1) -> list[Message]:
+    options = {"limit": limit, "worker": "w1", "secret": new_secret()}
+    return Message.objects.settle_and_claim([], [str(queue)], **options)[1]
+
+
+def outage() -> OperationalError:
+    """Return an error after which either database may work again."""
+    error = OperationalError("disk I/O error")
+    error.__cause__ = connection.Database.OperationalError("the connection is closed")
+    return error
 
 
 def claim_ids(queue: Queue | str, limit: int = 100) -> list[int]:

@@ -10,6 +10,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 from django_mqlite import handler, handlers
+from django_mqlite.delivery import Delivery
 from django_mqlite.exceptions import HandlersNotImported, NoHandler
 
 
@@ -268,7 +269,7 @@ def kind(monkeypatch):
 
 def message(content_type, queue="orders"):
     return SimpleNamespace(
-        queue=queue, content_type=content_type, read_error=None, uncounted_retries=0
+        queue=queue, content_type=content_type, delivery=Delivery(), uncounted_retries=0
     )
 
 

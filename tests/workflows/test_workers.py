@@ -109,7 +109,7 @@ def test_stopping_worker_ends_the_step_and_leaves_the_next(database):
 
 def test_run_starts_no_step_after_its_timeout(database, shared_clock):
     database.queue("default", backoff_base=0, lock_duration=HOUR)
-    run = two_steps.using(timeout=60).enqueue(str(database.beside), "lease_lost")
+    run = two_steps.using(timeout=60).enqueue(str(database.beside), "is_lost")
     database.start()
     database.wait_started()
 

@@ -48,12 +48,12 @@ def append(path, line):
 def first_step(context, directory, until):
     append(f"{directory}/steps", "first")
     Path(f"{directory}/started.1").touch()
-    wait_until(lambda: context.attempt > 1 or getattr(context.message, until), until)
+    wait_until(lambda: context.attempt > 1 or getattr(context.message.delivery, until), until)
 
 
 @workflow
 def two_steps(flow, directory, until):
-    """In attempt 1, the first step lasts until the attribute `until` of the message is true."""
+    """In attempt 1, the first step lasts until the attribute `until` of the delivery is true."""
     flow.step("first", first_step, flow.context, directory, until)
     flow.step("second", append, f"{directory}/steps", f"second in attempt {flow.context.attempt}")
 

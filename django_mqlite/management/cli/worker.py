@@ -32,6 +32,8 @@ HELP = (
     "handlers finish; a second signal exits immediately."
 )
 
+POOLS = ("threads", "processes")
+
 
 def add_worker_arguments(parser: ArgumentParser) -> None:
     """Add the options of a worker, except --database."""
@@ -54,6 +56,12 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         help="queues to skip",
     )
     add(
+        "--pool",
+        choices=POOLS,
+        default="threads",
+        help="run handlers in threads, or each in the main thread of its own process (threads)",
+    )
+    add(
         "--threads",
         type=partial(count, maximum=MAX_THREADS),
         metavar="N",
@@ -63,9 +71,9 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
     add(
         "--processes",
         type=partial(count, maximum=MAX_PROCESSES),
-        default=1,
         metavar="N",
-        help=f"processes, up to {MAX_PROCESSES} (1)",
+        help=f"processes, up to {MAX_PROCESSES} (1; with --pool processes, one per CPU, at most "
+        f"{DEFAULT_THREADS})",
     )
     add("--burst", action="store_true", help="exit when no messages are left to claim")
     add("--max-messages", type=count, metavar="N", help="exit after N messages")
@@ -106,6 +114,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
 
     configure_default_logging()
     check_worker_options(options)
+    options = _with_defaults_of_pool(options)
     if os.getpid() == 1:
         connections.close_all()  # a connection must not be used on both sides of a fork
         fork_below_init()
@@ -137,6 +146,13 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         sys.exit(code)
 
 
+def _with_defaults_of_pool(options: Options) -> Options:
+    if options["pool"] == "threads":
+        return {**options, "processes": options["processes"] or 1}
+    cpus = min(os.cpu_count() or 1, DEFAULT_THREADS)  # each process needs database connections
+    return {**options, "processes": options["processes"] or cpus, "threads": 1}
+
+
 def _worker_options(using: str, handlers: Mapping[str, Handler], options: Options) -> WorkerOptions:
     given = _given_queues(options["queues"])
     # call_command() passes options without parsing them.
@@ -151,6 +167,7 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
         round_robin=not given,
         threads=total_threads((*queues, *standby), own, options["threads"]),
         queue_threads=own,
+        in_main_thread=options["pool"] == "processes",
         **{name: options[name] for name in OPTIONS},
     )
 
@@ -190,8 +207,22 @@ def check_worker_options(options: Options) -> None:
     for name, maximum in (("threads", MAX_THREADS), ("processes", MAX_PROCESSES)):
         if options[name] is not None and not 1 <= options[name] <= maximum:
             raise CommandError(f"--{name} must be from 1 to {maximum:,}, not {options[name]:,}.")
-    if options["reload"] and options["processes"] > 1:
+    if options["reload"] and (options["processes"] or 1) > 1:
         raise CommandError("--reload runs one process: leave out --processes.")
+    if options["pool"] not in POOLS:
+        raise CommandError(f"--pool must be threads or processes, not {options['pool']!r}.")
+    if options["pool"] == "processes":
+        _check_process_pool(options)
+
+
+def _check_process_pool(options: Options) -> None:
+    if options["reload"]:
+        raise CommandError("--reload runs one process with threads: leave out --pool.")
+    if options["threads"] not in (None, 1) or any(_given_queues(options["queues"]).values()):
+        raise CommandError(
+            "--pool processes runs one handler per process: use --processes instead of --threads "
+            "and of numbers in --queues."
+        )
 
 
 OPTIONS = ("burst", "max_messages", "max_memory_mb", "shutdown_timeout", "reaper")

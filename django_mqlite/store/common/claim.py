@@ -7,6 +7,7 @@ from itertools import zip_longest
 from typing import Any, Protocol
 
 from ...limits import UNLIMITED, QueueLimits
+from ...types import Lease
 from ..rows import MessageRow, in_claim_order
 from ..rules import ATTEMPT_LIFE_MS
 from ..statement import Statement
@@ -21,9 +22,10 @@ class Claim(Subject, Protocol):
     CLAIM_AND_DELETE: Statement
     HAS_LINES: Statement
     CLAIMABLE: Statement
+    CLAIMED_ROW: Statement
     REPLAY_ATTEMPT: Statement
 
-    def claim(  # noqa: PLR0913 - the parameters of the statement
+    def claim(
         self,
         queue: str,
         *,
@@ -33,13 +35,12 @@ class Claim(Subject, Protocol):
         secret: str,
         worker: str | None,
         lock_duration: int | None,
-        at_least: int = 0,
     ) -> list[MessageRow]:
         """Lock at most `limit` messages and count a delivery of each.
 
         Returns none from a queue with max_in_flight or a rate, unless `within_limits` confirms that
-        it has room for `limit` messages. `lock_duration` and `at_least`, its minimum, are in
-        milliseconds; None means the queue's.
+        it has room for `limit` messages. `lock_duration` is in milliseconds; None means the
+        queue's.
         """
         rows = self.CLAIM.all(
             self.connection,
@@ -50,7 +51,6 @@ class Claim(Subject, Protocol):
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
-            at_least=at_least,
         )
         return in_claim_order(rows)
 
@@ -65,7 +65,6 @@ class Claim(Subject, Protocol):
         secret: str,
         worker: str | None,
         lock_duration: int | None,
-        at_least: int = 0,
     ) -> list[MessageRow]:
         """Lock the first `limit` of `ids` that are deferred in the queue, and count a delivery.
 
@@ -81,7 +80,6 @@ class Claim(Subject, Protocol):
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
-            at_least=at_least,
         )
         return in_claim_order(rows)
 
@@ -117,6 +115,11 @@ class Claim(Subject, Protocol):
             if (own := limits.get(name, UNLIMITED)).keys is None
             or self.store.turns.may_have_turn(name, now=now)
         }
+
+    def claimed_rows(self, leases: Sequence[Lease]) -> list[MessageRow]:
+        """Return the messages that still have these leases, as their claim returned them."""
+        rows = (self.CLAIMED_ROW.one(self.connection, **lease._asdict()) for lease in leases)
+        return in_claim_order([row for row in rows if row is not None])
 
     KNOWN_ATTEMPT: Statement = Statement("""
         SELECT deleted, leases FROM mqlite_receive_attempts

@@ -8,7 +8,7 @@ from typing import Protocol
 from ...limits import KeyLimits
 from ...types import KeyStats
 from ..rows import KeyStatus, MessageStatus
-from ..rules import COUNT_AHEAD_TO
+from ..rules import COUNT_AHEAD_TO, IS_HELD
 from ..statement import Statement
 from .subject import Subject
 from .turns import IN_KEY_INDEX, KEY
@@ -100,7 +100,7 @@ class KeyUsage(Subject, Protocol):
                sum(active) FILTER (WHERE next IS NULL) OVER (), sum(active) OVER ()
           FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE {ACTIVE}) AS active,
                        CASE WHEN {M_KEY} >= 'key:' AND %(max_in_flight)s BETWEEN 1
-                                 AND count(*) FILTER (WHERE {LOCKED} AND m.locked_until > %(now)s)
+                                 AND count(*) FILTER (WHERE {LOCKED} AND {IS_HELD})
                             THEN NULL
                             WHEN min(m.turn) < 0
                             THEN min(m.id) FILTER (WHERE {ACTIVE} AND m.turn < 0)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from ...types import Lease
-from ..rows import HeldRow, Released
+from ..rows import HeldRow, LateLease, Released
 from ..rules import MAX_UNCOUNTED_INTERRUPTIONS
 from ..statement import Statement
 from .subject import Subject
@@ -16,6 +16,7 @@ NO_LEASE = "lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
 
 class Leases(Subject, Protocol):
     RELEASE_EXPIRED_LEASES: Statement
+    LATE_LEASES: Statement
     RELEASE_WORKER: Statement
     ENDED_LEASES: Statement
     RELEASE_LEASE: Statement
@@ -44,7 +45,7 @@ class Leases(Subject, Protocol):
     ) -> dict[Lease, int]:
         """Renew the leases from `now`; return the new deadlines of those that are not lost.
 
-        An expired lease is never renewed, even if the message has not been claimed again.
+        Only a worker's lease can be renewed after its deadline.
         """
         rows = self.RENEW.all(
             self.connection,
@@ -62,14 +63,24 @@ class Leases(Subject, Protocol):
         fence = lease._asdict()
         return self.SET_PROGRESS.run(self.connection, progress=progress, now=now, **fence) > 0
 
-    def release_expired_leases(self, *, now: int, limit: int, since: int = 0) -> list[Released]:
+    def late_leases(self, *, now: int, since: int = 0) -> list[LateLease]:
+        """Return the workers' leases that are past their deadline."""
+        rows = self.LATE_LEASES.all(self.connection, now=now, since=since)
+        times = {Lease(queue, id, token): (until, ms) for queue, id, token, until, ms in rows}
+        in_use = self.leases_in_use(list(times)) if times else {}
+        return [LateLease(lease, *times[lease], lease in in_use) for lease in times]
+
+    def release_expired_leases(
+        self, *, now: int, limit: int, since: int = 0, kept: Sequence[int] = ()
+    ) -> list[Released]:
         """Return at most `limit` expired leases to their queues, or dead-letter their messages.
 
-        `since` has the same meaning as in `sweeps.next_events()`.
+        `since` has the same meaning as in `sweeps.next_events()`. The ids in `kept` are skipped.
         """
         rows = self.RELEASE_EXPIRED_LEASES.all(
             self.connection,
             since=since,
+            kept=self.array(kept),
             now=now,
             limit=limit,
             error_class="django_mqlite.exceptions.LeaseExpired",
@@ -78,7 +89,10 @@ class Leases(Subject, Protocol):
         return released_rows(rows)
 
     def release_worker(self, worker: str, *, reason: str, now: int, limit: int) -> list[Released]:
-        """Return at most `limit` messages of `worker` to their queues or the dead letters."""
+        """Return at most `limit` messages of `worker` to their queues or the dead letters.
+
+        After two deaths in a row, a message waits for its queue's backoff.
+        """
         rows = self.RELEASE_WORKER.all(
             self.connection,
             worker=worker,

@@ -5,19 +5,20 @@ from collections.abc import Iterable
 from typing import Any, Protocol
 
 from ...limits import Bucket, KeyLimits, QueueLimits, Rate
+from ..rules import IS_HELD
 from ..statement import Statement
 from .subject import Subject
 
 OPTION_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
            max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""
 
-# Live leases are counted, so an expired one makes room before the reaper has seen it. They are
-# served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', and not read at all
-# in a queue without max_in_flight.
+# An expired lease of claim() makes room before the reaper has seen it. The leases are served by
+# mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', and not read at all in a
+# queue without max_in_flight.
 LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
            CASE WHEN max_in_flight > 0
                 THEN (SELECT count(*) FROM mqlite_messages
-                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s)
+                       WHERE queue = name AND state = 'locked' AND {IS_HELD})
                 ELSE 0 END,
            CASE WHEN max_in_flight > 0
                 THEN (SELECT min(locked_until) FROM mqlite_messages

@@ -170,7 +170,6 @@ class Turns(Subject, Protocol):
         secret: str,
         worker: str | None,
         lock_duration: int | None,
-        at_least: int = 0,
     ) -> list[MessageRow]:
         """Claim candidates as claim.claim() does. Returns none if the queue is paused."""
         rows = self.LOCK_CHOSEN.all(
@@ -182,7 +181,6 @@ class Turns(Subject, Protocol):
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
-            at_least=at_least,
         )
         return in_claim_order(rows)
 

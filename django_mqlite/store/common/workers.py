@@ -8,7 +8,6 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ...message import CELERY, TASK
 from ..statement import Statement
 from .meta import MetaRows
 
@@ -104,15 +103,12 @@ class Workers(MetaRows, Protocol):
 
     def held_leases(
         self, workers: Sequence[str], *, now: int
-    ) -> list[tuple[str, str, int, str, int, int, int, object]]:
+    ) -> list[tuple[str, str, int, str, int, int, int]]:
         """Return the live leases of these workers.
 
-        A row is: worker, queue, id, lock token, locked at, locked until, the queue's lock duration,
-        and the property `timeout_ms` of a task.
+        A row is: worker, queue, id, lock token, locked at, locked until, the queue's lock duration.
         """
-        return self.HELD_LEASES.all(
-            self.connection, workers=self.array(workers), now=now, task=TASK, celery=CELERY
-        )
+        return self.HELD_LEASES.all(self.connection, workers=self.array(workers), now=now)
 
     def busy_slots(self, workers: Sequence[str], *, now: int) -> list[tuple[str, int]]:
         """Return the number of live leases of these workers, for those that hold some."""

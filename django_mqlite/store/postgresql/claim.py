@@ -4,7 +4,7 @@ from ..common import claim as common
 from ..rows import MessageRow
 from ..rules import IS_LIMITED, UNFINISHED
 from ..statement import Statement
-from .base import M_COLUMNS, PostgreSQL
+from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 from .locks import ATTEMPTS, LINES, lock_names
 
 # A sum above 63 bits is an error: a single row from another program would make every claim fail.
@@ -23,9 +23,9 @@ TAKEN_AT = """CASE WHEN %(within_limits)s THEN %(now)s::bigint
 
 LOCK = f"""SET state = 'locked',
            locked_at = taken.at,
-           locked_until = taken.at + greatest(%(at_least)s::bigint, coalesce(
+           locked_until = taken.at + coalesce(
                %(lock_duration)s::bigint,
-               (SELECT lock_duration_ms FROM mqlite_queues WHERE name = m.queue))),
+               (SELECT lock_duration_ms FROM mqlite_queues WHERE name = m.queue)),
            lock_token = %(secret)s || lpad(to_hex(m.id), 16, '0'),
            locked_by = %(worker)s,
            delivery_count = {NEXT_DELIVERY_COUNT}"""
@@ -125,6 +125,11 @@ class Claim(PostgreSQL, common.Claim):
                    AND (m.expires_at = 0 OR m.expires_at > %(now)s)
                  ORDER BY priority DESC, id
                  LIMIT 1)
+    """)
+
+    CLAIMED_ROW = Statement(f"""
+        SELECT {MESSAGE_COLUMNS} FROM mqlite_messages
+         WHERE id = %(id)s AND lock_token = %(lock_token)s
     """)
 
     # Returns only messages that still have the lease of that attempt; the others are settled or

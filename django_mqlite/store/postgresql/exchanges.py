@@ -18,7 +18,7 @@ class Exchanges(PostgreSQL, common.Exchanges):
     COMPLETE_AND_CLAIM = Statement(f"""
         SELECT {MESSAGE_COLUMNS} FROM mqlite_complete_and_claim(
             NULL::mqlite_messages, %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s,
-            %(secret)s, %(worker)s, %(at_least)s, %(clock)s, %(lock_wait)s, %(send_wait)s)
+            %(secret)s, %(worker)s, 0, %(clock)s, %(lock_wait)s, %(send_wait)s)
     """)
 
     def complete_and_claim(
@@ -46,7 +46,6 @@ class Exchanges(PostgreSQL, common.Exchanges):
             total=demand.limit,
             secret=demand.secret,
             worker=demand.worker,
-            at_least=demand.at_least_ms,
             clock=None if clock is None else str(clock),
             lock_wait=timeouts and f"{timeouts[0]}s",
             send_wait=timeouts and f"{timeouts[1]}s",

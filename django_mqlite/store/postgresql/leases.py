@@ -6,6 +6,7 @@ from ...types import Lease
 from ..common import leases as common
 from ..common.leases import NO_LEASE
 from ..rows import Released
+from ..rules import CRASHED_AGAIN, IS_HELD, OF_WORKER
 from ..statement import Statement
 from .base import HAS_GIVEN_LEASE, IN_ANY_QUEUE, PostgreSQL
 from .locks import LINE_IS_FREE
@@ -40,11 +41,17 @@ AT_LIMIT = """m.delivery_count >= coalesce(nullif(m.max_delivery_count, 0),
 
 # Shared by every statement that ends a lease without a settle. The delivery was counted when it was
 # claimed, so a message whose worker dies each time still reaches its limit.
-END_LEASE = f"""SET state = CASE WHEN {AT_LIMIT} THEN 'dead_lettered' ELSE 'active' END,
-           finished_at = CASE WHEN {AT_LIMIT} THEN %(now)s ELSE 0 END,
+RECORD_END = f"""finished_at = CASE WHEN {AT_LIMIT} THEN %(now)s ELSE 0 END,
            dead_letter_reason = CASE WHEN {AT_LIMIT} THEN 'MaxDeliveryCountExceeded' END,
            errors = {APPEND_FAILED_DELIVERY},
            {NO_LEASE}"""
+
+END_LEASE = f"SET state = CASE WHEN {AT_LIMIT} THEN 'dead_lettered' ELSE 'active' END, {RECORD_END}"
+
+# The exponent is limited so that a base of 100 years does not overflow.
+CRASH_DELAY = f"""(
+        SELECT least(backoff_base_ms << least(m.delivery_count - 1, 20)::int, backoff_max_ms)
+          FROM mqlite_queues WHERE name = m.queue AND {CRASHED_AGAIN} AND NOT {AT_LIMIT})"""
 
 INTERRUPTED_AT_LIMIT = f"m.interruptions >= %(max_uncounted)s AND {AT_LIMIT}"
 
@@ -79,13 +86,13 @@ class Leases(PostgreSQL, common.Leases):
         }
 
     # Returns the time after the last wait. A lost lease must not lock the row of the next delivery.
-    LOCK_LEASES = Statement("""
+    LOCK_LEASES = Statement(f"""
         SELECT greatest(%(now)s, mqlite_now())
           FROM (SELECT count(*)
                   FROM (SELECT id FROM mqlite_messages
                          WHERE id = ANY (%(ids)s::bigint[])
                            AND lock_token = ANY (%(tokens)s::text[])
-                           AND locked_until + 0 > %(now)s
+                           AND {IS_HELD}
                          ORDER BY id
                            FOR NO KEY UPDATE) AS locked) AS finished
     """)
@@ -103,7 +110,7 @@ class Leases(PostgreSQL, common.Leases):
                        %(lock_duration)s::bigint,
                        (SELECT lock_duration_ms FROM mqlite_queues WHERE name = m.queue))))
          WHERE {HAS_GIVEN_LEASE}
-           AND m.state || '' = 'locked' AND m.locked_until > %(now)s
+           AND m.state || '' = 'locked' AND {IS_HELD}
         RETURNING m.queue, m.id, m.lock_token, m.locked_until
     """)
 
@@ -113,10 +120,10 @@ class Leases(PostgreSQL, common.Leases):
         now = self._lock_leases(leases, now=now)
         return super().renew(leases, now=now, lock_duration=lock_duration, at_least=at_least)
 
-    SET_PROGRESS = Statement("""
+    SET_PROGRESS = Statement(f"""
         UPDATE mqlite_messages SET progress = %(progress)s::json
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND locked_until > %(now)s
+           AND state || '' = 'locked' AND {IS_HELD}
     """)
 
     def set_progress(self, lease: Lease, progress: str, *, now: int) -> bool:
@@ -126,6 +133,15 @@ class Leases(PostgreSQL, common.Leases):
     KEEP_PROGRESS = Statement(
         "UPDATE mqlite_messages SET progress = %(progress)s::json WHERE id = %(id)s"
     )
+
+    LATE_LEASES = Statement(f"""
+        SELECT queue, id, lock_token, locked_until,
+               (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue)
+          FROM mqlite_messages
+         WHERE {IN_ANY_QUEUE} AND state = 'locked'
+           AND locked_until BETWEEN %(since)s AND %(now)s AND {OF_WORKER}
+         ORDER BY queue, locked_until
+    """)
 
     # Served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked'. A sweep never
     # waits: it leaves out rows and lines that another transaction uses, so several reapers share
@@ -139,7 +155,8 @@ class Leases(PostgreSQL, common.Leases):
          WHERE m.id = ANY (ARRAY(
                    SELECT id FROM mqlite_messages AS e
                     WHERE {IN_ANY_QUEUE} AND state = 'locked'
-                      AND locked_until BETWEEN %(since)s AND %(now)s AND {LINE_IS_FREE}
+                      AND locked_until BETWEEN %(since)s AND %(now)s
+                      AND id <> ALL (%(kept)s::bigint[]) AND {LINE_IS_FREE}
                     ORDER BY queue, locked_until
                     LIMIT %(limit)s
                       FOR NO KEY UPDATE SKIP LOCKED))
@@ -151,7 +168,10 @@ class Leases(PostgreSQL, common.Leases):
     # messages are locked at the same time, so the worker's name needs no index.
     RELEASE_WORKER = Statement(f"""
         UPDATE mqlite_messages AS m
-           {END_LEASE},
+           SET state = CASE WHEN {AT_LIMIT} THEN 'dead_lettered'
+                            WHEN {CRASH_DELAY} > 0 THEN 'scheduled' ELSE 'active' END,
+               visible_at = coalesce(%(now)s + {CRASH_DELAY}, m.visible_at),
+               {RECORD_END},
                dead_letter_description =
                    CASE WHEN {AT_LIMIT}
                         THEN 'the worker of delivery ' || m.delivery_count || ' died' END
@@ -198,6 +218,6 @@ class Leases(PostgreSQL, common.Leases):
                delivery_count = m.delivery_count - (m.interruptions < %(max_uncounted)s)::int,
                interruptions = m.interruptions + 1
          WHERE {HAS_GIVEN_LEASE}
-           AND m.state || '' = 'locked' AND m.locked_until > %(now)s
+           AND m.state || '' = 'locked' AND {IS_HELD}
         RETURNING {INTERRUPTED_COLUMNS}
     """)

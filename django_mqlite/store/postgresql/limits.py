@@ -5,7 +5,7 @@ from dataclasses import replace
 from ...limits import UNLIMITED, QueueLimits
 from ..common import limits as common
 from ..common.limits import LIMIT_COLUMNS, OPTION_COLUMNS, queue_limits
-from ..rules import IS_LIMITED
+from ..rules import IS_LIMITED, OF_WORKER
 from ..statement import Statement
 from .base import PostgreSQL
 
@@ -33,10 +33,11 @@ class Limits(PostgreSQL, common.Limits):
     # An expired lease whose row is in use may be one that is renewed at this moment: the renewal
     # began in time and is not committed. The other rows are locked, so their leases cannot be
     # renewed. One snapshot counts both kinds, or a renewal that commits in between would be missed.
-    COUNT_HELD = Statement("""
+    COUNT_HELD = Statement(f"""
         WITH ended AS MATERIALIZED (
             SELECT id FROM mqlite_messages
              WHERE queue = %(queue)s AND state = 'locked' AND locked_until <= %(now)s
+               AND NOT {OF_WORKER}
                FOR NO KEY UPDATE SKIP LOCKED)
         SELECT (SELECT count(*) FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked')
                - (SELECT count(*) FROM ended)

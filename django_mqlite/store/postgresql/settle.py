@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from ...types import Completion, Lease, State
 from ..common import settle as common
 from ..rows import SettleResult
-from ..rules import MAX_ERRORS, RECEIPT_LIFE_MS
+from ..rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
 from ..statement import Statement
 from .base import ERRORS, HAS_GIVEN_LEASE, PLACE, PostgreSQL
 
@@ -20,7 +20,7 @@ RETENTION = f"""coalesce((%(retains)s::bigint[])[{PLACE}],
                         (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
 
 COMPLETIONS = f"""{HAS_GIVEN_LEASE}
-           AND m.state || '' = 'locked' AND m.locked_until > %(now)s
+           AND m.state || '' = 'locked' AND {IS_HELD}
            AND {RETENTION}"""
 """The live leases of a batch; a statement continues it with a condition on their retention."""
 
@@ -137,7 +137,7 @@ class Settle(PostgreSQL, common.Settle):
                   FROM mqlite_messages JOIN mqlite_queues ON name = queue
                  WHERE id = %(id)s) AS target
          WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
-           AND m.state || '' = 'locked' AND m.locked_until > %(now)s
+           AND m.state || '' = 'locked' AND {IS_HELD}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
@@ -151,7 +151,7 @@ class Settle(PostgreSQL, common.Settle):
                errors = {ERRORS},
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND locked_until > %(now)s
+           AND state || '' = 'locked' AND {IS_HELD}
            AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
         RETURNING state, visible_at, dead_letter_reason
     """)
@@ -165,15 +165,15 @@ class Settle(PostgreSQL, common.Settle):
                              ELSE {APPEND_ERROR}%(error)s::jsonb) END,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND locked_until > %(now)s
+           AND state || '' = 'locked' AND {IS_HELD}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
-    DEFER = Statement("""
+    DEFER = Statement(f"""
         UPDATE mqlite_messages
            SET state = 'deferred',
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND locked_until > %(now)s
+           AND state || '' = 'locked' AND {IS_HELD}
         RETURNING state, visible_at, dead_letter_reason
     """)

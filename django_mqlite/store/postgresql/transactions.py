@@ -27,6 +27,16 @@ def limit_waits(connection: Connection, *, lock: float, idle: float) -> int:
     return int(LIMIT_WAITS.value(connection, lock=f"{lock}s", idle=f"{idle}s"))
 
 
+LIMIT_IDLE = Statement(
+    "SELECT mqlite_now(), set_config('idle_in_transaction_session_timeout', %(idle)s, true)"
+)
+
+
+def limit_idle(connection: Connection, *, idle: float) -> int:
+    """Set the seconds that this transaction may be idle from now on; return the time."""
+    return int(LIMIT_IDLE.value(connection, idle=f"{idle}s"))
+
+
 SAMPLE_TIME = Statement("SELECT mqlite_now()")
 
 

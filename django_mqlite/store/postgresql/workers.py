@@ -1,8 +1,7 @@
 """The register of live workers, and the leases that they hold."""
 
-from collections.abc import Sequence
-
 from ..common import workers as common
+from ..rules import IS_HELD
 from ..statement import Statement
 from .base import PostgreSQL
 
@@ -24,28 +23,20 @@ class Workers(PostgreSQL, common.Workers):
     def lock_tasks(self, *, wait: bool) -> bool:
         return bool((self.LOCK_TASKS if wait else self.TRY_LOCK_TASKS).all(self.connection))
 
-    HELD_LEASES = Statement("""
+    HELD_LEASES = Statement(f"""
         SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
-               q.lock_duration_ms,
-               CASE WHEN m.content_type IN (%(task)s, %(celery)s)
-                    THEN (m.properties -> 'timeout_ms')::text END
+               q.lock_duration_ms
           FROM mqlite_queues AS q
           JOIN mqlite_messages AS m ON m.queue = q.name
-         WHERE m.state = 'locked' AND m.locked_until > %(now)s
+         WHERE m.state = 'locked' AND {IS_HELD}
            AND m.locked_by = ANY(%(workers)s::text[])
     """)
 
-    def held_leases(
-        self, workers: Sequence[str], *, now: int
-    ) -> list[tuple[str, str, int, str, int, int, int, object]]:
-        rows = super().held_leases(workers, now=now)
-        return [(*row[:-1], str(row[-1] or "").strip('"')) for row in rows]
-
     # Reads the rows of the live leases, for the names of their workers. There are few of them.
-    BUSY_SLOTS = Statement("""
+    BUSY_SLOTS = Statement(f"""
         SELECT locked_by, count(*)
           FROM mqlite_messages
-         WHERE state = 'locked' AND locked_until > %(now)s
+         WHERE state = 'locked' AND {IS_HELD}
            AND locked_by = ANY(%(workers)s::text[])
          GROUP BY locked_by
     """)

@@ -22,9 +22,9 @@ LIMIT_IF_OPEN = f"iif({IS_OPEN}, %(limit)s, 0)"
 
 LOCK = f"""SET state = 'locked',
                locked_at = %(now)s,
-               locked_until = %(now)s + max(%(at_least)s, coalesce(
+               locked_until = %(now)s + coalesce(
                    %(lock_duration)s,
-                   (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue))),
+                   (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue)),
                lock_token = %(secret)s || printf('%%016x', id),
                locked_by = %(worker)s,
                delivery_count = {NEXT_DELIVERY_COUNT}"""
@@ -105,6 +105,11 @@ class Claim(SQLite, common.Claim):
            AND EXISTS (SELECT 1 FROM mqlite_messages AS m
                         WHERE m.queue = q.name AND m.state = 'active' AND m.blocked = 0
                           AND (m.expires_at = 0 OR m.expires_at > %(now)s))
+    """)
+
+    CLAIMED_ROW = Statement(f"""
+        SELECT {MESSAGE_COLUMNS} FROM mqlite_messages
+         WHERE id = %(id)s AND lock_token = %(lock_token)s
     """)
 
     # Returns only messages that still have the lease of that attempt; the others are settled or

@@ -6,7 +6,7 @@ from ...types import Lease
 from ..common import leases as common
 from ..common.leases import NO_LEASE
 from ..rows import Released
-from ..rules import BATCH_ROWS
+from ..rules import BATCH_ROWS, CRASHED_AGAIN, IS_HELD, OF_WORKER
 from ..statement import Statement
 from .base import SQLite
 from .settle import APPEND_ERROR
@@ -26,11 +26,17 @@ APPEND_FAILED_DELIVERY = f"""{APPEND_ERROR} json_object(
 # Shared by every statement that ends a lease without a settle. The delivery was counted when it was
 # claimed, so a message whose worker dies each time still reaches its limit. A statement that uses
 # this text defines `at_limit` (true if no delivery is left) for the row `m`.
-END_LEASE = f"""SET state = CASE WHEN at_limit THEN 'dead_lettered' ELSE 'active' END,
-           finished_at = CASE WHEN at_limit THEN %(now)s ELSE 0 END,
+RECORD_END = f"""finished_at = CASE WHEN at_limit THEN %(now)s ELSE 0 END,
            dead_letter_reason = CASE WHEN at_limit THEN 'MaxDeliveryCountExceeded' END,
            errors = {APPEND_FAILED_DELIVERY},
            {NO_LEASE}"""
+
+END_LEASE = f"SET state = CASE WHEN at_limit THEN 'dead_lettered' ELSE 'active' END, {RECORD_END}"
+
+# The exponent is limited so that a base of 100 years does not overflow.
+CRASH_DELAY = f"""(SELECT min(backoff_base_ms << min(m.delivery_count - 1, 20), backoff_max_ms)
+                     FROM mqlite_queues
+                    WHERE name = m.queue AND {CRASHED_AGAIN} AND NOT at_limit)"""
 
 # CROSS JOIN makes the queues the outer loop: otherwise the planner would read every lease.
 # Join on `+target_id`: without the plus, SQLite 3.54 indexes this subquery and scans the messages.
@@ -67,7 +73,7 @@ class Leases(SQLite, common.Leases):
         return {}
 
     # max(): a renewal never shortens a lease that was granted for longer.
-    RENEW = Statement("""
+    RENEW = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
            SET locked_until = max(locked_until, %(now)s + max(%(at_least)s, coalesce(
                    %(lock_duration)s,
@@ -76,20 +82,27 @@ class Leases(SQLite, common.Leases):
                    SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'),
                           json_extract(value, '$[2]')
                      FROM json_each(%(leases)s))
-           AND state = 'locked' AND locked_until > %(now)s
+           AND state = 'locked' AND {IS_HELD}
         RETURNING queue, id, lock_token, locked_until
     """)
 
-    SET_PROGRESS = Statement("""
+    SET_PROGRESS = Statement(f"""
         UPDATE mqlite_messages SET progress = %(progress)s
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND locked_until > %(now)s
+           AND state = 'locked' AND {IS_HELD}
     """)
 
     # Follows the fenced settle of the message in the same transaction.
     KEEP_PROGRESS = Statement(
         "UPDATE mqlite_messages NOT INDEXED SET progress = %(progress)s WHERE id = %(id)s"
     )
+
+    LATE_LEASES = Statement(f"""
+        SELECT m.queue, m.id, m.lock_token, m.locked_until, q.lock_duration_ms
+          FROM mqlite_queues AS q
+         CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_locked ON m.queue = q.name
+         WHERE m.state = 'locked' AND m.locked_until <= %(now)s AND {OF_WORKER}
+    """)
 
     # Served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', one seek per
     # queue.
@@ -99,7 +112,8 @@ class Leases(SQLite, common.Leases):
                dead_letter_description =
                    CASE WHEN at_limit
                         THEN 'the lease of delivery ' || m.delivery_count || ' expired' END
-          FROM (WITH due AS NOT MATERIALIZED ({LOCKED} AND e.locked_until <= %(now)s)
+          FROM (WITH due AS NOT MATERIALIZED ({LOCKED} AND e.locked_until <= %(now)s
+                    AND e.id NOT IN (SELECT value FROM json_each(%(kept)s)))
                 SELECT target_id, at_limit FROM due LIMIT {BATCH_ROWS})
          WHERE m.id = +target_id AND m.state = 'locked' AND m.locked_until <= %(now)s
         RETURNING {RELEASED_COLUMNS}
@@ -109,7 +123,10 @@ class Leases(SQLite, common.Leases):
     # messages are locked at the same time, so the worker's name needs no index.
     RELEASE_WORKER = Statement(f"""
         UPDATE mqlite_messages AS m NOT INDEXED
-           {END_LEASE},
+           SET state = CASE WHEN at_limit THEN 'dead_lettered'
+                            WHEN {CRASH_DELAY} > 0 THEN 'scheduled' ELSE 'active' END,
+               visible_at = coalesce(%(now)s + {CRASH_DELAY}, m.visible_at),
+               {RECORD_END},
                dead_letter_description =
                    CASE WHEN at_limit
                         THEN 'the worker of delivery ' || m.delivery_count || ' died' END
@@ -168,6 +185,6 @@ class Leases(SQLite, common.Leases):
                     ON e.id = json_extract(lease.value, '$[0]')
                   JOIN mqlite_queues AS q ON q.name = e.queue)
          WHERE m.id = interrupted AND m.lock_token = token AND m.queue = lease_queue
-           AND m.state = 'locked' AND m.locked_until > %(now)s
+           AND m.state = 'locked' AND {IS_HELD}
         RETURNING {INTERRUPTED_COLUMNS}
     """)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from ...types import Completion, Lease, State
 from ..common import settle as common
 from ..rows import SettleResult
-from ..rules import MAX_ERRORS, RECEIPT_LIFE_MS
+from ..rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
 from ..statement import Statement
 from .base import ERRORS, SQLite
 
@@ -64,7 +64,7 @@ class Settle(SQLite, common.Settle):
     COMPLETE = Statement(f"""
         DELETE FROM mqlite_messages NOT INDEXED
          WHERE (id, lock_token) IN (SELECT CAST(key AS INTEGER), value FROM json_each(%(tokens)s))
-           AND queue = %(queue)s AND state = 'locked' AND locked_until > %(now)s
+           AND queue = %(queue)s AND state = 'locked' AND {IS_HELD}
            AND {RETENTION} = 0
         RETURNING id
     """)
@@ -79,7 +79,7 @@ class Settle(SQLite, common.Settle):
                  CROSS JOIN mqlite_messages AS m NOT INDEXED
                     ON m.id = json_extract(lease.value, '$[0]')) AS done
          WHERE id = done.completed AND lock_token = done.token AND queue = %(queue)s
-           AND state = 'locked' AND locked_until > %(now)s AND done.retain > 0
+           AND state = 'locked' AND {IS_HELD} AND done.retain > 0
         RETURNING id
     """)
 
@@ -146,7 +146,7 @@ class Settle(SQLite, common.Settle):
                   FROM mqlite_messages JOIN mqlite_queues ON name = queue
                  WHERE id = %(id)s)
          WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
-           AND m.state = 'locked' AND m.locked_until > %(now)s
+           AND m.state = 'locked' AND {IS_HELD}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
@@ -160,7 +160,7 @@ class Settle(SQLite, common.Settle):
                errors = {ERRORS},
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND locked_until > %(now)s
+           AND state = 'locked' AND {IS_HELD}
            AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
         RETURNING state, visible_at, dead_letter_reason
     """)
@@ -173,16 +173,16 @@ class Settle(SQLite, common.Settle):
                              ELSE {APPEND_ERROR} json(%(error)s)) END,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND locked_until > %(now)s
+           AND state = 'locked' AND {IS_HELD}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
-    DEFER = Statement("""
+    DEFER = Statement(f"""
         UPDATE mqlite_messages
            SET state = 'deferred',
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND locked_until > %(now)s
+           AND state = 'locked' AND {IS_HELD}
         RETURNING state, visible_at, dead_letter_reason
     """)
 

@@ -1,29 +1,28 @@
 """The register of live workers, and the leases that they hold."""
 
 from ..common import workers as common
+from ..rules import IS_HELD
 from ..statement import Statement
 from .base import SQLite
 
 
 class Workers(SQLite, common.Workers):
     # Few messages are locked at the same time, so the worker's name needs no index.
-    HELD_LEASES = Statement("""
+    HELD_LEASES = Statement(f"""
         SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
-               q.lock_duration_ms,
-               CASE WHEN m.content_type IN (%(task)s, %(celery)s) AND json_valid(m.properties)
-                    THEN json_extract(m.properties, '$.timeout_ms') END
+               q.lock_duration_ms
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_locked ON m.queue = q.name
-         WHERE m.state = 'locked' AND m.locked_until > %(now)s
+         WHERE m.state = 'locked' AND {IS_HELD}
            AND m.locked_by IN (SELECT value FROM json_each(%(workers)s))
     """)
 
     # Reads the rows of the live leases, for the names of their workers. There are few of them.
-    BUSY_SLOTS = Statement("""
+    BUSY_SLOTS = Statement(f"""
         SELECT m.locked_by, count(*)
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_locked ON m.queue = q.name
-         WHERE m.state = 'locked' AND m.locked_until > %(now)s
+         WHERE m.state = 'locked' AND {IS_HELD}
            AND m.locked_by IN (SELECT value FROM json_each(%(workers)s))
          GROUP BY m.locked_by
     """)

@@ -11,6 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.base import ModelState
 from django.db.models.signals import post_init, pre_init
 
+from ...delivery import Delivery
 from ...exceptions import QueueNotFound
 from ...message import decode_json, decode_own_json
 from ...schema import check_schema, upgrade_if_migrating
@@ -151,14 +152,14 @@ def from_claimed_rows(
     """
     messages = from_rows(model, using, rows)
     for message in messages:
-        message.claimed_token = message.lock_token
+        message.delivery = Delivery(message.lock_token, message.locked_at)
     return messages
 
 
 def from_worker_rows(
     model: type[MessageT], using: str, rows: Iterable[MessageRow]
 ) -> list[MessageT]:
-    """Return claimed rows as instances. If foreign code raises, the instance has a `read_error`.
+    """Return claimed rows as instances. If foreign code raises, the delivery has a `read_error`.
 
     The worker already has the lease, so the delivery fails with that error.
     """
@@ -178,7 +179,7 @@ def _with_read_error(
 ) -> MessageT:
     (message,) = _plain_instances(model, using, _python_values([row]))
     message.claimed_token = row.lock_token
-    message.read_error = error
+    message.delivery.read_error = error
     return message
 
 

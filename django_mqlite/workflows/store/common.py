@@ -6,6 +6,7 @@ from typing import Any, NamedTuple, Protocol
 
 from ...store import for_connection
 from ...store.common.leases import NO_LEASE
+from ...store.rules import IS_HELD
 from ...store.statement import Connection, Statement
 from ...types import Lease
 
@@ -56,7 +57,7 @@ INSERT = """INSERT INTO mqlite_steps
 VALUES = """%(name)s, %(kind)s, %(state)s, %(ordinal)s, %(started_at)s, %(due)s, %(finished_at)s,
                %(value)s"""
 
-HELD = "id = %(id)s AND lock_token = %(lock_token)s AND locked_until > %(now)s"
+HELD = f"id = %(id)s AND lock_token = %(lock_token)s AND {IS_HELD}"
 
 HOLD = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
 """The statement that locks a run, and makes this delivery the first attempt of the next step."""

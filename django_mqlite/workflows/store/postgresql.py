@@ -5,6 +5,7 @@ the row of a gather, which a discard of the run writes. The sweep waits for no l
 """
 
 from ...store.postgresql.locks import LINE_IS_FREE
+from ...store.rules import OF_WORKER
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from . import common
@@ -48,7 +49,8 @@ class PostgreSQLSteps(common.Steps):
         WITH held AS (
             {common.HOLD}
              WHERE id = %(id)s AND lock_token = %(lock_token)s
-               AND locked_until > coalesce(nullif(%(now)s::bigint, 0), mqlite_now())
+               AND ({OF_WORKER}
+                    OR locked_until > coalesce(nullif(%(now)s::bigint, 0), mqlite_now()))
             RETURNING id)
         {INSERT} SELECT id, {VALUES} FROM held RETURNING run
     """)

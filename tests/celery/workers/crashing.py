@@ -55,12 +55,12 @@ def count(self, value, label):
     return value + 1
 
 
-def _commit_with_points(using, writes, settlement, commit=runs._commit):
+def _commit_with_points(settlement, write, commit=runs.commit):
     def at(point):
         reach(point, settlement.message.subject, settlement.message.correlation_id)
 
     at("before commit")
-    commit(using, [*writes, lambda: at("inside commit")], settlement)
+    commit(settlement, lambda now: (write(now), at("inside commit")))
     at("after commit")
 
 
@@ -71,4 +71,4 @@ def _pass_on_with_point(*args, pass_on=sweep._pass_on):
 
 
 if KILL_AT in os.environ:
-    runs._commit, sweep._pass_on = _commit_with_points, _pass_on_with_point
+    runs.commit, sweep._pass_on = _commit_with_points, _pass_on_with_point

@@ -10,7 +10,7 @@ from django.test import override_settings
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker.isolation import MAX_WAIT
-from django_mqlite.worker.lease_renewal import CANCEL_GRACE_MS
+from django_mqlite.worker.timeouts import CANCEL_GRACE_MS
 from tests.support.subsets import variations
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import (
@@ -33,7 +33,7 @@ def workers_database(database, set_constants):
     set_constants(
         {
             "worker.supervisor.MAX_START_DELAY": 0.01,
-            "worker.lease_renewal.MAX_SUPERVISED_INTERVAL": 0.1,
+            "worker.supervised_leases.MAX_CHECK_INTERVAL": 0.1,
             "worker.executor.POLICY_TIMEOUT": PATIENCE,
         }
     )

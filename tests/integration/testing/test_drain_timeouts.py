@@ -212,16 +212,14 @@ def test_message_settled_before_timeout_stays_so(run, queue, clock, flavour):
     assert (delivery.state, state_of(message)) == ("completed", "gone")
 
 
-@pytest.mark.parametrize(
-    ("atomic", "state"), [(False, "gone"), (True, "dead_lettered")], ids=["renewed", "atomic"]
-)
-def test_lease_is_renewed_unless_handler_is_atomic(run, queue, clock, atomic, state):
+@pytest.mark.parametrize("atomic", [False, True])
+def test_handler_can_outlast_the_lock_duration(run, queue, clock, atomic):
     handler("jobs", atomic=atomic)(lambda message: clock.advance(31))
     message = enqueue("jobs", None, max_delivery_count=1)
 
     drain()
 
-    assert state_of(message) == state
+    assert state_of(message) == "gone"
 
 
 @pytest.mark.rule("14.6")

@@ -249,7 +249,6 @@ CALLS = {
     "groups": groups,
     "more groups than advisory locks": more_groups_than_advisory_locks,
     "several queues": several_queues(),
-    "minimum lease": several_queues(at_least_ms=11_500),
     "shares": several_queues(shares={"c": 1, None: 6, "jobs": 3}),
     "exhausted shares": several_queues(shares={None: 9, "b": 0, "c": -1}),
     "unclaimable messages": unclaimable_messages,
@@ -265,7 +264,9 @@ CALLS = {
     "discarded message": second_message(lambda message: Message.objects.discard(message.pk)),
     "repeated completion": second_message(Message.complete),
     "lease of another queue": second_message(lambda message: setattr(message, "queue", "other")),
-    "unwritten progress": second_message(lambda m: setattr(m, "newest_progress", (1.0, "done"))),
+    "unwritten progress": second_message(
+        lambda m: setattr(m.delivery, "newest_progress", (1.0, "done"))
+    ),
     "same lease twice": lambda clock: Call(delivered(DONE) * 2, is_plain=False),
     "failed delivery": lambda clock: Call(delivered(DONE, Abandonment(delay_ms=9)), is_plain=False),
 }

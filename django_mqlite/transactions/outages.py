@@ -1,0 +1,60 @@
+"""Recognize the errors of a database that is busy or away, and limit the waits for it."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+
+from django.db import OperationalError, connections
+
+from . import _module, close_broken_connection, is_lock_conflict
+from .own_connections import own_settings
+
+LOCK_TIMEOUT = 5
+"""Seconds that a transaction of the package waits for a lock on PostgreSQL."""
+
+SQLITE_OUTAGES = ("database is locked", "disk is full", "disk I/O error")
+
+POSTGRESQL_OUTAGES = ("08", "25P03", "53", "57")
+"""The SQLSTATEs of a lost connection, an idle transaction, a lack of resources and a shutdown."""
+
+
+def is_outage(using: str, error: BaseException) -> bool:
+    """Return whether the same query may succeed later; close the connection if it is broken.
+
+    Call it outside of a transaction.
+    """
+    if connections[using].vendor == "sqlite":
+        is_known = any(text in str(error) for text in SQLITE_OUTAGES)
+        return is_known and isinstance(error, OperationalError)
+    sqlstate = getattr(error.__cause__, "sqlstate", None) or ""
+    if close_broken_connection(using) or is_lock_conflict(error):
+        return True
+    if not sqlstate:  # atomic() replaces a broken connection itself
+        driver = connections[using].Database  # type: ignore[attr-defined]
+        return isinstance(error.__cause__, driver.OperationalError | driver.InterfaceError)
+    return sqlstate.startswith(POSTGRESQL_OUTAGES)
+
+
+@contextmanager
+def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> Iterator[None]:
+    """Give the project's connection the timeouts of a service, for the package's own queries.
+
+    Without `lock_timeout`, only the wait for an answer is limited, so the transaction can go on
+    after the block. This does nothing in a transaction, on a service connection, or on SQLite.
+    """
+    connection = connections[using]
+    is_limited = not {"service_lock_timeout", "is_borrowed"}.isdisjoint(vars(connection))
+    if connection.vendor != "postgresql" or connection.in_atomic_block or is_limited:
+        yield
+        return
+    is_pooled = connection.settings_dict["OPTIONS"].get("pool")
+    with (
+        nullcontext() if is_pooled else own_settings(connection),
+        _module("postgresql").borrowed_connection(connection, lock_timeout),
+    ):
+        yield
+
+
+def limit_idle_time(using: str) -> int:
+    """Let the server end the open transaction if this process freezes; return the time."""
+    connection = connections[using]
+    return int(_module(connection.vendor).limit_idle_time(connection))

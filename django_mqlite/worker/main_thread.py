@@ -1,0 +1,55 @@
+"""Lend the main thread to the handlers, for `--pool processes`. The consumer gets a new thread."""
+
+import signal
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from threading import Thread
+from typing import TypeVar
+
+from django.db import connections
+
+from .interrupts import use_signal
+
+T = TypeVar("T")
+
+RESTORED = ("SIGTERM", "SIGINT", "SIGALRM", "SIGUSR1")
+
+
+def swap_threads(consume: Callable[[], T], handle: Callable[[], None]) -> T:
+    """Run `handle` here and `consume` in a new thread; return the result of `consume`."""
+    result: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(consume())
+        except BaseException as error:  # noqa: BLE001 - the main thread raises it
+            result.set_exception(error)
+        finally:
+            connections.close_all()
+
+    use_signal()
+    connections.close_all()  # those of the startup lack the settings for handlers
+    consumer = Thread(target=run, name="mqlite-consumer", daemon=True)
+    consumer.start()
+    handle()
+    consumer.join()
+    return result.result()
+
+
+@contextmanager
+def restoring_signals() -> Iterator[None]:
+    """Undo a delivery's changes to signals. asyncio, for example, removes the wakeup descriptor."""
+    numbers = [getattr(signal, name) for name in RESTORED if hasattr(signal, name)]
+    handlers = {number: signal.getsignal(number) for number in numbers}
+    descriptor = signal.set_wakeup_fd(-1)
+    signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
+    try:
+        yield
+    finally:
+        if hasattr(signal, "alarm"):
+            signal.alarm(0)
+        signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
+        for number, handler in handlers.items():
+            if handler is not None:  # None: it was not installed from Python
+                signal.signal(number, handler)

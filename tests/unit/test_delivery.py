@@ -1,0 +1,74 @@
+"""The deadline of a delivery covers the project's code, and nothing else."""
+
+import pickle
+import time
+
+import pytest
+
+from django_mqlite.delivery import Delivery
+from django_mqlite.testing import FakeClock
+
+pytestmark = pytest.mark.rule("14.1")
+
+
+@pytest.fixture
+def clock():
+    with FakeClock() as clock:
+        yield clock
+
+
+@pytest.fixture
+def delivery(clock):
+    delivery = Delivery("token")
+    clock.advance(60)
+    delivery.start(1_000)
+    return delivery
+
+
+def test_timeout_counts_from_the_start_of_the_code(delivery, clock):
+    clock.advance(1)
+    assert not delivery.is_overdue
+
+    clock.advance(0.001)
+    assert delivery.is_overdue
+
+
+def test_timeout_ends_when_the_code_returns(delivery, clock):
+    delivery.finish()
+    with delivery.querying():
+        pass
+
+    clock.advance(60)
+
+    assert (delivery.is_overdue, delivery.deadline) == (False, None)
+
+
+def test_wait_for_the_database_is_not_timed(delivery, clock):
+    clock.advance(0.4)
+
+    with delivery.querying(), delivery.querying():
+        clock.advance(60)
+        assert (delivery.is_overdue, delivery.deadline) == (False, None)
+
+    assert delivery.deadline == clock.ms + 600
+
+
+def test_loop_of_quick_queries_times_out(delivery, clock):
+    for _ in range(101):
+        with delivery.querying():
+            clock.advance(0.01)
+
+    assert delivery.is_overdue
+
+
+def test_setting_the_system_clock_does_not_end_a_timeout(monkeypatch):
+    delivery, tomorrow = Delivery(), time.time_ns() + 86_400 * 10**9
+    delivery.start(3_600_000)
+
+    monkeypatch.setattr(time, "time_ns", lambda: tomorrow)
+
+    assert not delivery.is_overdue
+
+
+def test_pickled_delivery_keeps_its_token(delivery):
+    assert pickle.loads(pickle.dumps(delivery)).token == delivery.token

@@ -1,0 +1,119 @@
+"""Every query of a run or a member fails once in a worker, before or after its commit."""
+
+from contextlib import suppress
+from itertools import count
+
+import pytest
+from django.db import connection
+
+from django_mqlite.models import Message
+from django_mqlite.verbs import under_lease
+from django_mqlite.worker.executor import Executor
+from django_mqlite.workflows import Cancelled, batch, cancel, send
+from django_mqlite.workflows.sweep import sweep
+from tests.support.runs import (
+    child,
+    counting,
+    default_queue,  # noqa: F401
+    done,
+    note,
+    noted,
+    start,
+    value_of,
+)
+from tests.support.verbs import claim_as_worker, outage
+
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.9")]
+
+
+def work():
+    """Run all messages as a worker does; none may fail."""
+    while messages := claim_as_worker("default"):
+        result = Executor(handlers={}, using="default").run(messages[0])
+        assert result.error is None
+        assert result.settled or Message.objects.settle(result.message, result.outcome)
+        sweep("default", limit=100)
+
+
+@pytest.fixture(params=["request", "reply"])
+def lossy(request, monkeypatch):
+    repeat = under_lease._repeat
+
+    def repeat_after_a_loss(message, query, find):
+        attempts = count()
+
+        def lose_first():
+            if next(attempts):
+                return query()
+            if request.param == "reply":
+                query()
+            raise outage()
+
+        return repeat(message, lose_first, find)
+
+    monkeypatch.setattr(under_lease, "_repeat", repeat_after_a_loss)
+
+
+def test_each_step_and_child_runs_once(lossy):
+    def steps(flow):
+        flow.step("charge", note, flow.version("version", 2))
+        flow.context.set_progress(0.5)
+        return flow.gather("parts", [noted("a"), noted("b")]), flow.wait("packed")
+
+    run = start(steps, max_attempts=1)
+    work()
+    send(run, "packed", 7)
+    work()
+
+    assert (value_of(run), done) == ([["a", "b"], 7], [2, "a", "b"])
+
+
+@pytest.mark.parametrize("kind", ["step", "wait", "gather"])
+def test_cancellation_is_raised_once(lossy, kind):
+    def steps(flow):
+        with suppress(Cancelled):
+            if kind == "gather":
+                flow.call("first", noted("first", run_after=3_600))
+            elif kind == "wait":
+                flow.wait("first")
+            flow.step("ship", note, "ship")
+        flow.step("refund", note, "refund")
+
+    run = start(steps, max_attempts=1)
+    if kind != "step":
+        work()
+    cancel(run)
+    work()
+
+    assert (value_of(run), done) == (None, ["refund"])
+
+
+def test_member_adds_its_siblings_once(lossy):
+    batch([child(lambda context: context.batch.add([noted("sibling")]))], then=counting())
+
+    work()
+
+    assert done == ["sibling", (2, 0)]
+
+
+@pytest.mark.postgresql_only("only a server's reply can be lost")
+@pytest.mark.parametrize("kind", ["step", "task"])
+def test_atomic_work_whose_commit_gets_no_reply_runs_once(kind, monkeypatch):
+    commit = connection.commit
+
+    def lose_reply():
+        monkeypatch.setattr(connection, "commit", commit)
+        commit()
+        raise outage()
+
+    def charge(context=None):
+        monkeypatch.setattr(connection, "commit", lose_reply)
+        return note("charge")
+
+    if kind == "step":
+        run = start(lambda flow: flow.atomic_step("charge", charge), max_attempts=1)
+    else:
+        run = start(lambda flow: flow.call("charge", child(charge, atomic=True, max_attempts=1)))
+    work()
+
+    assert (value_of(run), done) == ("charge", ["charge"])
