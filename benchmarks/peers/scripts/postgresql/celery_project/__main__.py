@@ -106,7 +106,7 @@ def measure(store, command):
     check(set(runs[: next(numbers)]) == {1}, "a task has not run exactly once")
 
 
-def main(store, command):
+def main(measure, store, command):
     os.environ["PEER_STORE"] = store
     django.setup()
     if store == "redis":
@@ -117,4 +117,4 @@ def main(store, command):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(measure, *sys.argv[1:])

@@ -38,3 +38,10 @@ def without_result(number):
 def total(values, number):
     record_start(number)
     return sum(values)
+
+
+@shared_task(ignore_result=True)
+def occupy_child(number, gate):
+    record_start(number)
+    while not runs[gate]:
+        time.sleep(0.01)
