@@ -27,6 +27,7 @@ CONDA = "micromamba|mamba|conda"
 NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_result_can_be_pickled"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 PARTITION_TESTS = "tests/crash/test_partition.py"
+DISTURBANCE_TESTS = "tests/disturbances"
 
 NEIGHBORS = ("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0")
 CELERY_NEIGHBORS = (
@@ -98,7 +99,15 @@ def postgresql(session: nox.Session) -> None:
 def exhaustive(session: nox.Session) -> None:
     """Run the cross products, the longer runs and the workers of earlier releases on SQLite."""
     install(session, OLDEST[1])
-    pytest(session, EXHAUSTIVE, f"--ignore={LITESTREAM_TESTS}")
+    pytest(session, EXHAUSTIVE, f"--ignore={LITESTREAM_TESTS}", f"--ignore={DISTURBANCE_TESTS}")
+
+
+@nox.session(python=NEWEST[0], tags=["all"])
+@nox.parametrize("engine", [{}, POSTGRESQL], ids=["sqlite", "postgresql"])
+def disturbances(session: nox.Session, engine: dict[str, str]) -> None:
+    """Run every kind of work in every pool through locks, outages and faults of its neighbors."""
+    install(session, NEWEST[1])
+    pytest(session, DISTURBANCE_TESTS, "--no-skips", env=engine)
 
 
 @nox.session(python=NEWEST[0], venv_backend=CONDA, tags=["all"])
@@ -152,7 +161,7 @@ def latest_python(session: nox.Session) -> None:
     ("python", "django", "server", "options"),
     [
         (*OLDEST, "14", [QUICK, PROCESSES, f"--deselect={NEEDS_DJANGO_6_1}"]),
-        ("3.14", NEWEST[1], "18", [f"--ignore={PARTITION_TESTS}"]),
+        ("3.14", NEWEST[1], "18", [f"--ignore={PARTITION_TESTS}", f"--ignore={DISTURBANCE_TESTS}"]),
     ],
     ids=["14", "18"],
 )

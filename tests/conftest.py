@@ -44,7 +44,8 @@ ON_BOTH_DATABASES = (
     *("integration/test_metrics", "integration/test_tracing", "integration/test_refused_settles"),
     *("crash/test_broker", "crash/test_worker", "concurrency/test_schedules"),
     *("integration/test_consumer", "workflows/", "crash/test_workflows", "celery/"),
-    "integration/test_sentry",
+    *("integration/test_sentry", "integration/test_handler_connections"),
+    "disturbances/",
 )
 """The beginnings of the paths whose tests also run on PostgreSQL."""
 

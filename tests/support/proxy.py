@@ -29,6 +29,10 @@ class Proxy:
         """Hang when a connection that has sent the statement carries the packet, which is lost."""
         self._awaited = (statement, packet)
 
+    def cut(self, client: socket.socket) -> None:
+        """Close one connection. The data that is being forwarded is lost."""
+        client.shutdown(socket.SHUT_RDWR)
+
     def close(self) -> None:
         for end in (self._listener, *self._sockets):
             with suppress(OSError):

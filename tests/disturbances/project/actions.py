@@ -1,0 +1,120 @@
+"""The bodies of the tasks. A job is a list: its name, a function of this module, and arguments."""
+
+import asyncio
+import atexit
+import ctypes
+import logging
+import os
+import signal
+import socket
+import threading
+import time
+from contextlib import contextmanager, suppress
+from logging.handlers import MemoryHandler
+from pathlib import Path
+
+from django.db import transaction
+
+from tests.disturbances.ledger import Ledger
+from tests.support.waiting import HOUR
+
+from .models import Row
+
+ledger = Ledger(Path(os.environ["MQLITE_TEST_LEDGER"]))
+leaked = []
+
+
+def perform(job):
+    name, action, *arguments = job
+    ledger.record("start", name)
+    try:
+        globals()[action](name, *arguments)
+    except BaseException as error:
+        ledger.record("raise", f"{name}: {type(error).__name__}")
+        raise
+    ledger.record("end", name)
+    return name
+
+
+class HoldBeforeTransaction:
+    """Hold the deliveries of the queues "held*" after their claim, and before any transaction."""
+
+    @contextmanager
+    def around_delivery(self, message):
+        if message.queue.startswith("held"):
+            ledger.wait_at("finish")
+        yield
+
+
+def nothing(name):
+    pass
+
+
+def wait(name, gate):
+    ledger.wait_at(gate)
+
+
+def query_and_wait(name, gate):
+    """Wait with an open connection, which may be broken when the package next uses it."""
+    Row.objects.exists()
+    ledger.wait_at(gate)
+
+
+def write_and_wait(name, gate):
+    with transaction.atomic():
+        Row.objects.bulk_create(Row(name=name) for _ in range(10))
+        ledger.wait_at(gate)
+
+
+def sleep(name, seconds=HOUR):
+    time.sleep(seconds)
+
+
+def recv(name):
+    """Block on a silent socket, and retry after TimeoutError as network code does."""
+    receiver, sender = socket.socketpair()
+    with receiver, sender:
+        while True:
+            with suppress(OSError):
+                receiver.recv(1)
+
+
+def hold_gil(name):
+    """Block in C code that keeps the GIL, and that no signal interrupts."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    ctypes.PyDLL(None).sleep(HOUR)
+
+
+def crash(name):
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def leak(name, megabytes):
+    leaked.append(b"x" * (megabytes << 20))
+
+
+def use_alarm(name, gate):
+    assert threading.current_thread() is threading.main_thread()
+    alarms = []
+    signal.signal(signal.SIGALRM, lambda *_: alarms.append(True))
+    signal.setitimer(signal.ITIMER_REAL, 0.01)
+    while not alarms:
+        time.sleep(0.01)
+    ledger.wait_at(gate)
+
+
+def use_asyncio_signals(name):
+    """Let asyncio reset the handlers of TERM and INT, and the wake-up descriptor."""
+
+    async def main():
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, print)
+
+    asyncio.run(main())
+
+
+def leave_work_for_exit(name):
+    atexit.register(ledger.record, "atexit", name)
+    logger = logging.getLogger("buffered")
+    logger.addHandler(MemoryHandler(100, target=logging.FileHandler(ledger.directory / "buffered")))
+    logger.warning(name)
