@@ -13,6 +13,9 @@ from .types import WORKER_TOKEN
 SLOW_QUERY_MS = 100
 """Quicker queries of the package count towards a timeout, so that a loop of them still ends."""
 
+WIND_DOWN_MS = 30_000
+"""The time, plus the timeout, for code that runs after a handler, such as middleware."""
+
 
 class Phase(Enum):
     CLAIMED = auto()
@@ -143,12 +146,13 @@ class Delivery:
         self._set_stopped_at(None)
 
     def finish(self) -> None:
-        """Record the end of the project's code. Overdue code is watched until end()."""
+        """Record the end of the handler. Unless it is overdue, later code gets a new deadline."""
         with self.guard:  # an interruption that has been sent arrives here
             if self.phase is Phase.RUNNING:
                 self.phase = Phase.FINISHED
                 if self.timeout_ms is not None and not self.is_overdue:
-                    self._set_stopped_at(self.clock())
+                    self._started_at = self.clock() + WIND_DOWN_MS
+                    self._set_stopped_at(None)
 
     def mark_settled(self, *, suspended: bool = False) -> None:
         """Record that the outcome is committed, so that the timeout no longer applies."""
@@ -180,6 +184,12 @@ class Delivery:
                     waited_ms = self.clock() - paused_at
                     self._started_at += waited_ms if waited_ms >= SLOW_QUERY_MS else 0
                     self._set_stopped_at(None)
+
+    def exclude_wait(self, seconds: float) -> None:
+        """Move the deadline by the time that the handler has waited for another writer."""
+        if self._stopped_at is None and not self.is_overdue:
+            self._started_at += round(seconds * 1_000)
+            self._set_stopped_at(None)
 
     def raise_interruption(self) -> None:
         """Raise the exception that is due in the calling thread, if there is one."""

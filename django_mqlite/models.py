@@ -48,7 +48,7 @@ from .types import (
 from .utils.validation import checked_fraction, checked_text
 from .verbs.support.decorator import async_twin, verb
 from .verbs.support.orm_guards import GuardedModel
-from .verbs.under_lease import retrying
+from .verbs.under_lease import report_progress, retrying
 
 __all__ = [
     "AccessKey",
@@ -415,7 +415,7 @@ class Message(GuardedModel):
         now = now_ms()
         if fraction < 1 and abs(now - self.delivery.progress_at) < PROGRESS_INTERVAL_MS:
             return
-        if not retrying(self, partial(self._manager().set_progress, self, fraction, text)):
+        if not report_progress(self, fraction, text):
             raise LockLost(self.queue, self.pk, "set the progress of")
         self.delivery.progress_at = now
 

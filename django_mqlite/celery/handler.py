@@ -22,7 +22,7 @@ from .limits import is_postponed
 from .project import celery_app, import_tasks
 from .runs import Abort, Run, read, records, running
 from .sweep import report
-from .time_limits import hard_limit_ms
+from .time_limits import hard_limit_ms, update_limits
 from .tracer import trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
@@ -81,6 +81,7 @@ def _may_start(run: Run, app: Any) -> bool:
         return False
     if is_postponed(run):
         return False
+    update_limits(run)
     was_returned = message.errors is not None and not task.rate_limit  # by Reject(requeue=True)
     request["delivery_info"]["redelivered"] = unfinished is not None or was_returned
     return True

@@ -24,7 +24,7 @@ from ..worker.interrupts import (
     request,
     try_to_raise,
 )
-from .envelope import TASK_LIMITS
+from .envelope import TASK_LIMITS, TIME_LIMITS
 from .runs import Run
 
 logger = get_logger("django_mqlite.worker")
@@ -42,8 +42,7 @@ def hard_limit_ms(message: Message, task: Any) -> int | None:
 
 
 def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> int | None:
-    copied = str((message.properties or {}).get(TASK_LIMITS, "")).split()
-    if task is None or (sent_ms and name not in copied):
+    if task is None or (sent_ms and name not in _copied_limits(message)):
         return sent_ms
     # A task of Celery 5.6 has not copied the setting.
     return _milliseconds(getattr(task, name) or getattr(task.app.conf, f"task_{name}"))
@@ -53,17 +52,29 @@ def _milliseconds(seconds: float | None) -> int | None:
     return math.ceil(seconds * 1000) if seconds else None
 
 
+def update_limits(run: Run) -> None:
+    """Put the task's current limits into its request, from which retry() copies them."""
+    if copied := _copied_limits(run.message):
+        sent = zip(TIME_LIMITS, run.request["timelimit"], strict=True)
+        run.request["timelimit"] = [getattr(run.task, n) if n in copied else s for n, s in sent]
+
+
+def _copied_limits(message: Message) -> list[str]:
+    return str((message.properties or {}).get(TASK_LIMITS, "")).split()
+
+
 def call_within_limits(run: Run, body: Callable[[], Any]) -> Any:
     """Call the body. Raises TimeLimitExceeded if it ends after the hard limit, however it ends."""
     message, delivery = run.message, run.message.delivery
-    sent_ms = _milliseconds((run.request.get("timelimit") or (None, None))[1])
-    soft_ms, hard_ms = _limit_ms("soft_time_limit", sent_ms, message, run.task), delivery.timeout_ms
+    sent = list(run.request.get("timelimit") or (None, None))
+    soft_ms = _limit_ms("soft_time_limit", _milliseconds(sent[1]), message, run.task)
+    hard_ms = delivery.timeout_ms
     if not (soft_ms or hard_ms):
         try:
             return body()
         finally:
             delivery.finish()
-    activity = current_activity.get() or Activity()
+    activity = current_activity.get() or Activity(delivery)
     token, cause = current_activity.set(activity), None
     delivery.start(hard_ms)
     try:

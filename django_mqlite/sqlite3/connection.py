@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 from weakref import WeakSet
 
 from .driver import Database, compiled_limit
-from .writer_queue import writer_queue_for
+from .writer_queue import CHECK_INTERVAL, writer_queue_for
 
 T = TypeVar("T")
 
@@ -58,6 +58,8 @@ class Connection(Database.Connection):  # type: ignore[misc]
         self.writer_queue = writer_queue_for(database)
         self.is_waiting = False
         self.is_interrupted = False
+        self.on_wait: Callable[[float], None] = lambda seconds: None
+        """A callback for each part of a wait for another writer."""
         self._usual_busy_timeout = 0.0
         self.may_wait = False
         """True while the open transaction has neither read nor written, so it can still wait."""
@@ -176,7 +178,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
         return result
 
     def _retry_until(self, deadline: float, operation: Callable[[], T]) -> T:
-        started = time.monotonic()
+        started = reported = time.monotonic()
         while True:
             was_open = self.in_transaction
             try:
@@ -187,6 +189,9 @@ class Connection(Database.Connection):  # type: ignore[misc]
                 if rolled_back or not is_busy(error) or is_over:
                     raise
             time.sleep(retry_interval(time.monotonic() - started))
+            if time.monotonic() - reported >= CHECK_INTERVAL:
+                before, reported = reported, time.monotonic()
+                self.on_wait(reported - before)
 
     @contextmanager
     def with_busy_timeout(self) -> Iterator[None]:

@@ -7,6 +7,7 @@ Processes do not share a queue; they compete for SQLite's lock.
 import os
 import time
 from collections import deque
+from collections.abc import Callable
 from threading import Lock, RLock
 from typing import Protocol
 from urllib.parse import parse_qs, urlsplit
@@ -22,6 +23,7 @@ class Writer(Protocol):
     """A connection that waits for its turn."""
 
     is_interrupted: bool
+    on_wait: Callable[[float], None]
 
     @property
     def is_writing(self) -> bool:
@@ -62,7 +64,10 @@ class WriterQueue:
                 return True
             turn = _Turn(writer)
             self._queue.append(turn)
+        reported = time.monotonic()
         while not turn.lock.acquire(timeout=_bounded(deadline - time.monotonic())):
+            before, reported = reported, time.monotonic()
+            writer.on_wait(reported - before)
             with self._guard:
                 if not self._is_current(writer) and self._is_empty():
                     self._admit_next()

@@ -30,7 +30,6 @@ from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import is_interrupt, run_guarded
 from ..utils.lazy_dataclass import dataclass
-from ..verbs.under_lease import retrying
 from .codec import check_shape
 from .compat import (
     AnyTask,
@@ -259,6 +258,8 @@ class Attempt:
         try:
             with suppress(InterfaceError, OperationalError):  # an instance could not be loaded
                 return decoded(self.call.typed_call)
+            from ..verbs.under_lease import retrying  # noqa: PLC0415 - needs the app registry
+
             return retrying(self.message, partial(decoded, self.call.typed_call))
         except UnknownType:
             postpone(self.message)

@@ -1,7 +1,8 @@
 """Recognize the errors of a database that is busy or away, and limit the waits for it."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from sqlite3 import SQLITE_BUSY_SNAPSHOT
 
 from django.db import OperationalError, connections
 
@@ -23,6 +24,8 @@ def is_outage(using: str, error: BaseException) -> bool:
     Call it outside of a transaction.
     """
     if connections[using].vendor == "sqlite":
+        if getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT:
+            return False  # a half-read cursor keeps the connection from ever writing
         is_known = any(text in str(error) for text in SQLITE_OUTAGES)
         return is_known and isinstance(error, OperationalError)
     sqlstate = getattr(error.__cause__, "sqlstate", None) or ""
@@ -54,7 +57,16 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
         yield
 
 
-def limit_idle_time(using: str) -> int:
-    """Let the server end the open transaction if this process freezes; return the time."""
+def limited_end(using: str) -> AbstractContextManager[int]:
+    """Limit the silence of both sides for the rest of the project's transaction; yield the time."""
     connection = connections[using]
-    return int(_module(connection.vendor).limit_idle_time(connection))
+    block: AbstractContextManager[int] = _module(connection.vendor).limited_end(connection)
+    return block
+
+
+def may_have_committed(error: BaseException) -> bool:
+    """Return False if a server has answered that the transaction failed."""
+    while error.__cause__ is not None:
+        error = error.__cause__
+    sqlstate = getattr(error, "sqlstate", None)
+    return sqlstate is None or bool(sqlstate.startswith(("08", "57P")))

@@ -45,6 +45,9 @@ READ_ONLY = "25006"
 ANSWER_TIMEOUT = 10
 """Seconds that a service waits for the server, and the server for a service in a transaction."""
 
+ATOMIC_END_TIMEOUT = 300
+"""Seconds that an atomic handler waits for its completion. Giving up would repeat its work."""
+
 Exchange = Generator[Any, Any, Any]
 
 
@@ -187,10 +190,17 @@ def borrowed_connection(connection: "Connection", lock_timeout: float | None) ->
             vars(connection.connection).pop("wait", None)
 
 
-def limit_idle_time(connection: "Connection") -> int:
-    """Limit the idle time of the open transaction; return the time."""
-    now, clock = limit_idle(connection, idle=ANSWER_TIMEOUT), timing.clock_in_use()
-    return now if isinstance(clock, timing.SystemClock) else set_time(connection, clock.now_ms())
+@contextmanager
+def limited_end(connection: "Connection") -> Iterator[int]:
+    """Limit the idle time of the open transaction, and the wait for answers; yield the time."""
+    driver, clock = connection.connection, timing.clock_in_use()
+    connection.validate_no_broken_transaction()
+    limit_silence(driver, ATOMIC_END_TIMEOUT)
+    try:
+        now = limit_idle(connection, idle=ANSWER_TIMEOUT)
+        yield now if isinstance(clock, timing.SystemClock) else set_time(connection, clock.now_ms())
+    finally:
+        vars(driver).pop("wait", None)
 
 
 @receiver(connection_created)
@@ -206,33 +216,37 @@ def _prepare_service(connection: "Connection", **_: Any) -> None:
             clock.follow(partial(sample_time, connection))
 
 
-def limit_silence(driver: Any) -> None:
-    """Break the driver's connection whenever the server is silent for ANSWER_TIMEOUT."""
-    driver.wait = partial(_wait, driver)
+def limit_silence(driver: Any, seconds: float | None = None) -> None:
+    """Break the driver's connection after this silence of the server, or ANSWER_TIMEOUT."""
+    driver.wait = partial(_wait, driver, seconds)
 
 
-def _wait(driver: Any, exchange: Exchange, *args: Any, **options: Any) -> Any:
-    return type(driver).wait(driver, _with_timeout(driver, exchange), *args, **options)
+def _wait(
+    driver: Any, seconds: float | None, exchange: Exchange, *args: Any, **options: Any
+) -> Any:
+    return type(driver).wait(
+        driver, _with_timeout(driver, exchange, seconds or ANSWER_TIMEOUT), *args, **options
+    )
 
 
-def _with_timeout(driver: Any, exchange: Exchange) -> Exchange:
+def _with_timeout(driver: Any, exchange: Exchange, seconds: float) -> Exchange:
     """Run an exchange of psycopg; break the connection if the server stays silent.
 
     libpq has no timeout for answers, and a proxy that hangs still acknowledges TCP keepalives.
     psycopg resumes the exchange ten times a second, with 0 if the socket is not ready.
     """
     ready = None
-    deadline = time.monotonic() + ANSWER_TIMEOUT
+    deadline = time.monotonic() + seconds
     while True:
         try:
             ready = yield exchange.send(ready)
         except StopIteration as end:
             return end.value
         if ready:
-            deadline = time.monotonic() + ANSWER_TIMEOUT
+            deadline = time.monotonic() + seconds
         elif time.monotonic() > deadline:
             driver.pgconn.finish()
-            raise driver.OperationalError(f"the connection was silent for {ANSWER_TIMEOUT} s")
+            raise driver.OperationalError(f"the connection was silent for {seconds} s")
 
 
 def is_in_transaction(driver: Any) -> bool:

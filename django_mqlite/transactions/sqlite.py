@@ -146,9 +146,9 @@ def service_connection(
     return nullcontext()
 
 
-def limit_idle_time(connection: "Connection") -> int:
-    """Return the time: there is no server that could end a transaction."""
-    return timing.now_ms()
+def limited_end(connection: "Connection") -> AbstractContextManager[int]:
+    """Yield the time: there is no server that could end a transaction."""
+    return nullcontext(timing.now_ms())
 
 
 def is_in_transaction(driver: Any) -> bool:

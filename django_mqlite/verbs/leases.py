@@ -1,4 +1,4 @@
-"""Renew leases, release them by hand, and record the progress of their deliveries."""
+"""Renew leases, and release them by hand."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -19,7 +19,6 @@ from ..transactions import (
 from ..types import UNFINISHED, WORKER_TOKEN, Lease, fingerprint
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer, checked_text
-from .progress import set_progress
 from .support.base import MessageT, Verbs, lock_ms
 from .support.decorator import async_twin, verb
 from .support.message_ids import sequence_number
@@ -82,10 +81,6 @@ class LeaseVerbs(Verbs[MessageT]):
         return [message.lease in until for message in messages]
 
     arenew_many = async_twin(renew_many)
-
-    def set_progress(self, message: "Message", fraction: float, text: str) -> bool:
-        """Store the progress of a claimed message; return False if its lease is lost."""
-        return set_progress(self.database, message, fraction, text)
 
     @verb(retries=True)
     def renew_leases(

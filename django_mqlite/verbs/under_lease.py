@@ -9,19 +9,21 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from threading import get_ident
 from typing import TYPE_CHECKING, TypeVar
 
-from django.db import Error, connections, transaction
+from django.db import Error, InterfaceError, OperationalError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import LockLost
 from ..store import for_connection
-from ..transactions import write_transaction
+from ..transactions import close_broken_connection, write_transaction
 from ..transactions.django_internals import check_before_next_query
-from ..transactions.outages import LOCK_TIMEOUT, is_outage, limit_idle_time, limited_waits
+from ..transactions.outages import LOCK_TIMEOUT, is_outage, limited_end, limited_waits
 from ..types import Completion, Rejection, State
 from ..utils.foreign_code import get_logger
 from .lines import end_without_waiting
+from .progress import set_progress
 from .settle import Settlement, restoring_states, settle
 from .support.decorator import verb
 
@@ -47,9 +49,12 @@ def retrying(
     """Return the result of a read or a fenced write. In a worker, repeat it during an outage.
 
     An attempt whose reply was lost may have committed. If repeating it would be wrong, pass `find`,
-    which returns the result of such an attempt, or None. Nothing is repeated inside a transaction.
+    which returns the result of such an attempt, or None. Nothing is repeated inside a transaction,
+    or in a thread that the handler has started, because the handler may hold the awaited lock.
     """
     delivery, using = message.delivery, str(message._state.db)
+    if get_ident() != (delivery.thread or delivery.sync_thread):
+        return query()
     with delivery.querying():
         if not delivery.is_in_worker or _is_in_transaction(using):
             result = query()
@@ -65,10 +70,12 @@ def _borrowing(connection: BaseDatabaseWrapper) -> Iterator[None]:
     """Keep the project's next query from failing on a connection that the block has left idle."""
     is_from_pool = connection.connection is None and connection.settings_dict["OPTIONS"].get("pool")
     check_before_next_query(connection, check=False)
-    yield
-    check_before_next_query(connection)
-    if is_from_pool and not connection.in_atomic_block:
-        connection.close()
+    try:
+        yield
+    finally:
+        check_before_next_query(connection)
+        if is_from_pool and not connection.in_atomic_block:
+            connection.close()
 
 
 def _is_in_transaction(using: str) -> bool:
@@ -100,6 +107,25 @@ def _find_committed(message: "Message", find: Callable[[], T | None]) -> T | Non
         return find()
 
 
+def report_progress(message: "Message", fraction: float, text: str) -> bool:
+    """Store the progress; return False if the lease is lost.
+
+    If that fails in a worker, the handler goes on, and the renewer writes it later.
+    """
+    using = str(message._state.db)
+
+    def write() -> bool:
+        try:
+            return set_progress(using, message, fraction, text)
+        except (InterfaceError, OperationalError):
+            if not message.delivery.is_in_worker or _is_in_transaction(using):
+                raise
+            close_broken_connection(using)
+            return True
+
+    return retrying(message, write)
+
+
 def holds_lease(message: "Message") -> bool:
     """Query whether the message still has the lease that this instance was claimed under."""
     store = for_connection(connections[str(message._state.db)])
@@ -127,7 +153,7 @@ def run_atomically(
         value = function()
         with committing:
             committing.enter_context(message.delivery.querying())
-            result = record(value, limit_idle_time(using))
+            result = record(value, committing.enter_context(limited_end(using)))
             try:
                 block.close()
             except Error as error:

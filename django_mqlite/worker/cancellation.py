@@ -16,6 +16,7 @@ import psutil
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..delivery import Delivery
 from .subprocesses import kill, with_descendants
 
 T = TypeVar("T")
@@ -30,7 +31,8 @@ CANCEL_METHODS = ("cancel_safe", "cancel", "interrupt")
 class Activity:
     """The queries, subprocesses, asyncio tasks and calls in threads of one delivery."""
 
-    def __init__(self) -> None:
+    def __init__(self, delivery: Delivery) -> None:
+        self.delivery = delivery
         self._guard = Lock()
         self._calls: dict[object, Iterable[BaseDatabaseWrapper]] = {}
         """For each synchronous call in progress, the database connections of its thread."""

@@ -23,9 +23,15 @@ class ChildStatus(Structure):
 
 
 class Slot(Structure):
-    """A running delivery. `id` is 0 in a free slot, and `deadline` while no timeout applies."""
+    """A delivery; `deadline` is 0 while no timeout applies.
 
-    _fields_ = (("id", c_int64), ("key", c_int64), ("deadline", c_int64), ("timeout_ms", c_int64))
+    One that ends overdue keeps its deadline, because the child may exit before it records that.
+    """
+
+    _fields_ = (
+        ("is_running", c_bool),
+        *((name, c_int64) for name in ("id", "key", "deadline", "timeout_ms")),
+    )
 
 
 def key_of(token: str | None) -> int:
@@ -55,8 +61,10 @@ class SharedMemory:
             except IndexError:
                 return
         slot = self.slots[self._used[delivery]]
-        slot.deadline, slot.timeout_ms = delivery.deadline or 0, delivery.timeout_ms or 0
-        slot.key, slot.id = key_of(delivery.token), 0 if delivery.has_ended else id
+        slot.is_running = not delivery.has_ended
+        if slot.is_running or slot.deadline >= delivery.clock():
+            slot.deadline, slot.timeout_ms = delivery.deadline or 0, delivery.timeout_ms or 0
+            slot.id, slot.key = id, key_of(delivery.token)
         if delivery.has_ended:
             self._free.append(self._used.pop(delivery))
 

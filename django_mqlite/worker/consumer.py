@@ -133,10 +133,12 @@ class Consumer:
         if awaited := len(self._pool.awaited):
             logger.info("no more claims; waiting for %d running handlers", awaited)
         timeout = self._options.shutdown_timeout
+        while self._has_unfinished and not self._shutdown.requested:
+            self._poll_without_claims(math.inf)
+        if self._status is not None and self._is_recycled:
+            self._status.is_retiring = True
         # A worker that is recycled often would otherwise never outlast a grace period.
-        while not self._shutdown.requested and (
-            self._has_unfinished or self._sweeps.awaits_late_workers
-        ):
+        while self._sweeps.awaits_late_workers and not self._shutdown.requested:
             self._poll_without_claims(math.inf)
         for message in self._pool.running:
             message.delivery.is_worker_stopping = True
@@ -176,6 +178,12 @@ class Consumer:
         if self._shutdown.requested or self._quota == 0 or self._memory.exceeded:
             return True
         return self._options.burst and self._idle
+
+    @property
+    def _is_recycled(self) -> bool:
+        """True if a new child takes over. In a burst of threads, the limits end the work."""
+        is_used_up = self.claimed > 0 and (self._quota == 0 or self._memory.exceeded)
+        return is_used_up and (self._options.in_main_thread or not self._options.burst)
 
     @property
     def started_over_memory_limit(self) -> bool:

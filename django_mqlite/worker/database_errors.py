@@ -68,13 +68,15 @@ class DatabaseErrors:
         now = time.monotonic()
         if self._since is None:
             self._since, self._delay = now, FIRST_RETRY_DELAY
-            logger.error("the database failed: %s (%s); retrying", error, advice(error))
+            logger.error("the database failed: %s (%s); retrying", summary(error), advice(error))
         elif now - self._since > GIVE_UP_AFTER:
             if may_give_up:
                 raise error
             if now >= self._remind_at:
                 self._remind_at = now + GIVE_UP_AFTER
-                logger.error("the database is still failing: %s (%s)", error, advice(error))
+                logger.error(
+                    "the database is still failing: %s (%s)", summary(error), advice(error)
+                )
         delay, self._delay = self._delay, min(self._delay * 2, MAX_RETRY_DELAY)
         return delay
 

@@ -93,7 +93,7 @@ class Executor:
 
     @contextlib.contextmanager
     def _activity(self, message: Message) -> Iterator[Activity]:
-        activity = self._activities[id(message)] = Activity()
+        activity = self._activities[id(message)] = Activity(message.delivery)
         token = current_activity.set(activity)
         try:
             yield activity

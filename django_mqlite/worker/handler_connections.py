@@ -12,7 +12,7 @@ from django.dispatch import receiver
 
 from ..sqlite3.connection import Connection
 from ..transactions import is_in_transaction
-from .cancellation import cancel_query
+from .cancellation import cancel_query, current_activity
 
 WRITE_LOCK_TIMEOUT = 600.0
 """Seconds that a handler waits for the write lock of the queue's SQLite database.
@@ -43,9 +43,16 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     if connection.vendor == "sqlite" and connection.alias == using:
         seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
         if isinstance(driver := connection.connection, Connection):
-            driver.timeout = seconds
+            driver.timeout, driver.on_wait = seconds, _exclude_wait
         else:
             driver.execute(f"PRAGMA busy_timeout = {int(seconds * 1_000)}").fetchall()
+
+
+def _exclude_wait(seconds: float) -> None:
+    """Do not time a wait for the write lock, unless the handler's other thread may hold it."""
+    activity = current_activity.get()
+    if activity is not None and activity.delivery.thread in (None, get_ident()):
+        activity.delivery.exclude_wait(seconds)
 
 
 def _in_transaction(thread: int | None) -> list[BaseDatabaseWrapper]:

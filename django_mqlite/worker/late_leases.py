@@ -9,14 +9,18 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection
 
+from django.db import connections
+
 from ..store.rows import LateLease
 from ..types import Lease
 
 MIN_GRACE = 0.5
 """Seconds that every late worker gets, because an idle reaper does not notice a write lock."""
 
-START_GRACE = 5.0
-"""Seconds that workers get after the start of a reaper, which may have followed a stall."""
+START_GRACE = {"sqlite": 5.0, "postgresql": 15.0}
+"""Seconds that workers get after the start of a reaper, which may have followed a stall.
+
+A worker may need 10 s to give up a connection to a server."""
 
 STALL = 1.5
 """The shortest gap that counts as a stall, in seconds. An idle reaper queries once a second."""
@@ -29,7 +33,8 @@ ends even on a database that stalls all the time."""
 class LateLeases:
     """The grace periods of the expired leases that one reaper has seen."""
 
-    def __init__(self) -> None:
+    def __init__(self, using: str) -> None:
+        self._start_grace = START_GRACE[connections[using].vendor]
         self.own_tokens: Callable[[], Collection[str | None]] = tuple
         """Return the tokens of this process's deliveries, which it never releases."""
         self.is_waiting = False
@@ -66,5 +71,5 @@ class LateLeases:
     def _grace(self, late: LateLease) -> float:
         now, lease = self._available_at, late.lock_duration_ms / 1_000
         stalled = sum(length for end, length in self._stalls if end > now - lease)
-        unobserved = self._started_at + min(lease, START_GRACE) - now
+        unobserved = self._started_at + min(lease, self._start_grace) - now
         return max(MIN_GRACE, min(lease, stalled), unobserved)

@@ -13,6 +13,7 @@ from ..exceptions import MessageReferenced
 from ..logs import CurrentMessage
 from ..models import Message
 from ..transactions import is_lock_conflict, is_refusal, short_lock_waits
+from ..transactions.outages import may_have_committed
 from ..types import Abandonment, Completion, Outcome, Rejection, State
 from ..utils.error_text import ErrorDetails
 from ..utils.foreign_code import get_logger
@@ -102,7 +103,7 @@ class PendingSettles:
                     positions=positions,
                 )
         except (Error, MessageReferenced) as error:
-            if queues:
+            if queues and may_have_committed(error):
                 self.lost_claims.add(secret)
             if not (self.ready and concerns_some_rows(error)):
                 raise

@@ -80,7 +80,7 @@ def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
 
 def run_all(using: str) -> dict[str, int]:
     """Run all sweeps until nothing is due; return the row count of each."""
-    retention, late = Retention(), LateLeases()
+    retention, late = Retention(), LateLeases(using)
     sweeps = {**urgent_sweeps(late.keep), **housekeeping(retention)}
     total = dict.fromkeys(sweeps, 0)
     started = timing.now_ms()
@@ -137,7 +137,7 @@ class Reaper:
     def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
         self.is_dispatching = False
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
-        self.late_leases = LateLeases()
+        self.late_leases = LateLeases(using)
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()

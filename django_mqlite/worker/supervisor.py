@@ -48,6 +48,9 @@ KILL_AFTER = 5.0
 SILENT_AFTER = 5.0
 """Seconds without a heartbeat after which a handler of the child must be holding the GIL."""
 
+RETIRING_SILENT_AFTER = 300.0
+"""The same for a child that has noticed its stuck handler: a healthy one may hold the GIL now."""
+
 MAX_GROWTH = 4
 """The limit on all children, including the retiring ones, as a multiple of --processes."""
 
@@ -91,7 +94,8 @@ class Child:
 
     @property
     def is_silent(self) -> bool:
-        return bool(time.monotonic() - self.status.alive_at >= SILENT_AFTER)
+        limit = RETIRING_SILENT_AFTER if self.status.is_retiring else SILENT_AFTER
+        return bool(time.monotonic() - self.status.alive_at >= limit)
 
 
 class Supervisor:
@@ -183,9 +187,10 @@ class Supervisor:
             expected = code == 0 or self._shutdown.requested
             log = logger.info if expected else logger.error
             log("worker process %s exited with code %s", child.name, code)
-            if self._options.burst and not child.status.is_retiring:
-                self._processes -= 1  # it is not replaced, so its messages may remain unprocessed
+            if self._options.burst:
                 self._burst_failed |= not expected
+                is_replaced = child.status.is_retiring or (child.status.is_busy and not expected)
+                self._processes -= not is_replaced
             if code != 0:
                 kill([*marked_by(child.name), *marked_by(child.mark)])
             self._count_start(has_failed=not (expected or child.status.has_started))
@@ -210,12 +215,13 @@ class Supervisor:
     def _kill_blocked(self) -> None:
         """Kill the children whose stuck handler holds the GIL, so that they cannot retire."""
         for child in [child for child in self._children if child.is_silent]:
-            if child.shared.overdue(timing.monotonic_ms() - CANCEL_GRACE_MS):
+            running = [slot for slot in child.shared.slots if slot.is_running]
+            if any(0 < slot.deadline < timing.monotonic_ms() - CANCEL_GRACE_MS for slot in running):
                 child.kill("one of its handlers exceeded its timeout")
-            elif self._options.in_main_thread:
-                ids = [slot.id for slot in child.shared.slots if slot.id]
-                if self._leases.is_any_discarded(ids):
-                    child.kill("its message was discarded")
+            elif self._options.in_main_thread and self._leases.is_any_discarded(
+                [slot.id for slot in running]
+            ):
+                child.kill("its message was discarded")
 
     def _release(self, child: Child) -> bool:
         """End the leases of a child that has exited; return False if that has to be repeated."""

@@ -249,3 +249,23 @@ def test_hard_limit_of_the_settings_applies_to_a_task_that_lacks_it(app, task):
     drain()
 
     assert type(result.result) is TimeLimitExceeded
+
+
+@pytest.mark.parametrize(
+    ("own", "seen"), [({}, [[900, 800]] * 2), ({"time_limit": 70}, [[70, 800]])]
+)
+@pytest.mark.rule("14.1")
+def test_raised_limits_apply_to_a_waiting_call_and_its_retry(task, clock, own, seen):
+    limits = []
+
+    @task(bind=True, time_limit=60, soft_time_limit=50)
+    def slow(self):
+        limits.append(list(self.request.timelimit))
+        clock.advance(100)
+        return self.request.retries or self.retry(countdown=0)
+
+    result = slow.apply_async(**own)
+    slow.time_limit, slow.soft_time_limit = 900, 800
+    drain()
+
+    assert (limits, result.state) == (seen, "FAILURE" if own else "SUCCESS")

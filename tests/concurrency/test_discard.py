@@ -85,7 +85,7 @@ def test_process_of_a_handler_that_ignores_the_discard_is_replaced(
 
     assert messages.discard(message.pk)
 
-    worker.wait_said("this process is ending and will be replaced")
+    worker.wait_said("is stuck; this process will exit")
     wait_until(lambda: worker.output.count(" serves ") == 3, "the replacement to serve")
     done = database.enqueue("jobs")
     wait_until(lambda: database.state(done) == "gone", "the next message to be handled")

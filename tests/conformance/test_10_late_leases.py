@@ -4,6 +4,7 @@ from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
+from django.db import connection
 
 from django_mqlite.exceptions import LockLost
 from django_mqlite.models import Message
@@ -138,7 +139,9 @@ def test_single_run_of_the_reaper_waits_and_then_releases(queue, time):
     started = time.monotonic()
 
     assert run_all("default")["leases released"] == 1
-    assert time.monotonic() - started == pytest.approx(late_leases.START_GRACE, abs=0.11)
+    assert time.monotonic() - started == pytest.approx(
+        late_leases.START_GRACE[connection.vendor], abs=0.11
+    )
 
 
 @pytest.mark.rule("10.2")

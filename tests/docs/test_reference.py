@@ -23,7 +23,7 @@ WITHOUT_PROMISE = {
     "Message": "claimed_at claimed_token delivery save",
     "Queue": "save",
     "MessageManager": """arrivals claimable claimable_limits connection data_version database
-        get_queryset heads_of ids_enqueued newest_id of_leases of_task renew_leases set_progress
+        get_queryset heads_of ids_enqueued newest_id of_leases of_task renew_leases
         settle settle_and_claim settle_each settle_leases unfinished_ids_of_class""",
     "DeadLetterManager": "connection database get_queryset matching",
     "QueueManager": """check_deletable connection database declare get_queryset oldest_enqueued_at

@@ -12,6 +12,10 @@ from tests.support.waiting import wait_until
 
 class Writer:
     is_writing = True
+    is_interrupted = False
+
+    def on_wait(self, seconds):
+        pass
 
 
 def in_a_minute():

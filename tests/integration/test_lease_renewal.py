@@ -370,6 +370,7 @@ def test_supervisor_fails_only_the_overdue_deliveries_of_a_child(queue, clock):
         message.delivery.start(timeout_ms)
     messages[1].delivery.finish()
     clock.advance(2)
+    messages[0].delivery.end()  # while the child was exiting
 
     assert SupervisedLeases("default", {}, ["jobs"]).fail_overdue("child", shared.overdue(clock.ms))
 

@@ -6,10 +6,16 @@ How they stop: test_worker_signals.py.
 import json
 import os
 import signal
+from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 
 from django_mqlite.verbs.workers import registered_workers
+from django_mqlite.worker import supervisor
+from django_mqlite.worker.child_status import SharedMemory
+from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.timeouts import CANCEL_GRACE_MS
 from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, wait_until
@@ -115,7 +121,7 @@ def test_killed_child_is_replaced_and_its_message_released_at_once(database, bus
     assert database.registered() == 0
 
 
-def test_children_that_exit_at_start_are_given_up_after_growing_delays(database):
+def test_children_that_exit_at_start_are_given_up(database):
     constants = with_constants(supervisor__MAX_FAILED_STARTS=3)
     worker = database.start(*TWO, MQLITE_TEST_DIE_YOUNG="1", **constants)
 
@@ -123,6 +129,35 @@ def test_children_that_exit_at_start_are_given_up_after_growing_delays(database)
 
     assert 3 <= worker.output.count("exited with code 7") <= 4
     assert "Traceback" not in worker.output
+
+
+@pytest.mark.parametrize(
+    ("has_started", "delays"), [(False, [1, 2, 4, 8, 16, 30, 30]), (True, [0] * 7)]
+)
+def test_start_is_delayed_only_after_a_child_that_never_registered(
+    db, monkeypatch, has_started, delays
+):
+    now, starts = SimpleNamespace(at=100.0), []
+
+    def dead_child(options):
+        starts.append(now.at)
+        shared = SharedMemory(1)
+        shared.status.has_started = has_started
+        facts = {"name": "child", "mark": "none", "killed": "", "is_silent": False}
+        process = SimpleNamespace(exitcode=7)
+        return SimpleNamespace(shared=shared, status=shared.status, process=process, **facts)
+
+    monkeypatch.setattr(supervisor, "Child", dead_child)
+    monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=lambda: now.at))
+    options = WorkerOptions(using="default", queues=())
+    parent = supervisor.Supervisor(options, {}, Shutdown(), processes=1)
+
+    with parent._wakeup_reader, parent._wakeup_writer:
+        while len(starts) < 8:
+            seconds = parent.poll()
+            now.at += 0 if parent._children else seconds
+
+    assert [later - earlier for earlier, later in pairwise(starts)] == delays
 
 
 def test_supervisor_with_an_unusable_database_exits_with_its_children(database):
@@ -190,13 +225,16 @@ def test_message_that_kills_its_children_becomes_a_dead_letter(database):
 
 
 def test_burst_in_which_a_child_is_killed_fails(database):
-    database.queue("jobs", lock_duration=LEASE)
-    database.enqueue("jobs", {"kill": True})
+    database.queue("jobs", lock_duration=LEASE, max_delivery_count=1)
+    for _ in range(2):
+        database.enqueue("jobs", {"kill": True})
+    healthy = database.enqueue("jobs")
 
     burst = database.start(*TWO, "--burst")
 
     assert burst.exit_code() == 1
     assert "exited with code -9" in burst.output
+    assert database.state(healthy) == "gone"
 
 
 def test_burst_of_processes_ends_when_no_message_is_left(database):
@@ -242,7 +280,7 @@ def test_supervisor_keeps_the_lease_of_a_child_that_holds_the_interpreter(databa
 @pytest.mark.rule("14.3")
 @pytest.mark.rule("14.5")
 @pytest.mark.parametrize("queue", ["limited", "blocks"])
-def test_child_beyond_its_timeout_is_killed_and_its_message_retried(
+def test_child_beyond_its_timeout_is_replaced_and_its_message_retried(
     database, start, shared_clock, queue
 ):
     steps = {"started": database.file("started"), "told": database.file("told")}
@@ -258,7 +296,7 @@ def test_child_beyond_its_timeout_is_killed_and_its_message_retried(
     database.wait_gone(message)
     database.wait_started(2)
     worker.wait_said(f"message #{message.pk} of {queue} will be delivered again: TimeoutError")
-    assert ": one of its handlers exceeded its timeout" in worker.output
+    assert "is stuck" in worker.output
     worker.stop()
 
 
@@ -283,7 +321,7 @@ def test_stuck_handler_ends_a_worker_of_one_process(database, shared_clock, queu
 
 
 @pytest.mark.rule("14.3")
-def test_neighbour_of_an_overdue_handler_is_interrupted_uncounted(database, shared_clock):
+def test_neighbour_of_an_overdue_handler_finishes_beside_the_replacement(database, shared_clock):
     """Three messages that wait leave one slot of four, in the process of one of them."""
     for name in ("limited", "jobs"):
         database.queue(name, lock_duration=LEASE, backoff_base=0)
@@ -295,18 +333,18 @@ def test_neighbour_of_an_overdue_handler_is_interrupted_uncounted(database, shar
 
     shared_clock.advance(OVERDUE + GRACE)
 
-    database.wait_gone(limited)
+    worker.wait_ready(3)
+    database.wait_gone(database.enqueue("jobs"))
 
-    rows = [database.row(message) for message in neighbours]
-    assert sum(row["interruptions"] for row in rows) == 1
-    assert all(row["delivery_count"] <= 1 for row in rows)
+    assert {row_of(database, message) for message in [*neighbours, limited]} == {("locked", 1, 0)}
     database.go_on()
     database.wait_empty()
+    assert database.deliveries() == [1] * 4
     worker.stop()
 
 
 @pytest.mark.usefixtures("shared_clock")
-def test_handler_that_always_holds_the_interpreter_gets_a_longer_lease(database):
+def test_handler_that_always_holds_the_interpreter_runs_once(database):
     database.queue("stalls", lock_duration=0.1)
     message = database.enqueue("stalls", {"milliseconds": 400})
 
@@ -314,10 +352,10 @@ def test_handler_that_always_holds_the_interpreter_gets_a_longer_lease(database)
 
     database.wait_gone(message)
     worker.stop()
-    assert worker.output.count("--processes") == 1
+    assert "stopped after 1 messages" in worker.output
 
 
-def test_thread_that_holds_the_interpreter_costs_a_fenced_redelivery(database, shared_clock):
+def test_thread_that_holds_the_interpreter_keeps_its_expired_lease(database, shared_clock):
     database.queue("holds", lock_duration=60)
     message = database.enqueue_waiting("holds")
     worker = database.start("--queues=holds", "--threads=2")
@@ -328,5 +366,5 @@ def test_thread_that_holds_the_interpreter_costs_a_fenced_redelivery(database, s
 
     database.wait_gone(message)
     worker.stop()
-    assert sorted(database.deliveries()) == [1, 2]
-    assert "was lost while its handler ran" in worker.output
+    assert database.deliveries() == [1]
+    assert "lost" not in worker.output

@@ -95,6 +95,10 @@ ABSURD = {
     "--queues=,": "name at least one queue, or leave out the option",
     "--exclude=' '": "name at least one queue, or leave out the option",
     "--processes=2 --reload": "--reload runs one process: leave out --processes",
+    "--pool=gevent": "invalid choice",
+    "--pool=processes --reload": "leave out --pool",
+    "--pool=processes --threads=2": "one handler per process",
+    "--pool=processes --queues=jobs:2": "one handler per process",
 }
 
 

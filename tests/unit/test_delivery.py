@@ -33,12 +33,20 @@ def test_timeout_counts_from_the_start_of_the_code(delivery, clock):
     assert delivery.is_overdue
 
 
-def test_timeout_ends_when_the_code_returns(delivery, clock):
+def test_code_after_the_handler_has_its_own_deadline(delivery, clock):
+    clock.advance(0.9)
     delivery.finish()
-    with delivery.querying():
-        pass
 
-    clock.advance(60)
+    clock.advance(31)
+    assert not delivery.is_overdue
+    clock.advance(0.001)
+    assert delivery.is_overdue
+
+
+def test_wait_for_the_settle_is_not_timed(delivery, clock):
+    delivery.end()
+
+    clock.advance(3_600)
 
     assert (delivery.is_overdue, delivery.deadline) == (False, None)
 

@@ -149,7 +149,8 @@ def test_stuck_handler_keeps_its_lease_until_its_neighbours_have_ended(
     begin(hang, "sleep")
 
     shared_clock.advance(STUCK)
-    worker.wait_said("waiting for 1 running handlers")
+    worker.wait_said("is stuck")
+    database.wait_gone(database.enqueue("jobs"))
 
     assert database.dead_letters() == []
     database.go_on()
@@ -183,6 +184,7 @@ def test_forks_of_a_killed_child_end(database, begin):
 
 @pytest.mark.rule("10.8")
 def test_task_that_kills_its_process_does_not_take_a_neighbour_with_it(database, shared_clock):
+    database.queue("default", backoff_base=0)
     started = database.file("started")
     killer = kill_beside.using(max_attempts=3).enqueue(started)
     neighbour = stand_beside.using(max_attempts=3).enqueue(started)

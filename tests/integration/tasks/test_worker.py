@@ -112,6 +112,6 @@ def test_worker_of_a_task_beyond_its_timeout_ends(database, shared_clock):
     shared_clock.advance(1 + CANCEL_GRACE_MS / 1_000)
 
     assert worker.exit_code() == 1
-    assert "ran longer than its timeout, 0.5 s; a thread cannot be cancelled" in worker.output
+    assert "ran longer than its timeout, 0.5 s" in worker.output
     result.refresh()
     assert result.status == TaskResultStatus.FAILED
