@@ -51,11 +51,12 @@ class Executor:
         if message.content_type != TASK:  # only a task may import code of the project
             return handler_of(message, self.handlers).is_async
         of_queue = self.handlers.get(message.queue)
-        self._start(message, timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None))
-        try:  # the import may hang
-            return self.contexts.new_context().run(handler_of, message, self.handlers).is_async
-        finally:
+        if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
+            self._start(message, timeout_ms)  # the import may hang
+        is_async = self.contexts.new_context().run(handler_of, message, self.handlers).is_async
+        if timeout_ms:
             message.delivery.finish()
+        return is_async
 
     def _start(self, message: Message, timeout_ms: int | None) -> bool:
         """Start the delivery's timeout; return whether the delivery can be interrupted."""

@@ -59,24 +59,17 @@ async def _call_async(handler: Handler, message: Message) -> object:
 def run_handler(handler: Handler, message: Message, using: str) -> object:
     """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
     try:
-        return _run_admitted(handler, message, using)
-    except Interruption as error:  # of a middleware, or after a discard
-        if is_overdue(message):
+        if handler.admits and not handler.admits(message):
+            return None
+        run = partial(_run_atomic, using=using) if handler.atomic else call
+        if get_settings().middleware:
+            return call_in_middleware(message, partial(run, handler, message))
+        return run(handler, message)
+    except BaseException as error:  # possibly of a middleware, before call()
+        message.delivery.finish()
+        if type(error) is Interruption and is_overdue(message):
             raise message.delivery.timeout_error() from error
         raise
-    finally:
-        message.delivery.finish()
-
-
-def _run_admitted(handler: Handler, message: Message, using: str) -> object:
-    if handler.admits and not handler.admits(message):
-        return None
-    if get_settings().middleware:
-        run = partial(_run_atomic, using=using) if handler.atomic else call
-        return call_in_middleware(message, partial(run, handler, message))
-    if handler.atomic:
-        return _run_atomic(handler, message, using)
-    return call(handler, message)
 
 
 def _run_atomic(handler: Handler, message: Message, using: str) -> object:

@@ -51,5 +51,6 @@ def restoring_signals() -> Iterator[None]:
             signal.alarm(0)
         signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
         for number, handler in handlers.items():
-            if handler is not None:  # None: it was not installed from Python
+            # None: it was not installed from Python.
+            if handler is not None and signal.getsignal(number) is not handler:
                 signal.signal(number, handler)

@@ -10,7 +10,7 @@ from tests.support.workers import IS_POSTGRESQL, WorkerDatabase, at_alias, copy_
 pytest.register_assert_rewrite("tests.disturbances.scenario", "tests.disturbances.disturbances")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def own_server(subprocesses):
     """A PostgreSQL server that the tests may stop, or None on SQLite."""
     if IS_POSTGRESQL:
@@ -29,7 +29,7 @@ def using(server):
         yield str(server.directory) if server else ""
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def migrated_project(own_server, tmp_path_factory):
     directory = tmp_path_factory.mktemp("project")
     with using(own_server), ExitStack() as stack:

@@ -85,7 +85,7 @@ def test_task_that_kills_every_worker_fails_with_the_reason(database):
 
 
 @pytest.mark.rule("14.3")
-def test_process_of_a_task_beyond_its_timeout_is_killed(database, shared_clock):
+def test_process_of_a_task_beyond_its_timeout_is_replaced(database, shared_clock):
     task = double.using(timeout=0.5, max_attempts=1)
     result = task.enqueue(21, started=database.file("started"), wait=database.file("never"))
     worker = database.start("--processes=2")
@@ -97,7 +97,7 @@ def test_process_of_a_task_beyond_its_timeout_is_killed(database, shared_clock):
 
     assert result.status == TaskResultStatus.FAILED
     assert [error.exception_class.__name__ for error in result.errors] == ["TimeoutError"]
-    assert "exceeded its timeout" in worker.output
+    assert "is stuck" in worker.output
     worker.terminate()
     assert worker.ended_well()
 

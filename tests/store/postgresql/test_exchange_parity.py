@@ -35,7 +35,8 @@ def rows_of(table: str) -> list[tuple]:
 
 
 def attributes_of(message: Message) -> dict[str, Any]:
-    return {name: value for name, value in vars(message).items() if name != "_state"}
+    attributes = vars(message.delivery) | vars(message)
+    return {name: attributes[name] for name in attributes.keys() - {"_state", "delivery", "guard"}}
 
 
 def start_again() -> None:
