@@ -119,6 +119,8 @@ def _refuse_open_transactions(using: str) -> None:
 
 def _is_open(connection: BaseDatabaseWrapper, using: str) -> bool:
     """Return whether the task has left a transaction open, which the worker will roll back."""
+    if connection.connection is None:  # the next check would connect
+        return False
     if connection.alias == using and in_callers_transaction(using):
         return True
     if hasattr(connection, "is_open"):  # in drain(), perhaps inside a TestCase's transaction

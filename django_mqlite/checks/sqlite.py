@@ -173,9 +173,9 @@ def _check_atomic_handlers() -> Iterator[CheckMessage]:
         timeout_ms = handler.timeout_ms
         if handler.atomic and lock_ms and timeout_ms and timeout_ms >= lock_ms:
             yield Warning(
-                f"{handler.path} is atomic and may run for {timeout_ms / 1000:g} s, but a lease of "
-                f"queue {queue!r} lasts {lock_ms / 1000:g} s and cannot be renewed while it runs: "
-                "each delivery that takes longer is rolled back.",
+                f"{handler.path} is atomic and may run for {timeout_ms / 1000:g} s, at least as "
+                f"long as a lease of queue {queue!r} ({lock_ms / 1000:g} s): it holds the write "
+                "lock all that time, so the site's other writes wait or fail.",
                 hint="Make the handler's timeout much shorter than the queue's lock_duration, or "
                 "move the slow part out of the atomic handler.",
                 id="mqlite.W011",

@@ -130,7 +130,7 @@ def handler(
 
     After `timeout` (a timedelta or seconds) the delivery fails with TimeoutError. A coroutine is
     cancelled, and a thread can check `message.lease.lost`. Its queries and subprocesses are
-    ended. If the handler still runs five seconds later, its process ends.
+    ended. If the handler still runs five seconds later, its process ends after its other handlers.
 
     With `retry_on`, an exception class or a tuple of them, only these exceptions are retried; those
     of `give_up_on` never are. After any other exception the message becomes a dead letter with the

@@ -142,13 +142,18 @@ def clean_up_connections() -> list[str]:
     rolled_back = []
     for connection in connections.all(initialized_only=True):
         try:
-            if is_in_transaction(connection):
+            if is_in_transaction(connection) and not _was_dropped_while_idle(connection):
                 rolled_back.append(connection.alias)
             _clean_up(connection)
         except Exception:
             logger.exception("discarding a broken connection to database %r", connection.alias)
             del connections[connection.alias]
     return rolled_back
+
+
+def _was_dropped_while_idle(connection: BaseDatabaseWrapper) -> bool:
+    """Return True for a broken connection in autocommit, whose driver knows no status."""
+    return connection.autocommit and bool(getattr(connection.connection, "closed", False))
 
 
 def _clean_up(connection: BaseDatabaseWrapper) -> None:

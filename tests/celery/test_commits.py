@@ -129,6 +129,37 @@ def test_connection_that_the_server_closed_during_the_body_is_replaced(task, add
 
 
 @commits
+@on_postgresql
+@pytest.mark.rule("10.9")
+@pytest.mark.parametrize("canvas", ["chain", "chord", "other queue"])
+def test_task_without_a_connection_ends_during_an_outage(task, add, monkeypatch, canvas):
+    Queue.objects.create_queue("side")
+    connect = connection.connect
+
+    def refuse():
+        raise outage()
+
+    @task
+    def first():
+        return 1
+
+    if canvas == "chord":
+        result = chord([first.s()], add.si(1, 1)).delay()
+    else:
+        result = (first.s() | add.s(1).set(queue="celery" if canvas == "chain" else "side")).delay()
+    (message,) = claim_as_worker("celery")
+    connection.close()
+    monkeypatch.setattr(connection, "connect", refuse)
+    under_lease.time.sleep = lambda seconds: monkeypatch.setattr(connection, "connect", connect)
+
+    run_as_worker(message)
+    drain("celery")
+    drain("side")
+
+    assert result.result == 2
+
+
+@commits
 @pytest.mark.sqlite_only("has one writer")
 def test_commit_waits_for_a_busy_database(task, add, monkeypatch):
     with another_connection() as other:

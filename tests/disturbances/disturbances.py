@@ -68,6 +68,22 @@ def outage(scenario):
         scenario.site.server.start(*postgresql.OPTIONS, *postgresql.UNSAFE)
 
 
+def restarts_under_load(scenario):
+    """Restart the server at arbitrary moments of quick tasks that make no queries of their own."""
+    scenario.site.lease = 10
+    scenario.start(cuts_connections=True)
+    pause = "UPDATE mqlite_queues SET paused = {} WHERE name = 'default'"
+    scenario.database.rows(pause.format("true"))
+    for number in range(60):
+        for kind in ("task", "progress", "step", "batch", "chain", "chord"):
+            scenario.enqueue(kind, f"quick {kind} {number}", "sleep", 0.02)
+    scenario.database.rows(pause.format("false"))
+    for ended in range(50, 700, 50):
+        scenario.wait_for("end", "quick", ended)
+        with outage(scenario):
+            time.sleep(0.3)
+
+
 def dropped_connections(scenario):
     scenario.start(cuts_connections=True)
     for pause in (scenario.site.lease + 1, 0):

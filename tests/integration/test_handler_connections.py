@@ -118,3 +118,16 @@ def test_atomic_handler_gives_up_on_a_silent_server(queue, clock, monkeypatch):
     run_handler(lambda message: None, atomic=True)
 
     assert "was silent" in Message.objects.get().errors[0]["message"]
+
+
+@pytest.mark.postgresql_only("needs a server")
+def test_handler_that_survives_a_dropped_connection_succeeds(queue):
+    message = enqueue("jobs", None)
+
+    def ignore_the_drop(message):
+        with suppress(Error), connection.cursor() as cursor:
+            cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+    run_handler(ignore_the_drop)
+
+    assert state_of(message) == "gone"

@@ -14,7 +14,11 @@ from django.db.migrations import RunSQL
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
-from django_mqlite.transactions.django_internals import is_only_in_test_case, newest_commit_hooks
+from django_mqlite.transactions.django_internals import (
+    check_before_next_query,
+    is_only_in_test_case,
+    newest_commit_hooks,
+)
 from django_mqlite.transactions.own_connections import without_tracing
 from django_mqlite.verbs.support.orm_guards import GuardedQuerySet
 from tests.support.waiting import PATIENCE
@@ -126,3 +130,15 @@ def test_untraced_cursor_calls_execute_with_wrappers(db, monkeypatch, is_logged)
             cursor.execute("SELECT 1")
 
     assert (wrapper.call_count, traced.call_count) == (1, 1)
+
+
+@pytest.mark.postgresql_only("SQLite's connections are never tested")
+@pytest.mark.django_db(transaction=True)
+def test_health_check_enabled_and_done_make_django_replace_a_connection():
+    connection.ensure_connection()
+    connection.connection.close()
+
+    check_before_next_query(connection)
+
+    with connection.cursor() as cursor:
+        assert cursor.execute("SELECT 1").fetchall() == [(1,)]

@@ -17,6 +17,7 @@ from django_mqlite.handlers.discovery import log_broken_modules
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.routers import queue_alias
+from django_mqlite.transactions.django_internals import check_before_next_query
 from django_mqlite.worker.options import DEFAULT_THREADS, MAX_PROCESSES, MAX_THREADS, WorkerOptions
 from django_mqlite.worker.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
@@ -126,6 +127,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         log_broken_modules()
         using = options["database"] or queue_alias()
         check_writable(using)
+        check_before_next_query(connections[using])  # the checks import much before they query
         # The checks explain a missing queue better, so they run first if they can.
         resolve = cache(partial(_worker_options, using, handlers, options))
         if not options["skip_checks"]:
@@ -134,6 +136,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
             with checking(using), checking_threads(threads):
                 check(databases=[using])
         all_schedules()  # raises what is wrong with a schedule before a process is started
+        check_before_next_query(connections[using])
         worker = resolve()
         if not options["ignore_other_machines"]:
             launch.wait_for_other_machine(using, shutdown)
