@@ -58,6 +58,8 @@ def retrying(
     with delivery.querying():
         if not delivery.is_in_worker or _is_in_transaction(using):
             result = query()
+        elif connections[using].vendor == "sqlite":
+            result = _repeat(message, query, find)
         else:
             with _borrowing(connections[using]), limited_waits(using, lock_timeout=lock_timeout):
                 result = _repeat(message, query, find)
