@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from sqlite3 import SQLITE_BUSY_SNAPSHOT
 
 from django.db import OperationalError, connections
 
@@ -11,6 +10,9 @@ from .own_connections import own_settings
 
 LOCK_TIMEOUT = 5
 """Seconds that a transaction of the package waits for a lock on PostgreSQL."""
+
+SQLITE_BUSY_SNAPSHOT = 517
+"""pysqlite3, which may replace the module sqlite3, lacks this constant."""
 
 SQLITE_OUTAGES = ("database is locked", "disk is full", "disk I/O error")
 
