@@ -289,7 +289,8 @@ def is_busy(error: BaseException) -> bool:
 
 def is_locked(error: BaseException) -> bool:
     """Return whether the lock is held or the connection's snapshot is out of date."""
-    return getattr(error, "sqlite_errorcode", 0) & 0xFF == SQLITE_BUSY
+    has_code = getattr(error, "sqlite_errorcode", 0) & 0xFF == SQLITE_BUSY
+    return has_code and "SQL statements in progress" not in str(error)  # those are its own
 
 
 def _locked() -> Exception:

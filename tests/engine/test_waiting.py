@@ -356,3 +356,14 @@ def test_retry_interval_shrinks_with_the_time_waited(monkeypatch):
     assert all(0 < interval < 2 * LONGEST_INTERVAL for interval in [*intervals[0], *intervals[3]])
     assert abs(after_ramp - ancient) < SHORTEST_INTERVAL / 2
     assert len(set(intervals[3])) > 1, "writers with equal intervals would collide each time"
+
+
+def test_commit_does_not_wait_for_its_own_half_read_write(engine, monkeypatch):
+    monkeypatch.setattr(
+        "django_mqlite.sqlite3.connection.retry_interval", lambda _: pytest.fail("it has waited")
+    )
+    engine.connection.begin()
+    cursor = engine.connection.execute("INSERT INTO t VALUES (1), (2), (3) RETURNING a")
+
+    with closing(cursor), pytest.raises(Database.OperationalError, match="statements in progress"):
+        engine.connection.commit()
