@@ -166,11 +166,11 @@ def test_timeout_of_a_sibling_does_not_repeat_a_task(database, shared_clock):
 
     shared_clock.advance(90)
 
-    wait_until(lambda: overdue.ready() and any(r.ready() for r in others), "two tasks to end")
+    wait_until(overdue.ready, "the stuck task to end")
     database.go_on()
     wait_until(lambda: all(result.ready() for result in others), "the others to end")
     assert isinstance(overdue.result, TimeLimitExceeded)
-    assert Counter(type(result.result) for result in others) == {WorkerLostError: 1, int: 2}
+    assert Counter(type(result.result) for result in others) == {int: 3}
     assert Counter(notes()) == {"stuck 0": 1, "wait 0": 3}
 
 
