@@ -56,10 +56,10 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel Call"),
-        "Flow": "step atomic_step call gather wait sleep version idempotency_key",
+        "Flow": "step atomic_step call gather wait receive sleep shield version idempotency_key",
         "Batch": "outcomes add",
         "StepOutcome": "succeeded",
-        **without_members("StepFailed WaitTimeout Cancelled WorkflowError"),
+        **without_members("Event StepFailed WaitTimeout Cancelled WorkflowError"),
     },
     "django_mqlite.models": {
         "Message": """data idempotency_key lease lease_fingerprint duplicate replaced
