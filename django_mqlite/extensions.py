@@ -45,8 +45,17 @@ class RoleExtension(Extension, Protocol):
     def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
         """Raise RedriveRefused if one of these dead letters must keep its id."""
 
+    def before_redrive(self, using: str, ids: Sequence[int], *, in_place: bool) -> list[int]:
+        """Return the dead letters that a bulk redrive must skip. Runs in its transaction."""
+
     def before_purge(self, using: str, ids: Sequence[int]) -> None:
         """Finish the work that the sweep could not do without these dead letters."""
+
+    def send_event(self, run: "Message", name: str, value: object, *, append: bool) -> bool:
+        """Send an event to a run; return False if it is not stored. Raises ValueError."""
+
+    def cancel_run(self, run: "Message") -> bool:
+        """Cancel a run; return False if nothing has changed. Raises ValueError."""
 
     def explain(
         self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"

@@ -117,25 +117,31 @@ class BulkCount(int):
     """The number of messages redriven or purged, with the ids of those that remain dead letters.
 
     `referenced`: a foreign key of the project refers to them. `duplicates`: an unfinished message
-    of the queue has their unique key.
+    of the queue has their unique key. `moved_on`: their workflow or batch no longer waits for them.
     """
 
     referenced: tuple[int, ...]
     duplicates: tuple[int, ...]
+    moved_on: tuple[int, ...]
 
     def __new__(
-        cls, count: int = 0, referenced: Iterable[int] = (), duplicates: Iterable[int] = ()
+        cls,
+        count: int = 0,
+        referenced: Iterable[int] = (),
+        duplicates: Iterable[int] = (),
+        moved_on: Iterable[int] = (),
     ) -> Self:
         """Create a count with these ids."""
         instance = super().__new__(cls, count)
         instance.referenced = tuple(referenced)
         instance.duplicates = tuple(duplicates)
+        instance.moved_on = tuple(moved_on)
         return instance
 
     @property
     def kept(self) -> tuple[int, ...]:
         """The ids of all messages that remain dead letters."""
-        return self.referenced + self.duplicates
+        return self.referenced + self.duplicates + self.moved_on
 
     def plus(self, other: int) -> "BulkCount":
         """Return the sum of the counts, with the ids of both."""
@@ -144,6 +150,7 @@ class BulkCount(int):
             self + other,
             self.referenced + other.referenced,
             self.duplicates + other.duplicates,
+            self.moved_on + other.moved_on,
         )
 
 

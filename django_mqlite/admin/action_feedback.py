@@ -62,10 +62,12 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
         gettext(
             "Kept because an unfinished message has their unique key: %(ids)s"
         ): count.duplicates,
+        gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
     }
     for text, ids in texts.items():
         if ids:
-            model_admin.message_user(request, text % {"ids": format_ids(ids)}, messages.WARNING)
+            words = {"count": len(ids), "ids": format_ids(ids)}
+            model_admin.message_user(request, text % words, messages.WARNING)
 
 
 def warn_of_gone(

@@ -106,6 +106,7 @@ def _redrive(rows: Sequence[Message], options: Options) -> BulkCount:
         into=options.get("into") or None,
         rate=options.get("rate"),
         delay=options.get("delay", 0),
+        force=options.get("is_single", False),
     )
 
 

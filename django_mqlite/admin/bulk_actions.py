@@ -236,7 +236,7 @@ def _run_on_many(
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)
         return _continuation(model_admin, request, action, options, progress)
-    count = BulkCount(progress.done, kept.referenced, kept.duplicates)
+    count = BulkCount(progress.done, kept.referenced, kept.duplicates, kept.moved_on)
     report(model_admin, request, action, count, action.done % {"count": count})
     return None
 

@@ -69,7 +69,7 @@ def act_on_message(
 def _run_on_message(
     model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action
 ) -> None:
-    options = {"lease": request.POST.get("lease", "")}
+    options = {"lease": request.POST.get("lease", ""), "is_single": True}
     try:
         with write_transaction(Message.objects.database):
             count = action.verb([message], options)

@@ -265,6 +265,9 @@ class Attempt:
             postpone(self.message)
             raise
         except InstanceDoesNotExist as error:
+            has_started = getattr(self.task.func, "mqlite_has_started", None)
+            if has_started and has_started(self.message):  # a workflow may have to compensate
+                return decoded(self.call.typed_call, allow_deleted=True)
             if error.using == self.message._state.db:
                 raise
             raise ObjectDoesNotExist(  # retried, because the call can commit before the row

@@ -194,29 +194,36 @@ def _key_text(document: Any) -> str:
     return plain if isinstance(plain, str) else json.dumps(plain)
 
 
-def decoded(document: Any, *, load_models: bool = True) -> Any:
+def decoded(document: Any, *, load_models: bool = True, allow_deleted: bool = False) -> Any:
     """Return the value of a document. Raises UnknownType or InstanceDoesNotExist.
 
-    Without `load_models`, there is no query, and model instances have only their key.
+    Without `load_models`, there is no query, and model instances have only their key. With
+    `allow_deleted`, so does an instance whose row no longer exists.
     """
     if not has_notes(document):
         return document
+    options = {"load_models": load_models, "allow_deleted": allow_deleted}
     root = [deepcopy(plain_value(document))]
     for path, name, detail in document[TYPES]:
         steps = [0, *path]
         parent: Any = reduce(getitem, steps[:-1], root)
-        parent[steps[-1]] = _restored(parent[steps[-1]], name, detail, load_models=load_models)
+        parent[steps[-1]] = _restored(parent[steps[-1]], name, detail, **options)
     return root[0]
 
 
-def _restored(plain: Any, name: str, detail: Any, *, load_models: bool) -> Any:
+def _restored(plain: Any, name: str, detail: Any, **options: bool) -> Any:
     if name == KEYS:
-        keys = {text: decoded(key, load_models=load_models) for text, key in detail.items()}
+        keys = {text: decoded(key, **options) for text, key in detail.items()}
         return {keys.get(text, text): item for text, item in plain.items()}
     kind = type_named(name)
-    if kind is MODEL and not load_models:
+    if kind is MODEL and not options["load_models"]:
         return deferred_instance(plain, detail)
-    return kind.decode(plain) if detail is None else kind.decode(plain, detail)
+    try:
+        return kind.decode(plain) if detail is None else kind.decode(plain, detail)
+    except InstanceDoesNotExist:
+        if kind is MODEL and options["allow_deleted"]:
+            return deferred_instance(plain, detail)
+        raise
 
 
 class StoredValue:

@@ -115,6 +115,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         into: str | None = None,
         rate: float | str | None = None,
         delay: Duration = 0,
+        force: bool | None = None,
     ) -> BulkCount:
         """Make these dead letters active again, with a delivery count of 0; return their number.
 
@@ -127,11 +128,16 @@ class DeadLetterVerbs(Verbs[MessageT]):
         `duplicates` lists it. With `into`, dead letters that a foreign key of the project refers to
         are kept as well, and the result's `referenced` lists them.
 
+        A child whose workflow or batch no longer waits for it is kept, and the result's `moved_on`
+        lists it. `force` redrives it anyway, and is the default if `ids` names a single message.
+
         Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`.
         """
-        redrive = self._redrive_action(into, rate, milliseconds(delay, "delay"))
         # Without repeated ids, which would be copied twice.
-        return change_ids(self.database, sequence_numbers(self.connection, ids, DEAD), redrive)
+        numbers = sequence_numbers(self.connection, ids, DEAD)
+        force = len(numbers) == 1 if force is None else force
+        redrive = self._redrive_action(into, rate, milliseconds(delay, "delay"), force=force)
+        return change_ids(self.database, numbers, redrive)
 
     aredrive = async_twin(redrive)
 
@@ -147,6 +153,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         task: AnyTask | str | None = None,
         into: str | None = None,
         rate: float | str | None = None,
+        force: bool = False,
         progress: Progress | None = None,
     ) -> BulkCount:
         """Redrive the dead letters of `queue`, oldest first; return their number.
@@ -154,9 +161,9 @@ class DeadLetterVerbs(Verbs[MessageT]):
         `limit` is the maximum number to redrive. `older_than` (timedelta or seconds) selects those
         that have been dead letters for at least that long, `reason` those with this reason, and
         `error_class` those whose last error was of this class, without its module, such as
-        "ConnectionRefusedError". `into` and `rate` are as in redrive(). Messages that become dead
-        letters during the call are not redriven. `progress` is called after each batch with the
-        number so far.
+        "ConnectionRefusedError". `into`, `rate` and `force` are as in redrive(). Messages that
+        become dead letters during the call are not redriven. `progress` is called after each batch
+        with the number so far.
 
         `task` selects the messages of a Task, given as such, by its path or by its short name. A
         short name raises ValueError unless exactly one task has it, in the code or in messages.
@@ -171,7 +178,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             task=task,
             progress=progress,
         )
-        return self._in_queue(queue, selection, self._redrive_action(into, rate))
+        return self._in_queue(queue, selection, self._redrive_action(into, rate, force=force))
 
     aredrive_queue = async_twin(redrive_queue)
 
@@ -324,7 +331,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         return self._store.dead_letters.newest_finished_at(queue)
 
     def _redrive_action(
-        self, into: str | None, rate: float | str | None, delay_ms: int = 0
+        self, into: str | None, rate: float | str | None, delay_ms: int = 0, *, force: bool
     ) -> Change:
         """Return a function that redrives a batch; the rate continues from batch to batch."""
         into = optional_text(into, "into")
@@ -337,7 +344,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             nonlocal done
             batch = [Redelivery(id, delay_ms + int(next(numbers) * interval_ms)) for id in ids]
             try:
-                redriven = self._redrive_batch(batch, into)
+                redriven = self._redrive_batch(batch, into, force=force)
             except RedriveRefused as error:
                 raise RedriveRefused(error.id, done) from None
             done += redriven
@@ -346,15 +353,19 @@ class DeadLetterVerbs(Verbs[MessageT]):
         return redrive_batch
 
     @verb(retries=True)
-    def _redrive_batch(self, redeliveries: Sequence[Redelivery], into: str | None) -> BulkCount:
+    def _redrive_batch(
+        self, redeliveries: Sequence[Redelivery], into: str | None, *, force: bool
+    ) -> BulkCount:
         with write_transaction(self.database) as (connection, now):
+            moved_on = set() if force else _moved_on(connection, redeliveries, into)
+            redeliveries = [item for item in redeliveries if item.id not in moved_on]
             if into is None:
                 redriven = _redrive_in_place(connection, redeliveries, now=now)
             else:
                 redriven = self._redrive_into(connection, redeliveries, into, now=now)
             send_count_after_commit(self.database, signals.messages_redriven, self.model, redriven)
             ring_after_commit(self.connection)
-        return redriven
+        return redriven.plus(BulkCount(moved_on=sorted(moved_on)))
 
     def _redrive_into(
         self,
@@ -406,6 +417,17 @@ def _redrive_in_place(
         return BulkCount(redriven)
     ids = [redelivery.id for redelivery in redeliveries]
     return BulkCount(redriven, duplicates=store.dead_letters.skipped_duplicates(ids))
+
+
+def _moved_on(
+    connection: BaseDatabaseWrapper, redeliveries: Sequence[Redelivery], into: str | None
+) -> set[int]:
+    ids = [redelivery.id for redelivery in redeliveries]
+    return {
+        id
+        for app in role_extensions()
+        for id in app.before_redrive(connection.alias, ids, in_place=into is None)
+    }
 
 
 def _check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:

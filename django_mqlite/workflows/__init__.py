@@ -11,11 +11,13 @@ if typing.TYPE_CHECKING:
     from .events import acancel, asend, cancel, send
     from .flow import Flow
     from .runs import workflow
+    from .waits import Event
 else:
     _MODULES = {
         **dict.fromkeys(("Batch", "abatch", "batch"), ".batches"),
         **dict.fromkeys(("acancel", "asend", "cancel", "send"), ".events"),
         "Call": "..task_backend",
+        "Event": ".waits",
         "Flow": ".flow",
         "workflow": ".runs",
     }
@@ -31,6 +33,7 @@ __all__ = [
     "Batch",
     "Call",
     "Cancelled",
+    "Event",
     "Flow",
     "StepFailed",
     "StepOutcome",

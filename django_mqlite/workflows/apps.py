@@ -49,10 +49,25 @@ class WorkflowsConfig(AppConfig):
 
         check_new_ids(using, ids)
 
+    def before_redrive(self, using: str, ids: Sequence[int], *, in_place: bool) -> list[int]:
+        from .redrives import prepare_redrive
+
+        return prepare_redrive(using, ids, in_place=in_place)
+
     def before_purge(self, using: str, ids: Sequence[int]) -> None:
         from .runs import discard_open_children
 
         discard_open_children(using, ids)
+
+    def send_event(self, run: "Message", name: str, value: object, *, append: bool) -> bool:
+        from .events import send
+
+        return send(run, name, value, append=append)
+
+    def cancel_run(self, run: "Message") -> bool:
+        from .events import cancel
+
+        return cancel(run)
 
     def explain(
         self, using: str, message: "MessageStatus", context: "ExplainContext", usual: "Explanation"

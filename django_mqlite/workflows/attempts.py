@@ -10,7 +10,6 @@ from ..exceptions import NothingHasRun
 from ..handlers import check_has_run, retries
 from ..models import Message, Queue
 from ..store.rules import MAX_UNCOUNTED_RETRIES
-from ..task_backend import ReturnValueRefused
 from ..task_backend.options import options_of
 from ..task_backend.results import MqliteTaskContext, shared_backend
 from ..task_backend.runner import encoded_value
@@ -37,6 +36,7 @@ class Attempts:
         if self._message.delivery.is_worker_stopping:
             # Due in the past, so that another worker goes on at once.
             self._replay.suspend_if_open(step._replace(due=1))
+        self._replay.begin(step)
         attempt = self._message.delivery_count
         committed: list[bool] = []
         try:
@@ -77,12 +77,11 @@ class Attempts:
             self._replay.raise_if_ending()
         try:
             check_has_run(value)
-            return encoded_value(value, typed=self._typed)
         except NothingHasRun:
             problem = "a coroutine or a generator: use async_to_sync(), or return a list."
-        except ReturnValueRefused as error:
-            problem = f"a value that cannot be stored: return JSON instead ({error.description})"
-        raise self._replay.abort(WorkflowError(f"Step {step.name!r} returned {problem}"))
+            error = WorkflowError(f"Step {step.name!r} returned {problem}")
+            raise self._replay.abort(error) from None
+        return encoded_value(value, typed=self._typed)
 
     def _is_last(self, error: BaseException) -> bool:
         message, options = self._message, options_of(self._task)
@@ -97,7 +96,7 @@ class Attempts:
     def _counts_anyway(self) -> bool:
         """Return whether the run has used up its uncounted retries."""
         run = Message.objects.using(self._journal.using).filter(pk=self._journal.run)
-        return run.filter(expires_at=None, uncounted_retries__gte=MAX_UNCOUNTED_RETRIES).exists()
+        return run.filter(uncounted_retries__gte=MAX_UNCOUNTED_RETRIES).exists()
 
 
 def _as_json(error: BaseException) -> str:

@@ -20,6 +20,7 @@ from ..verbs.support.decorator import verb
 from ..verbs.under_lease import retrying
 from .children import Children, drafts_of, listed, outcome_of
 from .exceptions import Cancelled, StepOutcome
+from .gathers import join
 from .journal import Journal, retrying_database_errors
 from .store import BATCH, Counts, Row, steps_of
 from .validation import require_app
@@ -164,7 +165,7 @@ def admits_callback(message: Message) -> bool:
     journal = Journal(message)
     step = journal.retrying(partial(journal.steps.find, message.pk, BATCH))
     if step is not None and step.state == "open":
-        step = journal.join(step)
+        step = join(journal, step)
         if step.state == "open":
             journal.suspend(step)
             return False

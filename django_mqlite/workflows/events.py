@@ -14,17 +14,21 @@ from ..task_backend.runner import encoded_value
 from ..transactions import after_commit, write_transaction
 from ..utils.foreign_code import safe_repr
 from ..verbs.support.decorator import verb
+from .cancellation import store_cancel
+from .inbox import add_event
+from .redrives import has_ended
 from .runs import is_run
 from .store import steps_of
 from .sweep import sweep_promptly
 from .validation import checked_name, require_app
 
 
-def send(run: Any, name: str, value: Any = None) -> bool:
+def send(run: Any, name: str, value: Any = None, *, append: bool = False) -> bool:
     """Send an event to a run, given by its id or its result, in the caller's transaction.
 
-    It may arrive before the run waits for it. Returns False if the run has ended, or if the wait
-    has ended or already has an event. Raises TypeError or ValueError for an invalid argument.
+    It may arrive before the run waits for it, or while a failed run can be resumed. Only the first
+    event of a name counts; with `append`, later ones are kept for `flow.receive()`. Returns False
+    if the event is not stored. Raises TypeError or ValueError for an invalid argument.
     """
     name = checked_name(name)
     if (message := _run_of(run)) is None:
@@ -34,21 +38,21 @@ def send(run: Any, name: str, value: Any = None) -> bool:
         encoded = encoded_value(value, typed=typed, name="the value")
     except ReturnValueRefused as error:
         raise TypeError(f"The event {name!r} cannot be stored: {error.description}") from error
-    if is_stored := store_event(str(message._state.db), message.pk, name, encoded):
+    if is_stored := store_event(str(message._state.db), message.pk, name, encoded, append=append):
         resume_when_committed(message)
     return is_stored
 
 
-async def asend(run: Any, name: str, value: Any = None) -> bool:
+async def asend(run: Any, name: str, value: Any = None, *, append: bool = False) -> bool:
     """Run send() from a coroutine; the arguments, result and errors are the same."""
-    return await sync_to_async(send)(run, name, value)
+    return await sync_to_async(send)(run, name, value, append=append)
 
 
 def cancel(run: Any) -> bool:
     """Cancel a run or a batch in the caller's transaction; return False if it is too late for that.
 
-    Its open children are discarded, and it raises Cancelled at its current wait or its next step.
-    A run that has no step left still succeeds. Only the first call returns True.
+    Work that has begun ends first. The run then raises Cancelled at its current wait or its next
+    step, or succeeds if no step is left. Until it has raised, another call returns False.
     """
     if (message := _run_of(run)) is None or not store_cancel(str(message._state.db), message.pk):
         return False
@@ -62,40 +66,42 @@ async def acancel(run: Any) -> bool:
 
 
 @verb(retries=True)
-def store_event(using: str, run: int, name: str, value: str) -> bool:
+def store_event(using: str, run: int, name: str, value: str, *, append: bool = False) -> bool:
     """Do what send() does, given the run's sequence number and the value as JSON."""
     with write_transaction(using) as (connection, now):
+        if has_ended(using, run):
+            return False
         steps = steps_of(connection)
-        if steps.send(run, name, value, now=now):
-            after_commit(using, partial(sweep_promptly, using, [run]))
-            return True
-        if (step := steps.find(run, name)) and step.kind != "wait":
-            raise ValueError(
-                f"Step {name!r} is a {step.kind}, which takes no event: send to a flow.wait()."
-            )
-    return False
-
-
-@verb(retries=True)
-def store_cancel(using: str, run: int) -> bool:
-    """Do what cancel() does, given the run's sequence number."""
-    with write_transaction(using) as (connection, now):
-        if is_stored := steps_of(connection).request_cancel(run, now=now):
-            after_commit(using, partial(sweep_promptly, using, [run]))
-    return is_stored
+        ordinal = steps.send(run, name, value, now=now)
+        if ordinal == 0:
+            add_event(steps, run, name, None, now=now)
+        elif ordinal is None:
+            if (step := steps.find(run, name)) and step.kind != "wait":
+                raise ValueError(
+                    f"Step {name!r} is a {step.kind}, which takes no event: send to a flow.wait(), "
+                    "or use one of the events of a flow.receive()."
+                )
+            if not (append and add_event(steps, run, name, value, now=now)):
+                return False
+        after_commit(using, partial(sweep_promptly, using, [run]))
+    return True
 
 
 def _run_of(run: Any) -> Message | None:
     """Return the message of a run, or None if it has been deleted."""
     require_app("Sending to a run or cancelling it")
+    message = run if isinstance(run, Message) else _message_of(run)
+    if message is not None and not is_run(message):
+        raise ValueError(
+            f"{message.message_id or message} is a call of {message.subject}, which is neither a "
+            "@workflow nor a batch. To stop an ordinary task, use result.discard()."
+        )
+    return message
+
+
+def _message_of(run: Any) -> Message | None:
     run_id = getattr(run, "id", run)
     if not isinstance(run_id, str | UUID):
         raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")
     queue = getattr(getattr(run, "task", None), "queue_name", None)
-    message = Message.objects.of_task(str(run_id), queue)
-    if message is not None and not is_run(message):
-        raise ValueError(
-            f"{run_id} is a call of {message.subject}, which is neither a @workflow nor a batch. "
-            "To stop an ordinary task, use result.discard()."
-        )
-    return message
+    return Message.objects.of_task(str(run_id), queue)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from ..exceptions import Reject
+from ..exceptions import MqliteError, Reject
 
 
 class StepOutcome(NamedTuple):
@@ -68,3 +68,13 @@ class WorkflowError(_RunError):
 
     def __init__(self, description: str) -> None:
         super().__init__("WorkflowError", description)
+
+
+class UnknownVersion(MqliteError):
+    """The run has recorded a version that this code does not have, so it is postponed."""
+
+    def __init__(self, name: str, number: int) -> None:
+        self.name, self.number = name, number
+        super().__init__(
+            f"The run needs code that calls flow.version({name!r}, {number}) before any new step."
+        )

@@ -1,26 +1,27 @@
 """The first argument of a workflow: its methods are the steps."""
 # ruff: noqa: PLW2901 - `step` is always the newest state of the step
 
-import sys
-from collections.abc import Callable, Iterable
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from hashlib import sha256
 from typing import Any, ParamSpec, TypeVar
 
-from django.utils import timezone
-
 from .. import timing
 from ..task_backend import Call
+from ..task_backend.bulk import checked_calls
 from ..task_backend.results import MqliteTaskContext
-from ..task_backend.value_errors import InstanceDoesNotExist
 from ..utils.validation import checked_integer
 from .attempts import Attempts
 from .children import Children, listed, outcome_of
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
+from .gathers import check_same_calls, digests_of, join, record_gather
 from .replay import Replay
 from .store import Row
-from .validation import as_misuse, checked_name
+from .validation import as_misuse, checked_events, checked_name
+from .waits import Event, deadline_of, event_of, record_wait
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -71,18 +72,42 @@ class Flow:
         """
         return self._wait(name, "wait", timeout)
 
+    def receive(
+        self, name: str, *events: str, timeout: timing.Duration | datetime | None = None
+    ) -> Event:
+        """Wait for the oldest unread event with one of the names in `events`, and return it.
+
+        `name` is that of the step. Raises WaitTimeout after `timeout`, a duration or a datetime.
+        """
+        return self._wait(name, "receive", timeout, events)  # type: ignore[no-any-return]
+
     def sleep(self, name: str, duration: timing.Duration | datetime) -> None:
         """Wait for a duration, or until a datetime."""
         self._wait(name, "sleep", duration)
 
-    def version(self, name: str, number: int) -> int:
-        """Return `number`, or 1 if the run passed this point before the call was added."""
+    @contextmanager
+    def shield(self) -> Iterator[None]:
+        """Return a context manager that postpones a cancellation to the first step after it."""
+        self._replay.shields.depth += 1
+        try:
+            yield
+        finally:
+            self._replay.shields.depth -= 1
+
+    def version(self, name: str, number: int, *, retired: bool = False) -> int:
+        """Return `number`, or 1 if the run passed this point before the call was added.
+
+        Code without this call postpones the run, unless the call was `retired`.
+        """
         with self._replay.reach(name, "version") as step:
+            with as_misuse(name):
+                number = checked_integer(number, "the version")
             if step.state == "open":
-                with as_misuse(name):
-                    number = checked_integer(number, "the version")
-                value = str(1 if self._replay.is_behind else number)
-                step = self._journal.record_end(step._replace(ordinal=0), "done", value)
+                own = 1 if self._replay.history.may_have_passed else number
+                state = "done" if retired or own == 1 else "pinned"
+                step = self._journal.record_end(step, state, str(own))
+            elif int(step.value or 1) > number:
+                self._replay.postpone(step)
         return int(step.value or 1)
 
     def idempotency_key(self, name: str) -> str:
@@ -99,82 +124,77 @@ class Flow:
                         f"{type(function).__name__}: pass the function and then its arguments. "
                         "To run a task, use flow.call()."
                     )
-                cancelled = self._journal.record_cancel(step, spared=_is_compensating())
-                step = cancelled or self._attempts.make(
-                    step, partial(function, *args, **kwargs), atomic=atomic
-                )
-            outcomes = _outcomes(step, [step])
-        return _values(step, outcomes)[0]
+                if self._replay.is_cancelled_at(step):
+                    step = self._journal.record_cancel(step)
+                else:
+                    call = partial(function, *args, **kwargs)
+                    step = self._attempts.make(step, call, atomic=atomic)
+            outcomes = _outcomes([step])
+        return self._values(step, outcomes)[0]
 
-    def _gather(self, name: str, calls: object, caller: str) -> list[Any]:
+    def _gather(self, name: str, given: object, caller: str) -> list[Any]:
         replay, journal = self._replay, self._journal
         with replay.reach(name, "gather") as step:
-            rows = replay.children.pop(name, [])
-            if name not in replay.recorded:
-                with as_misuse(name):
-                    step = journal.record_cancel(step) or journal.record_gather(
-                        step, Children(calls, caller)
-                    )
+            rows = replay.history.children.pop(name, [])
+            with as_misuse(name):
+                calls = checked_calls(given, caller)
+            if name not in replay.history.recorded:
+                step = self._start_children(step, calls, caller)
             elif step.state == "open":
-                step = journal.join(replay.as_last(step))
+                replay.prepare_wait(step)
+                step = join(journal, replay.as_last(step))
                 rows = [] if step.state == "open" else journal.children(step.name)
             replay.suspend_if_open(step)
-            outcomes = _outcomes(step, rows)
-        return _values(step, outcomes)
+            if rows or step.state != "cancelled":
+                check_same_calls(step, rows, calls)
+            outcomes = _outcomes(rows)
+        return self._values(step, outcomes)
 
-    def _wait(self, name: str, kind: str, limit: timing.Duration | datetime | None) -> Any:
-        with self._replay.reach(name, kind) as step:
+    def _start_children(self, step: Row, calls: list[Call], caller: str) -> Row:
+        if self._replay.is_cancelled_at(step):
+            return self._journal.record_cancel(step)
+        self._replay.prepare_wait(step)
+        with as_misuse(step.name):
+            children = Children(calls, caller)
+            return record_gather(self._journal, step._replace(value=digests_of(calls)), children)
+
+    def _wait(
+        self,
+        name: str,
+        kind: str,
+        limit: timing.Duration | datetime | None,
+        events: Sequence[str] = (),
+    ) -> Any:
+        replay = self._replay
+        with replay.reach(name, kind) as step:
             if step.state == "open":
-                with as_misuse(name):  # a duration that is computed may be negative in a replay
-                    due = None if name in self._replay.recorded else _deadline(limit, kind)
-                step = self._journal.wait(step, due)
+                with as_misuse(name):
+                    due = None if name in replay.history.recorded else deadline_of(limit, kind)
+                    if kind == "receive":
+                        step = step._replace(value=json.dumps(checked_events(events, name)))
+                is_cancelled = replay.is_cancelled_at(step)
+                replay.prepare_wait(step)
+                step = record_wait(self._journal, step, due, is_cancelled=is_cancelled)
             if step.kind != kind:  # it has arrived since the steps were read
                 raise WorkflowError(f"Step {name!r} has the name of an event: give it another.")
-            self._replay.suspend_if_open(step)
-            outcomes = _outcomes(step, [step])
-        return _values(step, outcomes)[0]
+            replay.suspend_if_open(step)
+            if (kind, step.state) == ("receive", "done"):
+                return event_of(step)
+            outcomes = _outcomes([step])
+        return self._values(step, outcomes)[0]
+
+    def _values(self, step: Row, outcomes: list[StepOutcome]) -> list[Any]:
+        """Return the values of a step that has ended, or raise its error, which can be caught."""
+        if step.state == "failed":
+            self._replay.note_failure(step)
+            raise StepFailed(step.name, outcomes)
+        if step.state == "cancelled":
+            raise Cancelled(step.name, outcomes)
+        if step.state == "timed_out":
+            raise WaitTimeout(step.name)
+        return [outcome.value for outcome in outcomes]
 
 
-def _is_compensating() -> bool:
-    """Return whether the workflow is handling a failure or a timeout, in `except` or `finally`."""
-    error, seen = sys.exception(), set()
-    while error is not None and id(error) not in seen:
-        if isinstance(error, StepFailed | WaitTimeout):
-            return True
-        seen.add(id(error))
-        error = error.__context__
-    return False
-
-
-def _outcomes(step: Row, rows: list[Row]) -> list[StepOutcome]:
+def _outcomes(rows: list[Row]) -> list[StepOutcome]:
     """Decode the rows that contain the outcomes of a step that has ended."""
-    try:
-        return [outcome_of(row) for row in rows if row.state in ("done", "failed")]
-    except InstanceDoesNotExist as error:
-        error.description = (
-            f"Step {step.name!r} cannot be replayed: {error.description} Pass the key instead of "
-            "an instance that may be deleted."
-        )
-        raise
-
-
-def _values(step: Row, outcomes: list[StepOutcome]) -> list[Any]:
-    """Return the values of a step that has ended, or raise its error, which can be caught."""
-    if step.state == "failed":
-        raise StepFailed(step.name, outcomes)
-    if step.state == "cancelled":
-        raise Cancelled(step.name, outcomes)
-    if step.state == "timed_out":
-        raise WaitTimeout(step.name)
-    return [outcome.value for outcome in outcomes]
-
-
-def _deadline(limit: timing.Duration | datetime | None, kind: str) -> Callable[[int], int]:
-    """Return the function from the present to the deadline, which is 0 for none."""
-    if limit is None and kind == "wait":
-        return lambda now: 0
-    if isinstance(limit, datetime):
-        at = timing.epoch_ms(limit if timezone.is_aware(limit) else timezone.make_aware(limit))
-        return lambda now: min(max(at, 1), now + timing.MAX_DURATION_MS)
-    duration = timing.milliseconds(limit, "the duration")  # type: ignore[arg-type]
-    return lambda now: now + duration
+    return [outcome_of(row) for row in rows if row.state in ("done", "read", "failed")]

@@ -1,9 +1,10 @@
 """The writes of a run's delivery. Each is fenced by the lease, and raises LockLost without it."""
 
-from collections.abc import Callable, Iterator, Sequence
+import json
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial, wraps
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from django.db import Error, connections
 from django.db.models import QuerySet
@@ -12,14 +13,15 @@ from .. import timing
 from ..doorbell import ring_after_commit
 from ..exceptions import LockLost, MqliteError
 from ..message.task_properties import ROLE
-from ..models import DeadLetter, Message
+from ..models import Message
+from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..types import Lease, State
 from ..verbs.progress import keep_newest_progress
-from ..verbs.support.batches import change_ids
 from ..verbs.under_lease import holds_lease, retrying
-from .children import Children
-from .store import BATCH, CANCEL, Row, Steps, steps_of
+from .inbox import oldest_event
+from .run_state import UNKNOWN_STEP, RunState
+from .store import CANCEL, STATE, Row, Steps, steps_of
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -54,7 +56,9 @@ class Journal:
     """The stored steps of the run that a claimed message is."""
 
     def __init__(self, message: Message) -> None:
-        self._message = message
+        self.message = message
+        self.state = RunState()
+        self._knows_cancel = False
         self._lease = Lease(message.queue, message.pk, message.claimed_token or "")
         self.run: int = message.pk
         self.using = str(message._state.db)
@@ -66,51 +70,83 @@ class Journal:
     def retrying(self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
         """Run the query as `verbs.under_lease.retrying()` does. Raises JournalError."""
         with retrying_database_errors():
-            return retrying(self._message, query, find=find)
+            return retrying(self.message, query, find=find)
 
     def find_recorded(self, name: str) -> Row | None:
         """Return the step if a write whose reply was lost has stored it."""
-        if not holds_lease(self._message):
+        if not holds_lease(self.message):
             raise self._lost()
         if (step := self.steps.find(self.run, name)) is not None:
-            self._message.delivery_count = 1
+            self.message.delivery_count = 1
         return step
 
     def _lost(self) -> LockLost:
         return LockLost(self._lease.queue, self.run, "record a step of")
 
-    def _hold(self, now: int) -> None:
+    def hold(self, now: int) -> None:
         """Lock the run and reset its attempts. Call it only after progress, or retries go on."""
         if not self.steps.hold(self._lease, now=now):
             raise self._lost()
-        self._message.delivery_count = 1
+        self.message.delivery_count = 1
 
     @repeatable
     def mark_as_run(self) -> None:
         """Give the role to a call that was enqueued before its task became a workflow."""
-        properties = {**(self._message.properties or {}), ROLE: "run"}
+        properties = {**(self.message.properties or {}), ROLE: "run"}
         properties.pop("imported_from", None)  # it had no steps to lose
         with write_transaction(self.using):
             QuerySet(Message, using=self.using).filter(pk=self.run).update(properties=properties)
 
-    @repeatable
     def load(self) -> list[Row]:
-        """Return the steps, each followed by its children."""
-        return self.steps.load(self.run)
+        """Return the steps, each followed by its children. Read `state`, or store the first one."""
+        rows = self.retrying(lambda: self.steps.load(self.run))
+        if stored := next((row for row in rows if row.name == STATE), None):
+            self.state = RunState.from_json(stored.value)
+            self.update(owes_compensation=False, warning="")
+        else:
+            self._save_state(self._first_state([row for row in rows if row.ordinal > 1]))
+        return rows
+
+    @repeatable
+    def _first_state(self, steps: list[Row]) -> RunState:
+        """Return the state of a new run, or of one that 0.2.0 has started."""
+        message, progress = self.message, max((step.started_at for step in steps), default=0)
+        times = [error.failed_at for error in task_facts(message).errors if error.failed_at]
+        has_failed = any(timing.epoch_ms(at) >= progress for at in times)
+        has_begun = has_failed or (message.errors is not None and message.uncounted_retries > 0)
+        is_waiting = any(step.state == "open" for step in steps)
+        begun = (UNKNOWN_STEP,) if has_begun and not is_waiting else ()
+        return RunState(begun, is_shielded=is_waiting)
+
+    def update(self, **changes: Any) -> None:
+        """Store these fields of `state` if they have changed."""
+        if (state := self.state._replace(**changes)) != self.state:
+            self._save_state(state)
+
+    def _save_state(self, state: RunState) -> None:
+        self.save(state.as_row())
+        self.state = state
+
+    @repeatable
+    def save(self, row: Row) -> Row:
+        """Store or replace the row, without resetting the attempts; return it."""
+        with write_lock(self.using) as (_, now):
+            if not self.steps.save(self._lease, row, now=now):
+                raise self._lost()
+        return row
 
     @repeatable
     def children(self, name: str) -> list[Row]:
         """Return the children of a step, in the order of the calls."""
         return self.steps.children(self.run, name)
 
+    @repeatable
     def is_cancelled(self) -> bool:
-        """Return whether Cancelled is due. If so, discard the open children first."""
+        """Return whether a request to cancel the run is open."""
         is_cancelled = self.steps.is_cancelled(self._lease)
-        if is_cancelled is None or self._message.delivery.is_lost:  # also set by the task's timeout
+        if is_cancelled is None or self.message.delivery.is_lost:  # also set by the task's timeout
             raise self._lost()
-        while is_cancelled and (children := self.steps.open_children(self.run)):
-            if not Message.objects.db_manager(self.using).discard_many(children):
-                break
+        self._knows_cancel = is_cancelled
         return is_cancelled
 
     def record(self, step: Row) -> Row:
@@ -118,7 +154,7 @@ class Journal:
         with write_lock(self.using) as (_, now):
             if not self.steps.record(self._lease, step, now=now):
                 raise self._lost()
-        self._message.delivery_count = 1
+        self.message.delivery_count = 1
         return step
 
     def record_end(self, step: Row, state: str, value: str) -> Row:
@@ -126,111 +162,47 @@ class Journal:
         step = step._replace(state=state, value=value, finished_at=timing.now_ms())
         return self.retrying(partial(self.record, step), partial(self.find_recorded, step.name))
 
-    def record_cancel(self, step: Row, *, spared: bool = False) -> Row | None:
-        """If Cancelled is due, store and return the new step at which the run raises it.
+    def record_cancel(self, step: Row) -> Row:
+        """Store and return the step, new or failed, at which the run raises Cancelled."""
 
-        A step that is `spared` leaves it to a later one.
-        """
-        if not self.retrying(self.is_cancelled) or spared:
-            return None
-        return self.retrying(partial(self._cancel_at, step), partial(self.find_recorded, step.name))
+        def write() -> Row:
+            with write_transaction(self.using) as (_, now):
+                self.end_request(now)
+                self.hold(now)
+                return self.save(step._replace(state="cancelled", finished_at=now))
 
-    def _cancel_at(self, step: Row) -> Row:
-        with write_transaction(self.using) as (_, now):
-            self.steps.end(self.run, CANCEL, "done", now=now)
-            return self.record(step._replace(state="cancelled", finished_at=now))
+        return self.retrying(write, partial(self.find_changed, step))
 
-    def record_gather(self, step: Row, children: Children) -> Row:
-        """Store a new step together with its children."""
-        write = partial(self._store_gather, step, children)
-        step = self.retrying(write, partial(self.find_recorded, step.name))
-        children.announce()
-        return step
+    def end_request(self, now: int) -> None:
+        """Record that the run raises Cancelled, so that it can be cancelled again."""
+        self.steps.end(self.run, CANCEL, "done", now=now)
+        self._knows_cancel = False
 
-    def _store_gather(self, step: Row, children: Children) -> Row:
-        if not children:
-            return self.record(step._replace(state="done", finished_at=step.started_at))
-        with write_transaction(self.using) as (_, now):
-            children.store(self.using, self.run, step.name, now=now)
-            return self.record(step)
+    def find_changed(self, step: Row) -> Row | None:
+        """Return the step if a write whose reply was lost has changed its state."""
+        stored = self.steps.find(self.run, step.name)
+        return self.find_recorded(step.name) if stored and stored.state != step.state else None
 
     @repeatable
     def renumber(self, step: Row) -> Row:
         """Store the new ordinal of an open gather; return it."""
         with write_transaction(self.using) as (_, now):
-            self._hold(now)
+            self.hold(now)
             return self.steps.reach(self.run, step)
-
-    def join(self, step: Row) -> Row:
-        """End an open gather if all its children have ended; return it."""
-        return self.retrying(partial(self._join, step), partial(self._find_ended, step.name))
-
-    def _find_ended(self, name: str) -> Row | None:
-        step = self.steps.find(self.run, name)
-        return None if step is None or step.state == "open" else self.find_recorded(name)
-
-    def _join(self, step: Row) -> Row:
-        if step.redriven:
-            self._redrive_children(step.name)
-        self.is_cancelled()
-        if self.steps.counts(self.run, step.name).open:
-            return step
-        with write_transaction(self.using) as (_, now):
-            self._hold(now)
-            self.steps.lock(self.run, step.name)
-            counts = self.steps.counts(self.run, step.name)
-            if counts.open:  # a child was redriven
-                return step
-            is_batch = step.name == BATCH
-            state = "failed" if counts.failed and not is_batch else "done"
-            # If every child has succeeded, the workflow must learn that, so that it can undo it.
-            if (counts.failed or is_batch) and self.steps.is_cancelled(self._lease):
-                state = "cancelled"
-                self.steps.end(self.run, CANCEL, "done", now=now)
-            self.steps.end(self.run, step.name, state, now=now)
-        return step._replace(state=state)
-
-    def _redrive_children(self, name: str) -> None:
-        def redrive(ids: Sequence[int]) -> int:
-            with write_transaction(self.using) as (_, now):
-                self.steps.lock_messages([self.run, *ids])
-                DeadLetter.objects.db_manager(self.using).redrive(ids)
-                self.steps.adopt(ids)
-                self._hold(now)
-            return len(ids)
-
-        children = self.steps.children(self.run, name)
-        failed = [row.child or 0 for row in children if row.state == "failed"]
-        change_ids(self.using, failed, redrive)
-        with write_transaction(self.using) as (_, now):
-            self._hold(now)
-            self.steps.end(self.run, name, "open", now=0)
-
-    @repeatable
-    def wait(self, step: Row, due: Callable[[int], int] | None) -> Row:
-        """Store a wait or a sleep, which is new if it has `due`; end it if it can; return it."""
-        is_cancelled = self.is_cancelled()
-        with write_transaction(self.using) as (_, now):
-            step = step._replace(started_at=now, due=due(now)) if due else step
-            step = self.steps.reach(self.run, step)
-            if step.state == "open" and (is_cancelled or 0 < step.due <= now):
-                state = "done" if step.kind == "sleep" else "timed_out"
-                step = step._replace(state="cancelled" if is_cancelled else state)
-                self.steps.end(self.run, step.name, step.state, now=now)
-                if is_cancelled:
-                    self.steps.end(self.run, CANCEL, "done", now=now)
-            if due or step.state != "open":
-                self._hold(now)
-        return step
 
     def suspend(self, step: Row) -> None:
         """Settle the delivery: the run waits without a lease until the step can end."""
         self.retrying(partial(self._suspend, step), self._find_suspended)
 
     def _suspend(self, step: Row) -> bool:
-        message = self._message
+        message = self.message
         with write_transaction(self.using) as (connection, now):
-            if (state := self.steps.suspend(self._lease, step, now=now)) is None:
+            if step.kind == "receive":
+                self.steps.lock_messages([self.run])  # so that this or a later sweep sees an event
+                if oldest_event(self.steps, self.run, json.loads(step.value or "[]")):
+                    step = step._replace(due=1)
+            state = self.steps.suspend(self._lease, step, now=now, knows_cancel=self._knows_cancel)
+            if state is None:
                 raise self._lost()
             keep_newest_progress(connection, message, now=now)
             frees_others = message.line is not None or message.delivery.in_flight_limited
@@ -241,7 +213,7 @@ class Journal:
         return True
 
     def _find_suspended(self) -> bool | None:
-        if holds_lease(self._message):
+        if holds_lease(self.message):
             return None
-        self._message.delivery.mark_settled(suspended=True)
+        self.message.delivery.mark_settled(suspended=True)
         return True

@@ -18,11 +18,11 @@ from ..types import Completion, HandlerResult, State
 from ..verbs.settle import Settlement
 from ..verbs.under_lease import commit, settle_in_transaction
 from .batches import Batch
-from .children import Children
+from .children import MAX_CHILDREN, Children
 from .exceptions import WorkflowError
 from .journal import retrying_database_errors
 from .store import steps_of
-from .sweep import sweep_promptly
+from .sweep import discard_unstarted, sweep_promptly
 from .validation import as_misuse
 
 
@@ -100,6 +100,7 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
         for children in siblings:
             with as_misuse(name):
                 children.store(using, run, name, now=now, new=False)
+        discard_unstarted(using, run, limit=MAX_CHILDREN)
         settle_in_transaction(settlement, now=now)
 
     commit(settlement, write)

@@ -1,17 +1,28 @@
 """One delivery of a run: find its recorded steps, enforce the rules, and end the delivery."""
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from traceback import walk_tb
+from types import CodeType, FrameType
+from typing import NoReturn
 
 from django.db import connections
 
-from .. import timing
+from ..handlers.retries import postpone
 from ..transactions import in_callers_transaction
-from .exceptions import WorkflowError
+from ..utils.foreign_code import get_logger
+from .exceptions import Cancelled, StepFailed, UnknownVersion, WorkflowError
+from .gathers import has_open_children
+from .history import History
 from .journal import Journal
-from .store import BATCH, CANCEL, Row
+from .run_state import UNKNOWN_STEP
+from .shields import WORK, Shields, chain_of
+from .source import versions_in
+from .store import Row
 from .validation import as_misuse, checked_name
+
+logger = get_logger("django_mqlite.tasks")
 
 MAX_STEPS = 10_000
 """Maximum steps of a run, because each delivery reads and replays all of them."""
@@ -26,45 +37,62 @@ class Abort(BaseException):
 
 
 class Replay:
-    """The steps that earlier deliveries have `recorded`, and the progress of this one."""
+    """The progress of a delivery through the workflow's function, whose code is `code`."""
 
-    def __init__(self, journal: Journal) -> None:
+    def __init__(self, journal: Journal, code: CodeType) -> None:
         self.journal = journal
-        self.recorded: dict[str, Row] = {}
-        self.children: defaultdict[str, list[Row]] = defaultdict(list)
-        self._early_events: set[str] = set()
-        for row in journal.load():
-            if row.position:
-                self.children[row.name].append(row)
-            elif row.kind == "wait" and not row.ordinal:
-                self._early_events.add(row.name)
-            elif row.name not in (BATCH, CANCEL):
-                self.recorded[row.name] = row
-        # The members of a batch have the ordinal 1.
-        self._last = max([1, *(row.ordinal for row in self.recorded.values())])
-        self._ordinal = self._last
-        self._count = len(self.recorded)
-        self._reached: set[str] = set()
+        self.history = History(journal.load(), journal.state)
+        self.shields = Shields(Replay._call.__code__)
+        self._code = code
         self._running: str | None = None
         self._waits_at: Row | None = None
         self._error: BaseException | None = None
-
-    @property
-    def is_behind(self) -> bool:
-        """True if an earlier delivery got further than this one has."""
-        return any(
-            (row.ordinal == self._last or row.state == "open") and name not in self._reached
-            for name, row in self.recorded.items()
-        )
+        self._failed_cleanups: list[tuple[Row, bool]] = []
+        self._cancellable_failure: Row | None = None
+        self._cancels_at: Row | None = None
 
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
-        value = self._call(function)
+        try:
+            value = self._call_or_cancel(function)
+        except Exception as error:
+            self._check_versions(frame for frame, _ in walk_tb(error.__traceback__))
+            self._reopen_cleanups(error)
+            raise
         if self._error is not None:
             raise self._error
+        if self._waits_at is None:
+            with suppress(Suspension):
+                self._finish()
         if self._waits_at is not None:
             self.journal.suspend(self._waits_at)
         return value
+
+    def _call_or_cancel(self, function: Callable[[], object]) -> object:
+        """Run the workflow. If it is cancelled and ignores a failure, raise Cancelled in its place.
+
+        That is recorded only if the workflow reacts. Otherwise, the run can still be resumed.
+        """
+        try:
+            return self._call(function)
+        except StepFailed as error:
+            failure, step = error, self._cancellable_failure
+            if not (step and step.ordinal == self.history.ordinal and self.journal.is_cancelled()):
+                raise
+        self.history = History(self.journal.load(), self.journal.state)
+        self.history.recorded[step.name] = step._replace(state="cancelled")
+        self._cancels_at = step
+        try:
+            return self._call(function)
+        except Cancelled:
+            if self._cancels_at is None:
+                raise
+        raise failure
+
+    def _record_reaction(self) -> None:
+        if self._cancels_at is not None:
+            self.journal.record_cancel(self._cancels_at)
+            self._cancels_at = None
 
     def _call(self, function: Callable[[], object]) -> object:
         try:
@@ -84,6 +112,45 @@ class Replay:
             )
         return value
 
+    def _finish(self) -> None:
+        """Check a run whose function has returned."""
+        self._check_versions(())
+        self._record_reaction()
+        self._await_unreached_children()
+        if names := self.history.steps_ahead:
+            warning = (
+                f"The workflow returned before it reached the recorded step {min(names)!r}. Unless "
+                "that step was removed, move every query that affects control flow into a step."
+            )
+            logger.warning("run #%s: %s", self.journal.run, warning)
+            self.journal.update(warning=warning)
+
+    def _await_unreached_children(self) -> None:
+        for step in self.history.unreached():
+            if (step.kind, step.state) == ("gather", "open") and self.journal.retrying(
+                partial(has_open_children, self.journal, step)
+            ):
+                self.suspend_if_open(step)
+
+    def note_failure(self, step: Row) -> None:
+        """Remember the place in the workflow at which this step raises StepFailed."""
+        self._cancellable_failure = None if self.shields.cover(step.kind) else step
+        if self.shields.is_compensating():
+            self._failed_cleanups.append((step, self.shields.is_directly_in_cleanup()))
+
+    def _reopen_cleanups(self, error: BaseException) -> None:
+        """Make the failed compensations the last steps, which are those that a redrive reopens."""
+        names = {cause.step for cause in chain_of(error) if isinstance(cause, StepFailed)}
+        last = self.history.ordinal
+        if steps := [
+            step
+            for step, is_direct in self._failed_cleanups
+            if step.name in names and (is_direct or step.ordinal == last)
+        ]:
+            self.journal.update(owes_compensation=True, begun=tuple(step.name for step in steps))
+            for step in steps:
+                self.journal.save(step._replace(ordinal=last))
+
     @contextmanager
     def reach(self, name: str, kind: str) -> Iterator[Row]:
         """Yield the recorded step, or a new open one. An exception in the block fails the attempt.
@@ -95,10 +162,9 @@ class Replay:
         try:
             with as_misuse(name):
                 name = checked_name(name)
-            self._check(name, kind)
-            self._reached.add(name)
+            step = self._checked_step(name, kind)
             self._running = name
-            yield self.recorded.get(name) or self._new_step(name, kind)
+            yield step
         except (Suspension, Abort):
             raise
         except BaseException as error:  # noqa: BLE001 - run() raises it
@@ -106,29 +172,81 @@ class Replay:
         finally:
             self._running = None
 
-    def _new_step(self, name: str, kind: str) -> Row:
-        self._count += 1
-        self._ordinal += 1
-        return Row(name, kind, "open", ordinal=self._ordinal, started_at=timing.now_ms())
+    def _checked_step(self, name: str, kind: str) -> Row:
+        history = self.history
+        recorded = history.recorded.get(name)
+        if kind != "version" and (
+            not recorded or recorded.state == "open" or recorded.kind != kind
+        ):
+            self._check_versions(self.shields.frames())
+        self._check(name, kind)
+        is_new = not recorded and name not in history.begun
+        if is_new and history.steps_ahead and (error := self.shields.own_error()):
+            raise error  # an earlier delivery got past it, so the work must not be undone
+        self._cancellable_failure = None
+        if not recorded:
+            self._record_reaction()
+        return history.reach(name, kind)
+
+    def _check_versions(self, frames: Iterable[FrameType]) -> None:
+        """Postpone the run if it has a version that none of the running functions asks for."""
+        if versions := self.history.unreached_versions():
+            known = versions_in(self._code).union(*(versions_in(frame.f_code) for frame in frames))
+            for version in versions:
+                if version.name not in known:
+                    self.postpone(version)
+
+    def postpone(self, version: Row) -> NoReturn:
+        """End the delivery without counting it, so that a worker with newer code can take over."""
+        error = UnknownVersion(version.name, int(version.value or 1))
+        self.journal.update(warning=str(error))
+        self.journal.retrying(partial(postpone, self.journal.message))
+        raise error
+
+    def is_cancelled_at(self, step: Row) -> bool:
+        """Return whether the run raises Cancelled at this open step. Its children end first."""
+        if not self.journal.is_cancelled() or self.is_shielded(step):
+            return False
+        self._await_unreached_children()
+        return True
+
+    def is_shielded(self, step: Row) -> bool:
+        """Return whether a cancellation has to wait for this step."""
+        # If new code has put it ahead of finished work, no `except` block here would undo that.
+        is_inserted = step.kind in WORK and self.history.has_work_ahead
+        return step.name in self.history.begun or is_inserted or self.shields.cover(step.kind)
+
+    def begin(self, step: Row) -> None:
+        """Store that the function of the step is about to be called."""
+        self.journal.update(begun=(*self._begun_ahead(), step.name), ordinal=step.ordinal)
+
+    def prepare_wait(self, step: Row) -> None:
+        """Store what send(), cancel() and the sweep must know while the run waits at the step."""
+        if UNKNOWN_STEP in self.journal.state.begun:
+            self.journal.update(begun=self._begun_ahead())
+        self.journal.update(is_shielded=self.is_shielded(step), is_receiving=step.kind == "receive")
+
+    def _begun_ahead(self) -> tuple[str, ...]:
+        return tuple(sorted(self.history.begun - self.history.reached))
 
     def as_last(self, step: Row) -> Row:
         """Return an open gather as the last step, which is the one that a redrive reopens."""
-        if step.ordinal == self._ordinal:
+        if step.ordinal == self.history.ordinal:
             return step
-        self._ordinal += 1  # new code has recorded a step ahead of it
-        return self.journal.renumber(step._replace(ordinal=self._ordinal))
+        self.history.ordinal += 1  # new code has recorded a step ahead of it
+        return self.journal.renumber(step._replace(ordinal=self.history.ordinal))
 
     def _check(self, name: str, kind: str) -> None:
-        recorded = self.recorded.get(name)
+        recorded = self.history.recorded.get(name)
         if self._running is not None:
             problem = f"is inside step {self._running!r}: move it to the workflow's own function"
-        elif name in self._reached:
+        elif name in self.history.reached:
             problem = "is used twice: give each step its own name, in a loop such as f'mail-{pk}'"
         elif recorded and recorded.kind != kind:
             problem = f"is a {kind}, but was recorded as a {recorded.kind}: give it another name"
-        elif name in self._early_events and kind != "wait":
+        elif name in self.history.early_events and kind != "wait":
             problem = f"is a {kind}, but the run has an event of that name: give it another name"
-        elif not recorded and self._count >= MAX_STEPS:
+        elif not recorded and self.history.count >= MAX_STEPS:
             problem = f"exceeds the limit of {MAX_STEPS:,} steps: use gather() or another run"
         elif _is_in_transaction():
             problem = "is inside a transaction: end that first, or use flow.atomic_step()"

@@ -22,7 +22,9 @@ from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
 from .members import as_member
+from .models import Step
 from .replay import Replay
+from .source import source_of
 from .store import steps_of
 from .validation import require_app
 
@@ -40,6 +42,8 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
         return partial(workflow, **options)
     _check_function(function, options)
     require_app("@workflow")
+    code = getattr(inspect.unwrap(function), "__code__", function.__code__)
+    source_of(code.co_filename)
 
     @wraps(function)
     def run(context: Any = None, /, *args: Any, **kwargs: Any) -> object:
@@ -51,14 +55,18 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
         journal = Journal(context.message)
         if not is_run(context.message):
             journal.mark_as_run()
-        replay = Replay(journal)
+        replay = Replay(journal, code)
         return replay.run(partial(function, Flow(context, replay), *args, **kwargs))
 
     # The framework requires the name "context", and calls are checked against this signature.
     signature = inspect.signature(function)
     first, *others = signature.parameters.values()
     parameters = [first.replace(name="context"), *others]
-    vars(run).update(__signature__=signature.replace(parameters=parameters), mqlite_role="run")
+    vars(run).update(
+        __signature__=signature.replace(parameters=parameters),
+        mqlite_role="run",
+        mqlite_has_started=_has_started,
+    )
     defined = task(takes_context=True, **options)(run)
     if options_of(defined).atomic:
         raise InvalidTask(
@@ -82,6 +90,10 @@ def _check_function(function: Any, options: dict[str, Any]) -> None:
     else:
         return
     raise InvalidTask(f"The workflow {function.__name__}() {problem}.")
+
+
+def _has_started(message: Message) -> bool:
+    return Step.objects.using(message._state.db).filter(run=message.pk, ordinal__gt=1).exists()
 
 
 def is_run(message: Message) -> bool:

@@ -49,13 +49,24 @@ def sweep_promptly(using: str, runs: Sequence[int]) -> None:
 def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> int:
     """Act on locked rows, given with their runs; return the number of changes."""
     steps = steps_of(connections[using])
-    if steps.wake(unseen, now=now):
+    count, handled = 0, set(unseen)
+    for request in steps.requests(unseen):
+        count += discard_unstarted(using, unseen[request], limit=max(limit - count, 0))
+        if steps.unstarted(unseen[request], limit=1):
+            handled.remove(request)
+    if steps.wake(handled, now=now):
         ring_after_commit(connections[using])
     stopping = steps.stopping(unseen)
     # One row of each such run stays unseen until it has no open child.
     kept = {run: row for row, run in unseen.items() if run in stopping}
-    count = steps.clear(unseen.keys() - kept.values())
+    count += steps.clear(handled.difference(kept.values()))
     if stopping:
         children = steps.lock_open_children(stopping, limit=limit)
         count += Message.objects.db_manager(using).discard_many(children)
     return count
+
+
+def discard_unstarted(using: str, run: int, *, limit: int) -> int:
+    """Discard children that a cancellation keeps from starting. Requires a write transaction."""
+    children = steps_of(connections[using]).lock_unstarted(run, limit=limit)
+    return Message.objects.db_manager(using).discard_many(children)

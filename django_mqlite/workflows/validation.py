@@ -1,6 +1,6 @@
 """Check the names of steps and the project's settings, and report invalid arguments of a step."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from django.apps import apps
@@ -15,6 +15,9 @@ from .store import BATCH
 
 MAX_NAME = 200
 
+MAX_EVENTS = 100
+"""Maximum names in one receive(), which queries each of them."""
+
 INVALID = (
     *(TypeError, ValueError, OverflowError),
     *(FrameworkInvalidTask, GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused),
@@ -28,6 +31,18 @@ def checked_name(name: object) -> str:
     if text.startswith(":"):
         raise ValueError(f"the name of a step must not start with ':', as {text!r} does")
     return text
+
+
+def checked_events(events: Sequence[object], step: str) -> list[str]:
+    """Return the names of the events that a step receives. Raises TypeError or ValueError."""
+    if not 0 < len(events) <= MAX_EVENTS or not all(isinstance(name, str) for name in events):
+        raise ValueError(
+            f"pass the name of the step and then 1 to {MAX_EVENTS} names of events, as in "
+            "flow.receive('decision', 'approved', 'rejected')"
+        )
+    if step in events:
+        raise ValueError("it has the name of one of its events: give the step another name")
+    return list(map(checked_name, events))
 
 
 @contextmanager

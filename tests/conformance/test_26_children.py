@@ -182,7 +182,7 @@ def test_outcomes_outlive_the_children_and_end_with_the_run():
     assert (Message.objects.prune([first]), DeadLetter.objects.purge([second])) == (1, 1)
     drain()
 
-    assert (value_of(run), Step.objects.count()) == ([1, "Broken: 2"], 3)
+    assert (value_of(run), Step.objects.filter(name="all").count()) == ([1, "Broken: 2"], 3)
     Message.objects.prune([run.id])
     assert not Step.objects.exists()
 

@@ -323,10 +323,8 @@ def test_uncounted_retry_is_never_the_last_attempt():
 
 
 @pytest.mark.rule("26.7")
-@pytest.mark.parametrize(
-    ("ttl", "expected"), [(None, ["failure", "undo"]), rare(3600, ["failure", "failure", "ready"])]
-)
-def test_step_fails_once_its_uncounted_retries_begin_to_count(ttl, expected):
+@pytest.mark.parametrize("ttl", [None, rare(3600)])
+def test_step_fails_once_its_uncounted_retries_begin_to_count(ttl):
     def poll():
         return note("ready") if len(done) == 2 else fail(Retry(delay=1, counts=False))
 
@@ -340,7 +338,7 @@ def test_step_fails_once_its_uncounted_retries_begin_to_count(ttl, expected):
     overwrite(Message.objects.all(), uncounted_retries=MAX_UNCOUNTED_RETRIES)
     drain()
 
-    assert done == expected
+    assert done == ["failure", "undo"]
 
 
 @pytest.mark.rule("26.7")

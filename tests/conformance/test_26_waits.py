@@ -203,7 +203,7 @@ def test_send_and_cancel_return_false_after_the_end():
     drain()
 
     assert [(send(run, "go"), cancel(run)) for run in runs] == [(False, False)] * 3
-    assert not Step.objects.exists()
+    assert not Step.objects.exclude(kind="state").exists()
 
 
 def waiting_twice(flow):
@@ -365,9 +365,8 @@ def test_cancel_spares_the_steps_that_handle_a_failure(error):
 
 
 @pytest.mark.rule("26.20")
-@pytest.mark.parametrize("options", [{}, {"run_after": 3600}], ids=["backoff", "run_after"])
-def test_cancel_does_not_wait_for_a_scheduled_run(options):
-    run = start(compensating(lambda flow: flow.step("a", fail)), **options)
+def test_cancel_does_not_wait_for_a_scheduled_run():
+    run = start(compensating(lambda flow: flow.step("a", fail)), run_after=3600)
     drain(retries=False)
 
     cancel(run)

@@ -3,9 +3,11 @@
 from collections.abc import Callable
 from functools import partial
 from inspect import iscoroutinefunction
+from io import StringIO
 from typing import Any
 
 import pytest
+from django.core.management import call_command
 from django.db import connection
 
 from django_mqlite import Reject
@@ -15,7 +17,7 @@ from django_mqlite.task_backend import Call, task_options
 from django_mqlite.task_backend.compat import task
 from django_mqlite.verbs.sweeps import release_worker
 from django_mqlite.worker import inline
-from django_mqlite.workflows import workflow
+from django_mqlite.workflows import Cancelled, StepFailed, WaitTimeout, workflow
 from django_mqlite.workflows.models import Step
 
 ATTEMPTS = 3
@@ -59,6 +61,42 @@ def note(name: Any) -> Any:
 def fail(error: BaseException | None = None) -> None:
     done.append("failure")
     raise error or OSError("down")
+
+
+def flaky(name: Any) -> None:
+    """Have the effect once, but fail the attempt that has it, as if the reply were lost."""
+    if name not in done:
+        note(name)
+        raise ConnectionError
+
+
+def crash(name: Any) -> None:
+    """Lose the lease while the name is broken, like a killed worker; otherwise note it."""
+    if name not in broken:
+        note(name)
+        return
+    running = Message.objects.get(state="locked")
+    assert Message.objects.release(running.pk, seen=running.lease_fingerprint)
+
+
+def saga(middle: Callable[..., Any], *, refund: Any = None, prefix: str = "") -> Callable[..., Any]:
+    """Return a workflow that charges, runs `middle`, and refunds if that fails."""
+
+    def flow_of(flow: Any) -> Any:
+        flow.step("charge", note, f"{prefix}charge")
+        try:
+            return middle(flow)
+        except (StepFailed, WaitTimeout, Cancelled):
+            refund(flow) if refund else flow.step("refund", note, f"{prefix}refund")
+            raise
+
+    return flow_of
+
+
+def mqlite(*arguments: Any) -> str:
+    """Run the management command, and return its output."""
+    call_command("mqlite", *map(str, arguments), stdout=(output := StringIO()))
+    return output.getvalue()
 
 
 @workflow
@@ -139,13 +177,13 @@ def message_of(run: Any) -> Message:
 
 
 def children_of(run: Any) -> list[int]:
-    rows = Step.objects.filter(run=message_of(run).pk, position__gt=0)
+    rows = Step.objects.filter(run=message_of(run).pk, kind="child")
     return list(rows.order_by("child").values_list("child", flat=True))
 
 
 def steps_of(run: Any) -> dict[str, str]:
     """Return the state of each stored step."""
-    rows = Step.objects.filter(run=message_of(run).pk, position=0)
+    rows = Step.objects.filter(run=message_of(run).pk, position=0).exclude(kind="state")
     return dict(rows.values_list("name", "state"))
 
 

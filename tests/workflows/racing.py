@@ -53,6 +53,11 @@ def nested(flow):
 
 
 @workflow
+def receive(flow):
+    return flow.receive("first", "event", "other").value
+
+
+@workflow
 def listen(flow, timeout=None):
     flow.step("begin", int)
     return flow.wait("event", timeout=timeout)

@@ -265,7 +265,7 @@ def test_invalid_event_is_an_error_of_the_form(boss):
         response = boss.post(url_of(run, "send"), {"name": name, "value": value})
         assert b"errorlist" in response.content, (name, value)
 
-    assert (Step.objects.count(), LogEntry.objects.count()) == (2, 0)
+    assert (Step.objects.exclude(kind="state").count(), LogEntry.objects.count()) == (2, 0)
 
 
 @pytest.mark.parametrize(
@@ -322,7 +322,9 @@ def test_resume_is_offered_only_if_it_helps(boss, start, fails, helps):
     broken.add(fails)
     run = started(start())
 
-    assert buttons(boss, run) == ["Resume" if helps else "Redrive"]
+    assert buttons(boss, run) == (
+        ["Resume", "Cancel run", "Send an event"] if helps else ["Redrive"]
+    )
     assert ("cannot be resumed" in text_of(boss.get(page_of(run)))) is not helps
     broken.clear()
     boss.post(action_of(run, "redrive"))
@@ -382,3 +384,30 @@ def test_page_is_translated_and_its_bar_is_not_localized(boss, settings, languag
 
     assert text in page
     assert 'viewBox="0 0 1000 1"' in page
+
+
+def test_bulk_redrive_skips_a_child_that_its_own_page_redrives(boss):
+    cancel(batch([Call(child, 1)]))
+    drain()
+    member = DeadLetter.objects.get(dead_letter_reason="Discarded")
+
+    confirm(boss, "redrive", member)
+    page = text_of(boss.get(page_of(member)))
+
+    assert f"Kept 1 whose workflow or batch has moved on: #{member.pk}" in page
+    assert "no longer waits for this call" in page
+    assert drain() == []
+    boss.post(action_of(member, "redrive"))
+    assert len(drain()) == 1
+
+
+def test_failed_run_takes_events_and_a_cancellation(boss):
+    broken.add("paid")
+    run = started(order.enqueue())
+
+    for value in ("1", "2"):
+        boss.post(url_of(run, "send"), {"name": "scan", "value": value, "append": "on"})
+    boss.post(url_of(run, "cancel"), {"confirmed": "yes"})
+
+    assert timeline(boss, run).count("scan event received, not read yet") == 2
+    assert "Cancellation requested" in timeline(boss, run)

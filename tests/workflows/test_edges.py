@@ -18,6 +18,7 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.registry import WorkerEntry
 from django_mqlite.workflows import Call, batch, cancel, send, workflow
 from django_mqlite.workflows.sweep import sweep
+from tests.support.runs import mqlite
 from tests.support.verbs import dead_letter
 
 from .shown import broken, child, fan_out, message_of, order, started
@@ -28,11 +29,6 @@ def _queues(default_queue, make_queue, settings):
     settings.MQLITE = {"QUEUES": {"default": {}, "elsewhere": {}}}
     make_queue("elsewhere")
     broken.clear()
-
-
-def mqlite(*arguments):
-    call_command("mqlite", *map(str, arguments), stdout=(output := StringIO()))
-    return output.getvalue()
 
 
 def sleeping():

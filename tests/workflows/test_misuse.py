@@ -75,19 +75,16 @@ MISUSES = [
     (lambda flow: flow.wait(":cancel"), "must not start with ':'"),
     (lambda flow: flow.step("a", any_task), "Step 'a' needs a function, not "),
     (lambda flow: flow.step("a", "secret"), "Step 'a' needs a function, not a value of type str: "),
-    (lambda flow: flow.step("a", object), "Step 'a' returned a value that cannot be stored: "),
-    (lambda flow: flow.step("a", lambda: {1}), "TYPED_ARGUMENTS"),
-    (lambda flow: flow.step("a", lambda: "x" * 2**20), "Store it elsewhere and return a reference"),
     (lambda flow: flow.step("a", generator), "Step 'a' returned a coroutine or a generator: use"),
     (lambda flow: flow.step("a", Awaitable), "Step 'a' returned a coroutine or a generator: use"),
-    (
-        lambda flow: flow.atomic_step("a", Group.objects.create, name="g"),
-        "Step 'a' returned a value",
-    ),
     (lambda flow: flow.step("a", flow.step, "b", int), "Step 'b' is inside step 'a': move it"),
     (lambda flow: transaction.atomic(flow.step)("a", int), "or use flow.atomic_step()"),
     (lambda flow: flow.sleep("a", None), "Step 'a' is invalid: the duration must be a timedelta"),
-    (lambda flow: flow.sleep("a", -1), "Step 'a' is invalid: the duration must be at least 0"),
+    (lambda flow: flow.sleep("a", float("nan")), "Step 'a' is invalid: the duration must be at"),
+    (lambda flow: flow.receive("a"), "pass the name of the step and then 1 to 100 names"),
+    (lambda flow: flow.receive("a", ["b", "c"]), "as in flow.receive('decision', 'approved'"),
+    (lambda flow: flow.receive("a", "a"), "it has the name of one of its events"),
+    (lambda flow: flow.receive("a", ":cancel"), "must not start with ':'"),
     (lambda flow: flow.wait("a", "soon"), "Step 'a' is invalid: the duration must be seconds"),
     (lambda flow: flow.wait("a", date(2030, 1, 1)), "Step 'a' is invalid: the duration must be"),
     (lambda flow: flow.version("a", 0), "Step 'a' is invalid: the version must be between 1"),
@@ -142,24 +139,6 @@ def test_run_goes_on_after_its_code_is_fixed():
     drain()
 
     assert value_of(run) == done == [1, 2]
-
-
-def test_deleted_instance_names_the_step_that_returned_it(settings):
-    settings.TASKS = {
-        "default": {**settings.TASKS["default"], "OPTIONS": {"TYPED_ARGUMENTS": True}}
-    }
-
-    def flow_of(flow):
-        flow.step("create", Group.objects.create, name="g").delete()
-        flow.wait("go")
-
-    run = start(flow_of)
-    drain()
-    send(run, "go")
-    drain()
-
-    assert failure_of(run).startswith("InstanceDoesNotExist: Step 'create' cannot be replayed")
-    assert "Pass the key instead" in failure_of(run)
 
 
 def test_too_many_children_are_refused_without_reading_all(monkeypatch):

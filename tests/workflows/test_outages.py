@@ -88,6 +88,16 @@ def test_cancellation_is_raised_once(lossy, kind):
     assert (value_of(run), done) == (None, ["refund"])
 
 
+def test_each_event_is_received_once(lossy):
+    run = start(lambda flow: [flow.receive(name, "scan").value for name in "abc"], max_attempts=1)
+    work()
+    for number in range(4):
+        send(run, "scan", number, append=True)
+    work()
+
+    assert value_of(run) == [0, 1, 2]
+
+
 def test_member_adds_its_siblings_once(lossy):
     batch([child(lambda context: context.batch.add([noted("sibling")]))], then=counting())
 

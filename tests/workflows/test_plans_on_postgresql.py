@@ -64,6 +64,7 @@ def everything(flow):
     flow.step("step", int)
     with suppress(Cancelled):
         flow.wait("event")
+        flow.receive("second", "event")
     flow.gather("children", [Call(member, 1), Call(broken)])
 
 
@@ -76,6 +77,7 @@ def use_statements():
     drain()
     assert all([send(runs[0], "event"), cancel(runs[1]), cancel(waiting[0])])
     assert not send(runs[0], "event")
+    assert send(runs[0], "event", append=True)
     waiting[1].discard()
     drain()
     assert DeadLetter.objects.redrive([runs[0].id]) == 1

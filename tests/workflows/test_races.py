@@ -36,6 +36,7 @@ from tests.workflows.racing import (
     left_open,
     listen,
     nested,
+    receive,
     split,
     stored,
     waiting,
@@ -119,6 +120,7 @@ def test_settles_with_children_of_two_runs_do_not_wait_for_each_other():
 NEWS = {
     "child": (partial(fan_out.enqueue, 1), lambda run: deliver_next(), [0]),
     "event": (listen.enqueue, lambda run: send(run, "event", 7), 7),
+    "received event": (receive.enqueue, lambda run: send(run, "event", 7), 7),
     "cancel": (listen.enqueue, cancel, "Cancelled"),
 }
 
@@ -149,7 +151,7 @@ def test_send_in_a_long_transaction_delays_no_claim_renewal_or_step():
     assert Message.objects.renew_many([message]) == [True]
     worker = waiting(partial(deliver, message, {}, "default"))  # it has reached the wait
     assert Message.objects.renew_many([message]) == [True]
-    assert Step.objects.get().name == "begin"
+    assert Step.objects.exclude(kind="state").get().name == "begin"
 
     assert sender.commit() is True
     assert worker.end() is None
@@ -190,6 +192,16 @@ def test_only_the_first_of_two_concurrent_events_counts():
     second = waiting(partial(send, run, "event", 2))
 
     assert (first.commit(), second.end(), ending(run)) == (True, False, 1)
+
+
+def test_event_that_commits_after_the_run_has_suspended_is_received():
+    run = receive.enqueue()
+    sender = left_open(partial(send, run, "event", 7))
+
+    deliver_next()
+    assert (stored(run).state, sender.commit()) == ("deferred", True)
+
+    assert ending(run) == 7
 
 
 REQUESTS = {"send": lambda run: send(run, "event"), "cancel": cancel}
@@ -248,7 +260,7 @@ def test_atomic_step_that_lost_its_lease_has_no_effect(clock):
     successor = delivery()
 
     assert isinstance(worker.finish(), LockLost)
-    assert (Group.objects.count(), Step.objects.count()) == (0, 0)
+    assert (Group.objects.count(), Step.objects.filter(kind="step").count()) == (0, 0)
 
     assert successor() is None
     assert (ending(run), Group.objects.count()) == ("effect", 1)
@@ -287,7 +299,7 @@ def test_gather_after_a_discard_stores_nothing():
     assert run.discard()
 
     assert isinstance(worker.finish(), LockLost)
-    assert (Message.objects.count(), Step.objects.count()) == (1, 0)
+    assert (Message.objects.count(), Step.objects.exclude(kind="state").count()) == (1, 0)
 
 
 def test_discard_during_a_gather_reaches_its_children():
@@ -402,6 +414,19 @@ def test_redrive_does_not_reopen_a_child_whose_step_ended_first():
     operator.end()
 
     assert (ending(run), child_states(run)) == ("StepFailed", ["failed"])
+
+
+def test_bulk_redrive_waits_for_a_run_that_is_ending_the_step():
+    _, child = with_failed_child()
+    worker = Paused(delivery(), before=SQL.END)
+
+    operator = waiting(partial(DeadLetter.objects.redrive_queue, "default"))
+    worker.finish()
+    redriven = operator.end()
+
+    # The run may already be a dead letter, which then waits for the child again.
+    row = Step.objects.get(child=child)
+    assert (redriven.moved_on, row.state) in (((child,), "failed"), ((), "open"))
 
 
 def test_redriven_run_adopts_a_child_that_is_being_redriven():

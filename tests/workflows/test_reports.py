@@ -157,7 +157,10 @@ def test_interrupted_creation_leaves_nothing_to_wait_for(kind):
         else:
             start(lambda flow: note("".join(flow.gather("all", calls))))
             assert isinstance(deliver(), SystemExit)
-    assert (Message.objects.count(), Step.objects.count()) == (kind == "gather", 0)
+    assert (Message.objects.count(), Step.objects.exclude(kind="state").count()) == (
+        kind == "gather",
+        0,
+    )
 
     drain()
     assert done == ([] if kind == "batch" else ["a", "b", "ab"])

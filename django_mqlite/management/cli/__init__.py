@@ -11,6 +11,7 @@ from . import (
     message_actions,
     message_lists,
     queues,
+    runs,
     schedules,
     show,
     stats,
@@ -25,7 +26,7 @@ from .arguments import Subcommand
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
     empty_and_prune, queues, subscriptions, worker_list, schedules, keys, health, maintenance,
-    worker,
+    runs, worker,
 )  # fmt: skip
 SUBCOMMANDS: dict[str, Subcommand] = {
     subcommand.name: subcommand for module in MODULES for subcommand in module.SUBCOMMANDS
@@ -37,7 +38,7 @@ GROUPS = {
     ),
     "Act on messages": (
         "enqueue", "publish", "redrive", "purge", "cancel", "release", "run-now", "discard",
-        "activate", "empty", "prune", "export", "import",
+        "activate", "empty", "prune", "export", "import", "send-event", "cancel-run",
     ),
     "Configure queues, topics and access": (
         "pause", "resume", "subscribe", "unsubscribe", "schedules", "keys",

@@ -31,6 +31,9 @@ def _add_redrive_arguments(parser: ArgumentParser) -> None:
     add_selection(parser)
     parser.add_argument("--into", metavar="QUEUE", help="redrive into another queue, with new ids")
     parser.add_argument("--rate", type=rate, metavar="N", help="spread deliveries: N per second")
+    parser.add_argument(
+        "--force", action="store_true", help="include children whose run has moved on"
+    )
     add_yes(parser)
 
 
@@ -40,6 +43,8 @@ def _redrive(options: Options, output: Output) -> None:
     queue, into = options["queue"], options["into"]
     letters = DeadLetter.objects.db_manager(options["database"])
     destination = {"into": into, "rate": options["rate"]}
+    if options.get("force"):
+        destination["force"] = True
     if options["ids"]:
         ids = checked_ids(letters, queue, options["ids"])
         _answer_bulk(queue, "redriven", letters.redrive(ids, **destination), output)
@@ -155,6 +160,7 @@ def kept_lines(count: BulkCount) -> str:
     reasons = {
         "other tables refer to them": count.referenced,
         "an unfinished message has their unique key": count.duplicates,
+        f"their workflow or batch has moved on ({len(count.moved_on):,})": count.moved_on,
     }
     return "".join(
         f"\nKept because {reason}: {format_ids(ids)}" for reason, ids in reasons.items() if ids

@@ -173,7 +173,7 @@ def _state(explanation: Explanation) -> str:
 
 
 def _not_cancelled(explanation: Explanation) -> str:
-    cure = "; cancel it in the admin or with django_mqlite.workflows.cancel()"
+    cure = "; cancel it with `mqlite cancel-run` or django_mqlite.workflows.cancel()"
     return _state(explanation) + (cure if "step" in explanation.facts else "")
 
 

@@ -24,7 +24,8 @@ from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
 from ...transactions import write_transaction
 from ...types import BulkCount
-from ..events import store_cancel, store_event
+from ..cancellation import store_cancel
+from ..events import store_event
 from ..runs import is_run
 from ..validation import checked_name
 
@@ -42,10 +43,12 @@ CANCEL_RUN = replace(
     DISCARD,
     name="cancel",
     verb=_cancel,
+    states=(*DISCARD.states, *REDRIVE.states),
     label=_("Cancel run"),
     question=ngettext_lazy(
-        "Cancel %(count)d run? Its open calls are discarded, and its workflow can undo its steps.",
-        "Cancel %(count)d runs? Their open calls are discarded, and their workflows can undo their "
+        "Cancel %(count)d run? Work that has begun ends first, and its workflow can undo its "
+        "steps.",
+        "Cancel %(count)d runs? Work that has begun ends first, and their workflows can undo their "
         "steps.",
     ),
     confirm=_("Cancel run"),
@@ -77,6 +80,11 @@ class EventForm(forms.Form):
         required=False,
         help_text=_("JSON. Leave empty to send null."),
         widget=forms.Textarea(attrs={"rows": 8, "class": "mqlite-body", "spellcheck": "false"}),
+    )
+    append = forms.BooleanField(
+        label=_("Append"),
+        required=False,
+        help_text=_("Keep the event for flow.receive() even if it is not the first of its name."),
     )
 
 
@@ -115,18 +123,24 @@ def _event_page(model_admin: MessagePage, request: HttpRequest, run: Message) ->
         "form",
         form=form,
         title=gettext("Send an event to #%(id)d") % {"id": run.pk},
-        note=_("Only the first event of a name counts. It may arrive before the run waits for it."),
+        note=_("The event may arrive before the run waits for it."),
         button=_("Send"),
         back=model_admin.url("change", run.pk),
     )
 
 
 def _send(
-    model_admin: MessagePage, request: HttpRequest, run: Message, *, name: str, value: str
+    model_admin: MessagePage,
+    request: HttpRequest,
+    run: Message,
+    *,
+    name: str,
+    value: str,
+    append: bool,
 ) -> None:
     using = Message.objects.database
     with write_transaction(using):
-        if is_sent := store_event(using, run.pk, checked_name(name), value):
+        if is_sent := store_event(using, run.pk, checked_name(name), value, append=append):
             log(request, [Message(pk=run.pk, queue=run.queue)], CHANGE, f"Sent the event {name!r}.")
             resume_when_committed(run)
     text = (

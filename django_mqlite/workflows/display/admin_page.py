@@ -20,19 +20,32 @@ from ...formatting import format_precise_duration
 from ...message.task_properties import ROLE
 from ...models import Message
 from ...timing import epoch_ms
-from ...types import UNFINISHED, State
+from ...types import State
 from ..apps import WorkflowsConfig
 from ..models import Step
+from ..redrives import Family, has_ended
 from ..runs import is_run
 from ..store import BATCH, CANCEL
 from .admin_actions import CANCEL_RUN, RESUME, may_send
-from .timeline import Timeline, can_resume, outcome_of, parent_of, status_of
+from .timeline import (
+    Timeline,
+    awaited_events,
+    can_resume,
+    name_of,
+    outcome_of,
+    parent_of,
+    status_of,
+)
 
 PAGE = 50
 """The number of steps on a page, or of the children of one step."""
 
 NAMES = {BATCH: _("Calls of the batch"), CANCEL: _("Cancellation")}
-KINDS = {"wait": _("event"), "sleep": _("sleep"), "version": _("version")}
+KINDS = {
+    **dict.fromkeys(("wait", "receive", "event"), _("event")),
+    "sleep": _("sleep"),
+    "version": _("version"),
+}
 STATUSES = {
     "done": _("done"),
     "failed": _("error"),
@@ -60,6 +73,9 @@ class Panel:
         if (parent := parent_of(self._message)) and self._visible([parent.run]):
             url = self._admin.url("change", parent.run)
             context["parent"] = {"id": parent.run, "url": url, "step": _label(parent)}
+        if parent and self._message.state == State.DEAD_LETTERED:
+            family = Family(str(self._message._state.db))
+            context["has_moved_on"] = bool(family.left_behind([self._message.pk]))
         if not is_run(self._message):
             return context
         context |= self._timeline()
@@ -71,18 +87,15 @@ class Panel:
         if run.state == State.DEAD_LETTERED:
             if not can_resume(run):
                 return {"cannot_resume": True}
-            return {"actions": [(RESUME if a is REDRIVE else a, url) for a, url in actions]}
+            actions = [(RESUME if a is REDRIVE else a, url) for a, url in actions]
+        is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
         links = []
-        if run.state in UNFINISHED and is_permitted(admin, request, CANCEL_RUN, run):
+        if is_open and is_permitted(admin, request, CANCEL_RUN, run):
             actions.append(
                 (CANCEL_RUN, admin.url("extension", run.pk, WorkflowsConfig.label, "cancel"))
             )
-        if (
-            run.state in UNFINISHED
-            and run.properties[ROLE] == "run"
-            and may_send(admin, request, run)
-        ):
-            query = urlencode([("name", step["name"]) for step in steps if step["takes_event"]])
+        if is_open and run.properties[ROLE] == "run" and may_send(admin, request, run):
+            query = urlencode([("name", name) for step in steps for name in step["events"][:1]])
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")
             links.append((gettext("Send an event"), f"{url}?{query}" if query else url))
         wakes = [action.label for action, _url in actions if action.name in ("run_now", "activate")]
@@ -111,7 +124,8 @@ class Panel:
             }
             for step in steps
         ]
-        return {"steps": rows, "page": page, "only": only and urlencode({"step": name})}
+        query = only and urlencode({"step": name})
+        return {"steps": rows, "page": page, "only": query, "warning": timeline.state().warning}
 
     def _visible(self, ids: Iterable[int | None]) -> dict[int, Message]:
         """Return those of the messages that are stored and that the user may view."""
@@ -143,7 +157,7 @@ class Panel:
             "kind": KINDS.get(step.kind),
             "status": status,
             "status_label": STATUSES[status],
-            "takes_event": step.kind == "wait" and status == "waiting",
+            "events": awaited_events(step),
             "started": time_with_age(start),
             "took": start and end and format_precise_duration(epoch_ms(end) - epoch_ms(start)),
             "due": time_with_age(step.due) if status == "waiting" else "",
@@ -159,10 +173,10 @@ class Panel:
             row["error"] = printable(": ".join(filter(None, (error["class"], text))))
             row["traceback"] = traceback and preformatted(traceback)
         elif value is not None:
-            text = content.value(step.name, value)
+            text = content.value(name_of(step), value)
             row |= {"is_hidden": True} if text is None else {"value": preformatted(text)}
         return row
 
 
 def _label(step: Step) -> str:
-    return str(NAMES.get(step.name, step.name))
+    return str(NAMES.get(step.name, name_of(step)))

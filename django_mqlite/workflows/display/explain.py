@@ -11,7 +11,7 @@ from ...types import UNFINISHED, Explanation, State
 from ...verbs.explain import ExplainContext, reaper_runs, reaper_text
 from ..models import Step
 from ..store import BATCH, CANCEL, Counts
-from .timeline import Timeline
+from .timeline import Timeline, awaited_events
 
 
 def explain(
@@ -29,23 +29,37 @@ def explain(
         step = None  # a redrive has set the time
     is_cancelling = Step.objects.using(using).filter(pk=(message.id, CANCEL, 0), state="open")
     facts: dict[str, Any] = {"step": step.name, "deadline": iso(due)} if step else {}
-    if is_cancelling.exists():
-        code = "cancelling"
-        if step:
-            text = _("has been asked to cancel, and waits for the reaper; %(reaper)s")
-        else:
-            text = _("has been asked to cancel, and stops at its next step; now: %(usual)s")
+    state = timeline.state()
+    counts = timeline.counts([step]).get(step.name, Counts()) if step else Counts()
+    if state.warning and message.state != State.LOCKED:
+        code, facts = "unknown_version", {"warning": state.warning}
+        text = _("is postponed. %(warning)s Now: %(usual)s")
+    elif is_cancelling.exists():
+        code, text = "cancelling", _cancelling(step, counts, is_shielded=state.is_shielded)
+        facts["pending"] = counts.open
     elif step is None:
         return usual
     else:
-        counts = timeline.counts([step]).get(step.name, Counts())
         code, text = _waiting(step, counts)
+        if events := awaited_events(step):
+            facts["events"] = events
         if step.kind == "gather":
             facts |= {"total": sum(counts), "pending": counts.open}
             facts |= {"succeeded": counts.done, "failed": counts.failed}
     facts = {**usual.facts, **facts, "reaper_runs": reaper_runs(context)}
     words = {"usual": usual.text, "due": format_time(due, now=context.now), **reaper_text(context)}
+    words["events"] = _("” or “").join(facts.get("events", ()))
     return Explanation(code=code, text=text % (facts | words), facts=facts)
+
+
+def _cancelling(step: Step | None, counts: Counts, *, is_shielded: bool) -> str:
+    if step is None:
+        return _("has been asked to cancel, and stops at its next step; now: %(usual)s")
+    if is_shielded:
+        return _("has been asked to cancel, but first finishes the shielded step “%(step)s”")
+    if counts.open:
+        return _("has been asked to cancel, and waits for %(pending)d of its calls; %(reaper)s")
+    return _("has been asked to cancel, and waits for the reaper; %(reaper)s")
 
 
 def _waiting(step: Step, counts: Counts) -> tuple[str, str]:
@@ -53,11 +67,11 @@ def _waiting(step: Step, counts: Counts) -> tuple[str, str]:
         return "waking", _("can continue, and waits for the reaper; %(reaper)s")
     if step.kind == "sleep":
         return "sleeping", _("sleeps at step “%(step)s” until %(due)s")
-    if step.kind == "wait":
+    if step.kind in ("wait", "receive"):
         return "waiting_for_event", (
-            _("waits for the event “%(step)s” until %(due)s")
+            _("waits for the event “%(events)s” until %(due)s")
             if step.due
-            else _("waits for the event “%(step)s”, without a deadline")
+            else _("waits for the event “%(events)s”, without a deadline")
         )
     return "waiting_for_children", (
         _("waits for %(pending)d of %(total)d calls of its batch (%(failed)d failed)")

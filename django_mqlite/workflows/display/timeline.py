@@ -7,10 +7,13 @@ from django.db.models import Case, Count, F, Q, QuerySet, When, Window
 from django.db.models.functions import RowNumber
 
 from ...message import decode_own_json
+from ...message.typed_json import plain_value
 from ...models import Message
-from ...types import UNFINISHED
+from ...types import UNFINISHED, State
 from ..models import Step
-from ..store import Counts
+from ..redrives import reopened_steps
+from ..run_state import RunState
+from ..store import EVENT, STATE, Counts
 
 FIRST_CHILDREN = 5
 """The number of children that are shown with their step."""
@@ -33,16 +36,23 @@ class Timeline:
         A request to cancel is left out once a step has raised Cancelled.
         """
         part = Case(When(kind="version", then=0), When(ordinal=0, then=2), default=1)
-        steps = self._rows.filter(position=0).exclude(kind="cancel", state="done")
-        return steps.order_by(part, "ordinal", "started_at", "name")
+        steps = self._rows.filter(Q(position=0) | Q(kind="event", value__isnull=False))
+        steps = steps.exclude(kind="cancel", state="done").exclude(Q(name=STATE) | Q(state="read"))
+        return steps.order_by(part, "ordinal", "started_at", "position", "name")
+
+    def state(self) -> RunState:
+        """Return the facts that the steps do not show."""
+        row = self._rows.filter(name=STATE, position=0).first()
+        return RunState.from_json(row.value if row else None)
 
     def reached(self) -> QuerySet[Step]:
         """Return the steps that the run has reached, the last one first, without their values."""
-        return self._rows.filter(position=0, ordinal__gt=0).defer("value").order_by("-ordinal")
+        steps = self._rows.filter(position=0, ordinal__gt=0).exclude(name=STATE)
+        return steps.defer("value").order_by("-ordinal")
 
     def children(self, name: str) -> QuerySet[Step]:
         """Return the children of a step: those that failed, those that are open, and the rest."""
-        return self._rows.filter(name=name, position__gt=0).order_by(*CHILD_ORDER)
+        return self._rows.filter(name=name, position__gt=0, kind="child").order_by(*CHILD_ORDER)
 
     def counts(self, steps: list[Step]) -> dict[str, Counts]:
         """Count the children of each step that has some."""
@@ -72,12 +82,26 @@ def parent_of(message: Message) -> Step | None:
     return Step.objects.using(message._state.db).filter(child=message.pk).defer("value").first()
 
 
+def name_of(step: Step) -> str:
+    """Return the name of a step or an unread event."""
+    return step.name.removeprefix(EVENT)
+
+
+def awaited_events(step: Step) -> list[str]:
+    """Return the names of the events that would end the step."""
+    if step.state != "open" or step.kind not in ("wait", "receive"):
+        return []
+    return [step.name] if step.kind == "wait" else list(decode_own_json(step.value or "[]"))
+
+
 def status_of(step: Step, run: Message) -> str:
     """Return the state of a step, or a word for what that state means in this run."""
-    if step.kind == "wait" and not step.ordinal:
+    if step.kind in ("wait", "event") and not step.ordinal:
         return "early"
     if step.state != "open":
-        return step.state
+        return "done" if step.state == "pinned" else step.state
+    if step.kind == "cancel" and run.state == State.DEAD_LETTERED and can_resume(run):
+        return "requested"
     if step.kind != "child" and run.state not in UNFINISHED:
         return "stopped"
     return {"child": "pending", "cancel": "requested"}.get(step.kind, "waiting")
@@ -86,8 +110,7 @@ def status_of(step: Step, run: Message) -> str:
 def can_resume(run: Message) -> bool:
     """Return False if a redrive would replay the recorded failure, timeout or cancellation."""
     if run.dead_letter_reason == "StepFailed":
-        last = Timeline(str(run._state.db), run.pk).reached().first()
-        return last is None or last.state == "failed"
+        return bool(reopened_steps(str(run._state.db), run.pk))
     is_imported = "imported_from" in run.properties
     return not is_imported and run.dead_letter_reason not in ("WaitTimeout", "Cancelled")
 
@@ -95,7 +118,11 @@ def can_resume(run: Message) -> bool:
 def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
     """Return the stored value, and the error's `class`, `message` and `traceback` or None."""
     document = decode_own_json(step.value or "null")
-    if step.state != "failed" or step.kind == "gather":
+    if step.kind == "gather" or step.state not in ("done", "pinned", "failed"):
+        return None, None
+    if step.kind == "receive":
+        return {name: plain_value(value) for name, value in document.items()}, None
+    if step.state != "failed":
         return document, None
     reason = document.get("reason")
     is_general = reason in (None, "MaxDeliveryCountExceeded", "NotRetried")

@@ -13,7 +13,15 @@ from ...types import State
 from ...utils.error_text import format_error
 from ..models import Step
 from ..runs import is_run
-from .timeline import Timeline, can_resume, outcome_of, parent_of, status_of
+from .timeline import (
+    Timeline,
+    awaited_events,
+    can_resume,
+    name_of,
+    outcome_of,
+    parent_of,
+    status_of,
+)
 
 PAGE = 1_000
 """Maximum steps whose children one query reads."""
@@ -32,6 +40,9 @@ def show(message: Message) -> tuple[dict[str, Any], list[str]]:
             "steps:" if steps else "no steps yet",
             *(line for step in steps for line in _lines(step)),
         ]
+        if warning := Timeline(str(message._state.db), message.pk).state().warning:
+            keys["warning"] = warning
+            text.append(f"Warning: {cell(warning)}")
         if message.state == State.DEAD_LETTERED:
             keys["can_resume"] = can_resume(message)
             if not keys["can_resume"]:
@@ -44,7 +55,13 @@ def _steps(run: Message) -> Iterator[dict[str, Any]]:
     for page in Paginator(timeline.steps(), PAGE):
         counts, children = timeline.counts(list(page)), timeline.first_children(list(page))
         for step in page:
-            document = {"name": step.name, "kind": step.kind, "deadline": step.due}
+            document: dict[str, Any] = {
+                "name": name_of(step),
+                "kind": step.kind,
+                "deadline": step.due,
+            }
+            if step.kind == "receive":
+                document["events"] = awaited_events(step)
             if count := counts.get(step.name):
                 document["counts"] = {"total": sum(count), "succeeded": count.done}
                 document["counts"] |= {"failed": count.failed, "pending": count.open}
@@ -63,6 +80,8 @@ def _outcome(step: Step, run: Message) -> dict[str, Any]:
 def _lines(step: dict[str, Any]) -> Iterator[str]:
     kind = step["kind"] + (f", deadline {cell(step['deadline'])}" if step["deadline"] else "")
     yield f"  {cell(step['started_at'])}  {cell(step['name'])} ({kind}): {_text(step)}"
+    if events := step.get("events"):
+        yield f"    events: {cell(', '.join(events))}"
     if counts := step.get("counts"):
         yield "    " + ", ".join(f"{count:,} {name}" for name, count in counts.items())
         yield from (f"    #{child['id']}: {_text(child)}" for child in step["children"])

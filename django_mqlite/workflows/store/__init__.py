@@ -1,11 +1,12 @@
 """The SQL of the table of steps. `common` declares it, and each database has a module."""
 
 from ...store.statement import Connection
-from .common import BATCH, CANCEL, Counts, Row, Steps
+from .common import Steps
 from .postgresql import PostgreSQLSteps
+from .rows import BATCH, CANCEL, EVENT, STATE, Counts, Row
 from .sqlite import SQLiteSteps
 
-__all__ = ["BATCH", "CANCEL", "Counts", "Row", "Steps", "steps_of"]
+__all__ = ["BATCH", "CANCEL", "EVENT", "STATE", "Counts", "Row", "Steps", "steps_of"]
 
 
 def steps_of(connection: Connection) -> Steps:

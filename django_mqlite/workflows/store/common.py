@@ -1,115 +1,15 @@
-"""The rows of the table of steps, and the statements that both databases share."""
+"""The operations on the table of steps, and the statements that both databases share."""
 
 from abc import abstractmethod
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 from ...store import for_connection
 from ...store.common.leases import NO_LEASE
-from ...store.rules import IS_HELD
 from ...store.statement import Connection, Statement
 from ...types import Lease
-
-BATCH, CANCEL = ":batch", ":cancel"
-"""The reserved names: the members of a batch, and a request to cancel, which is open until the run
-has raised Cancelled."""
-
-
-class Row(NamedTuple):
-    """A step, or one of its children. Times are epoch milliseconds, and 0 means none.
-
-    `kind`: step, gather, wait, sleep, version, cancel or child.
-    `state`: open, done, failed, timed_out or cancelled.
-    `ordinal`: counts the steps in the order in which the run reached them. It is 0 for an event
-    that the run has not waited for yet, and for a version, a request to cancel and a child.
-    `value`: the result as JSON, or an object with the error's `reason`, `class` and `message`.
-    `position`: 0 for the step. A sibling that a child has added has its own id as its position.
-    `redriven`: the run was redriven, and has yet to redrive the failed children of this step.
-    """
-
-    name: str
-    kind: str
-    state: str
-    ordinal: int = 0
-    started_at: int = 0
-    due: int = 0
-    finished_at: int = 0
-    value: str | None = None
-    position: int = 0
-    child: int | None = None
-    redriven: bool = False
-
-
-class Counts(NamedTuple):
-    """The number of a step's children by state."""
-
-    open: int = 0
-    done: int = 0
-    failed: int = 0
-
-
-COLUMNS = ", ".join(Row._fields)
-
-STEP = "run = %(run)s AND name = %(name)s AND position = 0"
-
-INSERT = """INSERT INTO mqlite_steps
-               (run, name, kind, state, ordinal, started_at, due, finished_at, value)"""
-VALUES = """%(name)s, %(kind)s, %(state)s, %(ordinal)s, %(started_at)s, %(due)s, %(finished_at)s,
-               %(value)s"""
-
-HELD = f"id = %(id)s AND lock_token = %(lock_token)s AND {IS_HELD}"
-
-HOLD = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
-"""The statement that locks a run, and makes this delivery the first attempt of the next step."""
-
-FROM_OPEN = "FROM mqlite_steps AS c WHERE c.state = 'open' AND c.kind = 'child'"
-"""The rows of the index mqlite_steps_open, whose keys are `run + 0` and `name || ''`. SQLite uses
-a key only if the other side of the comparison is not a plain column."""
-
-# Children end roughly in order, so reading backwards passes the fewest dead index entries.
-OPEN_CHILD = f"""(SELECT c.position {FROM_OPEN}
-                    AND c.run + 0 = s.run + 0 AND c.name || '' = s.name || ''
-                  ORDER BY c.position DESC LIMIT 1)"""
-"""An open child of the step to which the row `s` belongs, or NULL."""
-
-IS_CANCELLED = f"""(SELECT c.state FROM mqlite_steps AS c
-                  WHERE c.run = s.run AND c.name = '{CANCEL}' AND c.position = 0) = 'open'"""
-
-CAN_GO_ON = f"""({IS_CANCELLED}
-            OR (SELECT CASE t.kind WHEN 'gather' THEN t.state = 'open' AND {OPEN_CHILD} IS NULL
-                                   ELSE t.state <> 'open' END
-                  FROM mqlite_steps AS t
-                 WHERE t.run = s.run AND t.name = s.name AND t.position = 0
-                   AND t.kind <> 'cancel'))"""
-"""The condition that a run need not wait at the step to which the row `s` belongs."""
-
-IS_STOPPING = f"""({IS_CANCELLED}
-            OR (SELECT dead_letter_reason FROM mqlite_messages WHERE id = s.run) = 'Discarded')
-           AND (SELECT c.position {FROM_OPEN} AND c.run + 0 = s.run + 0
-                 ORDER BY c.name || '' DESC, c.position DESC LIMIT 1) IS NOT NULL"""
-"""The condition that the run of the row `s` has open children that must be discarded."""
-
-OF_UNFINISHED_RUN = """FROM mqlite_messages
-         WHERE id = %(run)s AND state || '' IN ('active', 'locked', 'deferred', 'scheduled')"""
-
-# The first event counts. One that nobody waits for yet needs no sweep. A request to cancel has
-# already ended the current wait.
-SEND = f"""INSERT INTO mqlite_steps AS s (run, name, kind, state, started_at, finished_at, value)
-        SELECT id, %(name)s, 'wait', 'done', %(now)s, %(now)s, %(value)s {OF_UNFINISHED_RUN}"""
-UNLESS_SENT = f"""ON CONFLICT (run, name, position) DO UPDATE
-           SET state = 'done', unseen = true, finished_at = %(now)s, value = %(value)s
-         WHERE s.kind = 'wait' AND s.state = 'open' AND ({IS_CANCELLED}) IS NOT TRUE"""
-
-REQUEST_CANCEL = f"""INSERT INTO mqlite_steps (run, name, kind, state, unseen, started_at)
-        SELECT id, '{CANCEL}', 'cancel', 'open', true, %(now)s {OF_UNFINISHED_RUN}"""
-
-ADOPT = """UPDATE mqlite_steps AS s
-           SET (state, value, finished_at) = (
-               SELECT CASE m.state WHEN 'completed' THEN 'done' ELSE 'open' END,
-                      CAST(m.result AS TEXT), m.finished_at
-                 FROM mqlite_messages AS m WHERE m.id = s.child)
-         WHERE s.state = 'failed'
-           AND (SELECT m.state FROM mqlite_messages AS m WHERE m.id = s.child) <> 'dead_lettered'"""
+from .rows import BATCH, CANCEL, EVENT, Counts, Row
+from .sql import COLUMNS, HELD, HOLD, INSERT, STEP, VALUES
 
 
 class Steps(Protocol):
@@ -122,6 +22,10 @@ class Steps(Protocol):
     ADD_CHILDREN: Statement
     ADOPT: Statement
     SEND: Statement
+    ADD_EVENT: Statement
+    UNSTARTED: Statement
+    STARTED_RUNS: Statement
+    REQUESTS: Statement
     REQUEST_CANCEL: Statement
     FINISHED_PARENTS: Statement
     LOCK_UNSEEN: Statement
@@ -144,7 +48,8 @@ class Steps(Protocol):
 
     LOAD: Statement = Statement(f"""
         SELECT {COLUMNS} FROM mqlite_steps
-         WHERE run = %(run)s AND (name <> '{BATCH}' OR position = 0) ORDER BY name, position
+         WHERE run = %(run)s AND (name <> '{BATCH}' OR position = 0) AND kind <> 'event'
+         ORDER BY name, position
     """)
 
     def load(self, run: int) -> list[Row]:
@@ -208,6 +113,10 @@ class Steps(Protocol):
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
         """Do what hold() does, and store the step if it succeeds. `now` may be 0 on a server."""
 
+    @abstractmethod
+    def save(self, lease: Lease, row: Row, *, now: int) -> bool:
+        """Store or replace the row without resetting the attempts; False if the lease is lost."""
+
     REACH: Statement = Statement(f"""
         {INSERT} VALUES (%(run)s, {VALUES})
         ON CONFLICT (run, name, position) DO UPDATE
@@ -254,7 +163,7 @@ class Steps(Protocol):
          WHERE {HELD}
     """)
 
-    def suspend(self, lease: Lease, step: Row, *, now: int) -> str | None:
+    def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:
         """End the lease until the step can end; return the run's state, or None for a lost lease.
 
         The check follows the lock, so either it or a later sweep sees a child's end or an event.
@@ -262,7 +171,7 @@ class Steps(Protocol):
         now = for_connection(self.connection).settle.lock_messages([lease.id], now=now)
         state = "scheduled" if step.due else "deferred"
         if 0 < step.due <= now or self.CHECK_STEP.value(
-            self.connection, run=lease.id, name=step.name
+            self.connection, run=lease.id, name=step.name, knows_cancel=knows_cancel
         ):
             state = "active"
         at = step.due if state == "scheduled" else now
@@ -279,13 +188,70 @@ class Steps(Protocol):
         """Make a run that this transaction has enqueued wait for its children."""
         self.PARK.run(self.connection, run=run)
 
-    def send(self, run: int, name: str, value: str, *, now: int) -> bool:
-        """Store an event; return False if the step or the run has ended."""
-        return self.SEND.run(self.connection, run=run, name=name, value=value, now=now) > 0
+    # Events
+
+    def send(self, run: int, name: str, value: str, *, now: int) -> int | None:
+        """Store the first event of a name; return the ordinal of its wait, or None if too late."""
+        return self.SEND.integer(self.connection, run=run, name=name, value=value, now=now)
+
+    # ";" is the character after ":".
+    EVENTS: Statement = Statement(f"""
+        SELECT count(value), coalesce(max(position), 0) FROM mqlite_steps
+         WHERE run = %(run)s AND name > '{EVENT}' AND name < '{EVENT[:-1]};'
+    """)
+
+    def events(self, run: int) -> tuple[int, int]:
+        """Return the number of unread events that were appended, and the last event's position."""
+        return self.EVENTS.all(self.connection, run=run)[0]
+
+    def add_event(self, run: int, name: str, value: str | None, *, position: int, now: int) -> bool:
+        """Store an unread event; False if the run has ended. send() has stored a first value."""
+        values = {"name": EVENT + name, "value": value, "position": position}
+        return self.ADD_EVENT.run(self.connection, run=run, now=now, **values) > 0
+
+    OLDEST_EVENTS: Statement = Statement(f"""
+        SELECT {COLUMNS} FROM mqlite_steps
+         WHERE run = %(run)s AND name = %(name)s AND position > 0 ORDER BY position LIMIT 2
+    """)
+
+    def oldest_events(self, run: int, name: str) -> list[Row]:
+        """Return the first two rows that add_event() has stored for this name."""
+        return self._rows(self.OLDEST_EVENTS, run=run, name=EVENT + name)
+
+    DELETE: Statement = Statement("""
+        DELETE FROM mqlite_steps WHERE run = %(run)s AND name = %(name)s AND position = %(position)s
+    """)
+
+    def delete(self, run: int, row: Row) -> None:
+        """Delete the row."""
+        self.DELETE.run(self.connection, run=run, name=row.name, position=row.position)
+
+    # Cancellation
 
     def request_cancel(self, run: int, *, now: int) -> bool:
-        """Store a request to cancel; return False if there is one, or the run has ended."""
+        """Store a request to cancel; return False if one is open, or the run has ended."""
         return self.REQUEST_CANCEL.run(self.connection, run=run, now=now) > 0
+
+    FREE_KEY: Statement = Statement("""
+        UPDATE mqlite_messages SET unique_key = NULL
+         WHERE id = %(run)s AND unique_key || '' IS NOT NULL
+    """)
+
+    def free_unique_key(self, run: int) -> None:
+        """Let a new run have the unique key of this one."""
+        self.FREE_KEY.run(self.connection, run=run)
+
+    def unstarted(self, run: int, *, limit: int) -> list[int]:
+        """Return the children that a request to cancel the run discards."""
+        return self._column(self.UNSTARTED, run=run, limit=limit)
+
+    @abstractmethod
+    def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
+        """Lock and return those children, except the ones in use."""
+
+    def started_runs(self, run: int, *, again: bool) -> list[int]:
+        """Return the child workflows to pass the request on to; with `again`, also a second one."""
+        return self._column(self.STARTED_RUNS, run=run, again=again)
 
     # The sweep
 
@@ -310,8 +276,12 @@ class Steps(Protocol):
         return dict(self.LOCK_UNSEEN_OF.all(self.connection, runs=self._array(runs), limit=limit))
 
     def stopping(self, row_ids: Iterable[Any]) -> set[int]:
-        """Return the runs of these rows that were discarded or cancelled and have open children."""
+        """Return the runs of these rows that were discarded and have open children."""
         return set(self._column(self.STOPPING, rows=self._array(row_ids)))
+
+    def requests(self, row_ids: Iterable[Any]) -> list[Any]:
+        """Return the ids of those rows that are requests to cancel."""
+        return self._column(self.REQUESTS, rows=self._array(row_ids))
 
     def lock_open_children(self, runs: Iterable[int], *, limit: int) -> list[int]:
         """Lock open children of the runs, except those in use; return their ids."""

@@ -8,10 +8,14 @@ from ...store.postgresql.locks import LINE_IS_FREE
 from ...store.rules import OF_WORKER
 from ...store.statement import Connection, Statement
 from ...types import Lease
-from . import common
-from .common import CAN_GO_ON, FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, STEP, VALUES, Row
+from . import common, sql
+from .rows import Row
+from .sql import FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, STEP, VALUES
 
 IDS, RUNS, ROWS = "ANY (%(ids)s::bigint[])", "ANY (%(runs)s::bigint[])", "ANY (%(rows)s::tid[])"
+
+HELD = f"""id = %(id)s AND lock_token = %(lock_token)s
+           AND ({OF_WORKER} OR locked_until > coalesce(nullif(%(now)s::bigint, 0), mqlite_now()))"""
 
 LOCK_IF_FREE = f"SELECT true FROM mqlite_messages AS e WHERE {LINE_IS_FREE} AND e.id ="
 SKIP = "FOR NO KEY UPDATE SKIP LOCKED"
@@ -43,20 +47,23 @@ class PostgreSQLSteps(common.Steps):
         SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
     """)
 
-    CHECK_STEP = Statement(f"SELECT {CAN_GO_ON} FROM mqlite_steps AS s WHERE {STEP}")
+    CHECK_STEP = Statement(sql.CHECK_STEP)
 
     RECORD = Statement(f"""
-        WITH held AS (
-            {common.HOLD}
-             WHERE id = %(id)s AND lock_token = %(lock_token)s
-               AND ({OF_WORKER}
-                    OR locked_until > coalesce(nullif(%(now)s::bigint, 0), mqlite_now()))
-            RETURNING id)
+        WITH held AS ({sql.HOLD} WHERE {HELD} RETURNING id)
         {INSERT} SELECT id, {VALUES} FROM held RETURNING run
     """)
 
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
         return bool(self.RECORD.all(self.connection, now=now, **lease._asdict(), **step._asdict()))
+
+    SAVE = Statement(f"""
+        WITH held AS ({sql.KEEP} WHERE {HELD} RETURNING id)
+        {INSERT} SELECT id, {VALUES} FROM held {sql.OR_REPLACE} RETURNING run
+    """)
+
+    def save(self, lease: Lease, row: Row, *, now: int) -> bool:
+        return bool(self.SAVE.all(self.connection, now=now, **lease._asdict(), **row._asdict()))
 
     LOCK_STEP = Statement(f"SELECT 1 FROM mqlite_steps WHERE {STEP} FOR UPDATE")
 
@@ -71,12 +78,31 @@ class PostgreSQLSteps(common.Steps):
           FROM unnest(%(ids)s::bigint[]) WITH ORDINALITY AS given (id, place)
     """)
 
-    ADOPT = Statement(f"{common.ADOPT} AND s.child = {IDS}")
+    ADOPT = Statement(f"{sql.ADOPT} AND s.child = {IDS}")
 
     # FOR KEY SHARE delays only the completion and the deletion of the run.
-    SEND = Statement(f"{common.SEND} FOR KEY SHARE {common.UNLESS_SENT}")
+    SEND = Statement(f"{sql.SEND} FOR KEY SHARE {sql.UNLESS_SENT}")
 
-    REQUEST_CANCEL = Statement(f"{common.REQUEST_CANCEL} FOR KEY SHARE ON CONFLICT DO NOTHING")
+    REQUEST_CANCEL = Statement(f"{sql.REQUEST_CANCEL} FOR KEY SHARE {sql.UNLESS_REQUESTED}")
+
+    ADD_EVENT = Statement(f"{sql.ADD_EVENT} FOR KEY SHARE")
+
+    UNSTARTED = Statement(sql.UNSTARTED)
+
+    LOCK_UNSTARTED = Statement(f"""
+        SELECT c.child {FROM_OPEN} AND {sql.TO_STOP}
+           AND ({LOCK_IF_FREE} c.child AND {sql.IS_UNSTARTED} {SKIP})
+         {sql.IN_ORDER} LIMIT %(limit)s
+    """)
+
+    def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
+        return self._column(self.LOCK_UNSTARTED, run=run, limit=limit)
+
+    STARTED_RUNS = Statement(sql.STARTED_RUNS)
+
+    REQUESTS = Statement(
+        f"SELECT ctid::text FROM mqlite_steps WHERE ctid = {ROWS} AND kind = 'cancel'"
+    )
 
     FINISHED_PARENTS = Statement(f"SELECT run FROM {STEPS_OF_CHILDREN} WHERE {OPEN_CHILD} IS NULL")
 
@@ -102,10 +128,11 @@ class PostgreSQLSteps(common.Steps):
          ORDER BY run + 0, name || '', position LIMIT %(limit)s
     """)
 
+    # A run that awaits a retry keeps its backoff.
     WAKE = Statement(f"""
         UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s
-         WHERE id = ANY (ARRAY(SELECT run FROM {STEPS_OF_ROWS} WHERE {CAN_GO_ON}))
-           AND state || '' IN ('deferred', 'scheduled')
+         WHERE id = ANY (ARRAY(SELECT run FROM {STEPS_OF_ROWS} WHERE {sql.WAKES}))
+           AND state || '' IN ('deferred', 'scheduled') AND delivery_count = 0
     """)
 
     CLEAR = Statement(f"UPDATE mqlite_steps SET unseen = false WHERE ctid = {ROWS}")

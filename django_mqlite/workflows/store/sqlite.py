@@ -2,21 +2,25 @@
 
 from ...store.statement import Connection, Statement
 from ...types import Lease
-from . import common
-from .common import INSERT, STEP, VALUES, Row
+from . import common, sql
+from .rows import Row
+from .sql import INSERT, VALUES
 
 IDS, RUNS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs"))
 
 GIVEN_ROWS = """FROM json_each(%(rows)s) AS given
          CROSS JOIN mqlite_steps AS s NOT INDEXED WHERE s.rowid = given.value"""
 
-# The shared parts, with the index of open children named, so that no statistics displace it.
-FROM_OPEN = common.FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
-OPEN_CHILD, CAN_GO_ON, IS_STOPPING = (
-    sql.replace(common.FROM_OPEN, FROM_OPEN)
-    for sql in (common.OPEN_CHILD, common.CAN_GO_ON, common.IS_STOPPING)
-)
-ADOPT = common.ADOPT.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
+FROM_OPEN = sql.FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
+
+
+def _indexed(text: str) -> str:
+    """Name the index of open children in shared SQL, so that no statistics displace it."""
+    return text.replace(sql.FROM_OPEN, FROM_OPEN)
+
+
+OPEN_CHILD, WAKES, IS_STOPPING = map(_indexed, (sql.OPEN_CHILD, sql.WAKES, sql.IS_STOPPING))
+ADOPT = sql.ADOPT.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
 
 
 class SQLiteSteps(common.Steps):
@@ -25,7 +29,7 @@ class SQLiteSteps(common.Steps):
 
     OPEN_CHILDREN = Statement(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
-    CHECK_STEP = Statement(f"SELECT {CAN_GO_ON} FROM mqlite_steps AS s WHERE {STEP}")
+    CHECK_STEP = Statement(_indexed(sql.CHECK_STEP))
 
     RECORD = Statement(f"{INSERT} VALUES (%(run)s, {VALUES})")
 
@@ -33,6 +37,15 @@ class SQLiteSteps(common.Steps):
         if not self.hold(lease, now=now):
             return False
         return self.RECORD.run(self.connection, run=lease.id, **step._asdict()) > 0
+
+    KEEP = Statement(f"{sql.KEEP} WHERE {sql.HELD}")
+
+    SAVE = Statement(f"{INSERT} VALUES (%(run)s, {VALUES}) {sql.OR_REPLACE}")
+
+    def save(self, lease: Lease, row: Row, *, now: int) -> bool:
+        if not self.KEEP.run(self.connection, now=now, **lease._asdict()):
+            return False
+        return self.SAVE.run(self.connection, run=lease.id, **row._asdict()) > 0
 
     def lock(self, run: int, name: str) -> None:
         """Do nothing."""
@@ -46,9 +59,20 @@ class SQLiteSteps(common.Steps):
 
     ADOPT = Statement(f"{ADOPT} AND s.child IN {IDS}")
 
-    SEND = Statement(f"{common.SEND} {common.UNLESS_SENT}")
+    SEND = Statement(f"{sql.SEND} {sql.UNLESS_SENT}")
 
-    REQUEST_CANCEL = Statement(f"{common.REQUEST_CANCEL} ON CONFLICT DO NOTHING")
+    REQUEST_CANCEL = Statement(f"{sql.REQUEST_CANCEL} {sql.UNLESS_REQUESTED}")
+
+    ADD_EVENT = Statement(sql.ADD_EVENT)
+
+    UNSTARTED = Statement(_indexed(sql.UNSTARTED))
+
+    def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
+        return self.unstarted(run, limit=limit)
+
+    STARTED_RUNS = Statement(_indexed(sql.STARTED_RUNS))
+
+    REQUESTS = Statement(f"SELECT s.rowid {GIVEN_ROWS} AND s.kind = 'cancel'")
 
     FINISHED_PARENTS = Statement(f"""
         SELECT DISTINCT run FROM mqlite_steps AS s INDEXED BY mqlite_steps_child
@@ -71,10 +95,11 @@ class SQLiteSteps(common.Steps):
         f"SELECT child {FROM_OPEN} AND run + 0 IN {RUNS} LIMIT %(limit)s"
     )
 
+    # A run that awaits a retry keeps its backoff.
     WAKE = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED SET state = 'active', visible_at = %(now)s
-         WHERE id IN (SELECT run {GIVEN_ROWS} AND {CAN_GO_ON})
-           AND state IN ('deferred', 'scheduled')
+         WHERE id IN (SELECT run {GIVEN_ROWS} AND {WAKES})
+           AND state IN ('deferred', 'scheduled') AND delivery_count = 0
     """)
 
     # Every row conflicts. An UPDATE would scan the table if it was small during the last ANALYZE.

@@ -5,76 +5,30 @@ says which of these changes are allowed now, and which are due by the end of a s
 """
 
 import sys
-from dataclasses import dataclass, field
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
 from django_mqlite import Reject
 from django_mqlite.workflows import Call, Cancelled, StepFailed, StepOutcome, WaitTimeout
-from tests.model.runs.programs import Batch, Leaf, Stage, play_callback, play_leaf, play_run
+from tests.model.runs.nodes import UNFINISHED, Node, Record
+from tests.model.runs.programs import (
+    Batch,
+    Leaf,
+    Stage,
+    play_callback,
+    play_leaf,
+    play_run,
+)
 
 MAX_ATTEMPTS = 2
 LEASE = 150
-UNFINISHED = ("active", "locked", "waiting")
 FAILURE = StepOutcome(None, error="failed")
 MEMBERS = "members"
 
 
-@dataclass(eq=False)
-class Record:
-    """A step. The `outcomes` of a gather are by child, and None while that is open."""
-
-    kind: str
-    state: str = "open"
-    value: Any = None
-    due: int | None = None
-    outcomes: "dict[Node, StepOutcome | None]" = field(default_factory=dict)
-    is_redriven: bool = False
-
-    @property
-    def open_children(self) -> "list[Node]":
-        return [child for child, outcome in self.outcomes.items() if outcome is None]
-
-
-@dataclass(eq=False)
-class Node:
-    """A message. `steps` are in the order in which the run has reached them."""
-
-    label: str
-    parent: "Node | None" = None
-    step: Record | None = None
-    state: str = "active"
-    result: str | None = None
-    """The return value, or the reason of a dead letter."""
-    attempts: int = 0
-    lease: object = None
-    locked_until: int = 0
-    steps: dict[str, Record] = field(default_factory=dict)
-    early_events: dict[str, Any] = field(default_factory=dict)
-    versions: set[str] = field(default_factory=set)
-    cancel: str | None = None
-    waits_at: Record | None = None
-    is_doomed: bool = False
-    """True if the run was stopped while this child was open, so that a sweep must discard it."""
-
-    @property
-    def open_children(self) -> "list[Node]":
-        return [child for step in self.steps.values() for child in step.open_children]
-
-    @property
-    def is_awaited(self) -> bool:
-        return bool(self.step and self.step.outcomes[self] is None and self.parent.state != "gone")
-
-    @property
-    def is_stopping(self) -> bool:
-        is_discarded = (self.state, self.result) == ("dead_lettered", "Discarded")
-        return self.state != "gone" and (is_discarded or self.cancel == "requested")
-
-
-def handles_failure(error: BaseException | None) -> bool:
-    return error is not None and (
-        isinstance(error, StepFailed | WaitTimeout) or handles_failure(error.__context__)
-    )
+def is_compensating() -> bool:
+    return isinstance(sys.exception(), StepFailed | WaitTimeout | Cancelled)
 
 
 class Interruption(BaseException):
@@ -100,26 +54,29 @@ class Reference:
         for call in calls:
             (label,) = call.args
             assert label not in self.nodes
-            child = self.nodes[label] = Node(label, parent, step, is_doomed=parent.is_stopping)
+            child = self.nodes[label] = Node(label, parent, step, is_doomed=parent.is_discarded)
             step.outcomes[child] = None
 
     def end(self, node: Node, state: str, result: str | None = None) -> None:
         node.state, node.result, node.lease, node.is_doomed = state, result, None, False
         if node.is_awaited:
             node.step.outcomes[node] = StepOutcome(0, result) if state == "completed" else FAILURE
+            node.step.reasons[node] = result
 
     def claim(self, node: Node) -> object:
         assert node.state == "active"
         node.state, node.lease, node.locked_until = "locked", object(), self.now + LEASE
         node.attempts += 1
+        node.was_started = True
         return node.lease
 
     def holds(self, node: Node, lease: object) -> bool:
         return node.lease is lease and self.now < node.locked_until
 
-    def release(self, node: Node) -> bool:
+    def release(self, node: Node, *, crashes: bool = True) -> bool:
         if node.state != "locked":
             return False
+        node.has_crashed = crashes
         if node.attempts >= MAX_ATTEMPTS:
             self.end(node, "dead_lettered", "MaxDeliveryCountExceeded")
         else:
@@ -164,29 +121,44 @@ class Reference:
         node.state, node.result, node.attempts = "active", None, 0
         if node.step and node.step.state == "open":
             node.step.outcomes[node] = None
-        for name, last in list(node.steps.items())[-1:]:
-            if last.kind == "gather" and last.state in ("open", "failed"):
-                last.state, last.is_redriven = "open", True
-            elif last.state == "failed":
-                del node.steps[name]
+        node.was_started |= node.is_workflow
+        if (name := node.reopened) and node.steps[name].kind == "gather":
+            node.steps[name].state, node.steps[name].is_redriven = "open", True
+        elif name:
+            del node.steps[name]
         return True
 
     # Runs
 
     def cancel(self, node: Node) -> bool:
-        if node.state not in UNFINISHED or node.cancel:
+        if node.has_ended:
             return False
-        node.cancel = "requested"
+        is_new = self.request_cancel(node)
+        return any([is_new, *map(self.cancel, self.started_runs(node))])
+
+    def request_cancel(self, node: Node) -> bool:
+        if node.cancel == "requested":
+            return False
+        node.cancel, node.must_notice = "requested", True
         for child in node.open_children:
-            child.is_doomed = True
+            child.is_doomed |= node.is_cancelling and not child.was_started
         return True
 
+    def started_runs(self, node: Node) -> list[Node]:
+        children = node.open_children if node.is_cancelling else []
+        return [child for child in children if child.is_workflow and not child.is_unstarted]
+
+    def discard_unstarted(self, node: Node) -> None:
+        for child in node.open_children:
+            if node.is_cancelling and child.is_unstarted:
+                self.discard(child)
+
     def send(self, node: Node, name: str, value: object) -> bool:
-        if node.state not in UNFINISHED or name in node.early_events:
+        if node.has_ended or name in node.early_events:
             return False
         if (step := node.steps.get(name)) is None:
             node.early_events[name] = value
-        elif step.state == "open" and node.cancel != "requested":
+        elif step.state == "open" and not node.is_cancelling:
             step.state, step.value = "done", value
         else:
             return False
@@ -195,7 +167,9 @@ class Reference:
     # The sweep
 
     def may_discard(self, node: Node) -> bool:
-        return node.is_awaited and node.parent.is_stopping
+        return node.is_awaited and (
+            node.parent.is_discarded or (node.parent.is_cancelling and node.is_unstarted)
+        )
 
     def must_discard(self, node: Node) -> bool:
         return node.is_doomed and self.may_discard(node)
@@ -203,11 +177,14 @@ class Reference:
     def must_release(self, node: Node) -> bool:
         return node.state == "locked" and node.locked_until <= self.now
 
+    def may_wake(self, node: Node) -> bool:
+        return self.must_wake(node) or (node.state == "waiting" and node.cancel == "requested")
+
     def must_wake(self, node: Node) -> bool:
         if node.state != "waiting":
             return False
         step = node.waits_at
-        if node.cancel == "requested" or step.state != "open":
+        if node.must_notice or step.state != "open":
             return True
         return not step.open_children if step.kind == "gather" else self.is_due(step)
 
@@ -225,13 +202,16 @@ class Reference:
             pass
         except Reject as error:
             self.end(node, "dead_lettered", error.reason)
+            node.has_crashed = False
         except ValueError:
-            self.release(node)
+            self.release(node, crashes=False)
         else:
             if flow.siblings and not node.is_awaited:
                 self.end(node, "dead_lettered", "WorkflowError")
                 return
             self.add_children(node.parent, node.step, flow.siblings)
+            if flow.siblings:
+                self.discard_unstarted(node.parent)
             self.end(node, "completed", value)
 
 
@@ -253,7 +233,18 @@ class ModelFlow:
                 failed = outcomes.count(FAILURE)
                 counts = {"succeeded": len(outcomes) - failed, "failed": failed}
                 return play_callback(SimpleNamespace(**counts, outcomes=lambda: outcomes), label)
-        return play_run(self, label)
+        self.node.owes_compensation = False
+        try:
+            return play_run(self, label)
+        except StepFailed as error:
+            failure, is_last = error, error.step == self.node.reopened
+        self.node.owes_compensation = failure.__context__ is not None and is_last
+        if is_last and failure.__context__ is None and self.node.cancel == "requested":
+            self.node.steps[failure.step].state = "cancelled"
+            with suppress(Cancelled):  # the programs treat it like the failure
+                play_run(self, label)
+            self.node.steps[failure.step].state = "failed"
+        raise failure
 
     def check_lease(self) -> None:
         if self.node.state != "locked":
@@ -267,11 +258,14 @@ class ModelFlow:
         return step
 
     def notices_cancel(self) -> bool:
-        if self.node.cancel != "requested":
-            return False
-        for child in self.node.open_children:
-            self.model.discard(child)
-        return True
+        self.node.must_notice = False
+        return self.node.cancel == "requested" and not is_compensating()
+
+    def stop_children(self) -> None:
+        self.model.discard_unstarted(self.node)
+        for child in self.model.started_runs(self.node):
+            if child.cancel is None:
+                self.model.request_cancel(child)
 
     def suspend(self, step: Record) -> None:
         node = self.node
@@ -281,9 +275,10 @@ class ModelFlow:
     def step(self, name: str, function: Any, *args: Any, **kwargs: Any) -> object:
         if (step := self.node.steps.get(name)) is None:
             step = Record("step")
-            if self.notices_cancel() and not handles_failure(sys.exception()):
+            if self.notices_cancel() and name != self.node.begun:
                 state = "cancelled"
             else:
+                self.node.begun = name
                 state = self.attempt(step, lambda: function(*args, **kwargs))
             self.record(name, step, state)
         if step.state == "cancelled":
@@ -302,7 +297,7 @@ class ModelFlow:
             del self.model.effects[written:]
             if isinstance(error, Reject) or self.node.attempts >= MAX_ATTEMPTS:
                 return "failed"
-            self.model.release(self.node)
+            self.model.release(self.node, crashes=False)
             raise Interruption from None
         return "done"
 
@@ -326,15 +321,28 @@ class ModelFlow:
     def join(self, name: str, *, is_batch: bool) -> Record:
         step = self.node.steps[name]
         if step.state == "open":
+            self.node.is_shielded = is_compensating()
             self.redrive_children(step)
+            self.stop_children()
             is_cancelled = self.notices_cancel()
             if step.open_children:
                 self.suspend(step)
-            has_failed = FAILURE in step.outcomes.values()
-            if is_cancelled and (has_failed or is_batch):
+            failed = {
+                c: step.reasons[c] for c, outcome in step.outcomes.items() if outcome == FAILURE
+            }
+            if not is_batch and any(child.is_halfway for child in failed):
+                self.node.owes_compensation = True
+                self.model.end(self.node, "dead_lettered", "StepFailed")
+                raise Interruption
+            can_resume = any(
+                reason == "StepFailed" and child.state != "gone" and child.reopened
+                for child, reason in failed.items()
+            )
+            is_stopped = {"Discarded", "Cancelled"} & {*failed.values()} and not can_resume
+            if is_cancelled and (is_stopped or is_batch):
                 self.record(name, step, "cancelled")
             else:
-                self.record(name, step, "failed" if has_failed and not is_batch else "done")
+                self.record(name, step, "failed" if failed and not is_batch else "done")
         if step.state == "cancelled":
             raise Cancelled(name, list(step.outcomes.values()))
         return step
@@ -350,6 +358,8 @@ class ModelFlow:
 
     def wait(self, name: str, timeout: int | None, kind: str = "wait") -> object:
         node = self.node
+        if name not in node.steps or node.steps[name].state == "open":
+            node.is_shielded = is_compensating()
         if name not in node.steps:
             step = Record(kind, due=None if timeout is None else self.model.now + timeout)
             step.value = node.early_events.get(name)

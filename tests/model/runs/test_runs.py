@@ -16,6 +16,7 @@ from django_mqlite.testing.fake_clock import START_MS, FakeClock
 from django_mqlite.worker.inline import deliver
 from django_mqlite.worker.reaper import run_round, urgent_sweeps
 from django_mqlite.workflows import Call, batch, cancel, send
+from tests.model.runs.nodes import UNFINISHED, Node
 from tests.model.runs.programs import (
     Batch,
     Delivery,
@@ -29,7 +30,7 @@ from tests.model.runs.programs import (
     random_root,
     run,
 )
-from tests.model.runs.reference import LEASE, MAX_ATTEMPTS, UNFINISHED, Node, Reference
+from tests.model.runs.reference import LEASE, MAX_ATTEMPTS, Reference
 from tests.model.sizes import sizes
 from tests.model.world import empty_tables
 from tests.support.workers import IS_POSTGRESQL
@@ -111,7 +112,7 @@ class RunMachine(RuleBasedStateMachine):
                 model.discard(node)
             elif state != ("locked", None) and model.must_release(node):
                 model.release(node)
-        for node in filter(model.must_wake, model.nodes.values()):
+        for node in filter(model.may_wake, model.nodes.values()):
             if actual.get(node.label) == ("active", None):
                 model.wake(node)
         assert actual == {node.label: (node.state, node.result) for node in model.nodes.values()}
@@ -205,7 +206,7 @@ class RunMachine(RuleBasedStateMachine):
     def claim(self, most: int = 3) -> None:
         for message in Message.objects.claim("default", limit=self.random.randint(1, most)):
             node = self.model.nodes[label_of(message)]
-            if self.model.must_wake(node):
+            if self.model.may_wake(node):
                 self.model.wake(node)
             self.held.append((message, node, self.model.claim(node)))
         self.compare()

@@ -1,0 +1,72 @@
+"""The recorded steps of a run, and how far the current replay has come through them."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from .. import timing
+from .run_state import UNKNOWN_STEP, RunState
+from .store import BATCH, CANCEL, STATE, Row
+
+
+class History:
+    """The steps that earlier deliveries have `recorded` or only `begun`, and those `reached`."""
+
+    def __init__(self, rows: Iterable[Row], state: RunState) -> None:
+        self.recorded: dict[str, Row] = {}
+        self.children: defaultdict[str, list[Row]] = defaultdict(list)
+        self.early_events: set[str] = set()
+        for row in rows:
+            if row.position:
+                self.children[row.name].append(row)
+            elif row.kind == "wait" and not row.ordinal:
+                self.early_events.add(row.name)
+            elif row.name not in (BATCH, CANCEL, STATE):
+                self.recorded[row.name] = row
+        self.begun = set(state.begun) - self.recorded.keys()
+        self.reached: set[str] = set()
+        self.count = len(self.recorded)
+        self._steps = sorted(self.recorded.values(), key=lambda row: row.ordinal)
+        self._pinned = [row for row in self._steps if row.state == "pinned"]
+        last = self._steps[-1].ordinal if self._steps else 0
+        self._last = {row.name for row in self._steps if row.ordinal == last > 0}
+        work = [row.name for row in self._steps if row.kind in ("step", "gather")]
+        self._last_work = set(work[-1:])
+        if state.ordinal > last:
+            self._last, self._last_work = set(self.begun), self._last_work | self.begun
+        self.ordinal = max(1, last, state.ordinal)  # the members of a batch have the ordinal 1
+
+    def reach(self, name: str, kind: str) -> Row:
+        """Return the recorded step, or a new open one."""
+        self.reached.add(name)
+        if name in self.recorded:
+            return self.recorded[name]
+        self.count += 1
+        if kind == "version":
+            return Row(name, kind, "open", started_at=timing.now_ms())
+        if UNKNOWN_STEP in self.begun:
+            self.begun = {name} if kind == "step" else set()
+        self.ordinal += 1
+        return Row(name, kind, "open", ordinal=self.ordinal, started_at=timing.now_ms())
+
+    def unreached(self) -> list[Row]:
+        """Return the recorded steps, without versions, that come later or have been removed."""
+        return [row for row in self._steps if row.ordinal and row.name not in self.reached]
+
+    def unreached_versions(self) -> list[Row]:
+        """Return the versions that the code must know, but has not asked for yet."""
+        return [row for row in self._pinned if row.name not in self.reached]
+
+    @property
+    def may_have_passed(self) -> bool:
+        """True unless the run is certainly at this point for the first time."""
+        return bool(self.begun - self.reached or self.unreached())
+
+    @property
+    def steps_ahead(self) -> set[str]:
+        """The steps at which the previous delivery ended, unless this one has reached them."""
+        return self._last - self.reached
+
+    @property
+    def has_work_ahead(self) -> bool:
+        """True if the replay has yet to reach the last step that can have had an effect."""
+        return not self._last_work <= self.reached

@@ -1,0 +1,42 @@
+"""The facts about a run that its recorded steps do not show."""
+
+import json
+from typing import NamedTuple, Self
+
+from .. import timing
+from .store import STATE, Row
+
+UNKNOWN_STEP = ":unknown"
+"""The name in `begun` after a failed delivery by 0.2.0, which did not store that name."""
+
+
+class RunState(NamedTuple):
+    """The content of the row STATE, which the first delivery of a run stores.
+
+    `begun`: the steps whose function has been called. Those that are not recorded may have had
+    their effect. They have no row of their own, because a worker of 0.2.0 could not end it.
+    `ordinal`: that of the step that began last. It keeps a redrive from reopening an earlier one.
+    `is_shielded`: a cancellation does not affect the current wait or the open children.
+    `is_receiving`: the run waits in receive(), so every new event wakes it.
+    `owes_compensation`: the last delivery ended because a compensation, or a child's, had failed.
+    `warning`: the way in which the code of the last delivery did not match the recorded steps.
+    """
+
+    begun: tuple[str, ...] = ()
+    ordinal: int = 0
+    is_shielded: bool = False
+    is_receiving: bool = False
+    owes_compensation: bool = False
+    warning: str = ""
+
+    @classmethod
+    def from_json(cls, value: str | None) -> Self:
+        """Return the state that as_row() has stored, without fields of a later release."""
+        stored = json.loads(value or "{}")
+        state = cls(**{name: stored[name] for name in cls._fields if name in stored})
+        return state._replace(begun=tuple(state.begun))
+
+    def as_row(self) -> Row:
+        """Return the row to store."""
+        state, value = "shielded" if self.is_shielded else "done", json.dumps(self._asdict())
+        return Row(STATE, "state", state, self.ordinal, timing.now_ms(), value=value)

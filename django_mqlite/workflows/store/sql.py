@@ -1,0 +1,128 @@
+"""The parts of statements that both databases share."""
+
+from ...message.task_properties import ROLE
+from ...store.rules import IS_HELD
+from .rows import BATCH, CANCEL, STATE, Row
+
+COLUMNS = ", ".join(Row._fields)
+
+STEP = "run = %(run)s AND name = %(name)s AND position = 0"
+
+INSERT = """INSERT INTO mqlite_steps
+               (run, name, kind, state, ordinal, started_at, due, finished_at, value)"""
+VALUES = """%(name)s, %(kind)s, %(state)s, %(ordinal)s, %(started_at)s, %(due)s, %(finished_at)s,
+               %(value)s"""
+
+HELD = f"id = %(id)s AND lock_token = %(lock_token)s AND {IS_HELD}"
+
+HOLD = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
+"""The statement that locks a run, and makes this delivery the first attempt of the next step."""
+
+FROM_OPEN = "FROM mqlite_steps AS c WHERE c.state = 'open' AND c.kind = 'child'"
+"""The rows of the index mqlite_steps_open, whose keys are `run + 0` and `name || ''`. SQLite uses
+a key only if the other side of the comparison is not a plain column."""
+
+# Children end roughly in order, so reading backwards passes the fewest dead index entries.
+OPEN_CHILD = f"""(SELECT c.position {FROM_OPEN}
+                    AND c.run + 0 = s.run + 0 AND c.name || '' = s.name || ''
+                  ORDER BY c.position DESC LIMIT 1)"""
+"""An open child of the step to which the row `s` belongs, or NULL."""
+
+IS_CANCELLED = f"""(SELECT c.state FROM mqlite_steps AS c
+                  WHERE c.run = s.run AND c.name = '{CANCEL}' AND c.position = 0) = 'open'"""
+
+IN_OPEN_BATCH = f"""(SELECT b.state FROM mqlite_steps AS b
+                  WHERE b.run = %(run)s AND b.name = '{BATCH}' AND b.position = 0) = 'open'"""
+
+RUN_STATE = f"""(SELECT b.state FROM mqlite_steps AS b
+                  WHERE b.run = %(run)s AND b.name = '{STATE}' AND b.position = 0)"""
+
+STOPS_CHILDREN = f"""(SELECT b.state FROM mqlite_steps AS b
+                 WHERE b.run = %(run)s AND b.name = '{CANCEL}' AND b.position = 0) = 'open'
+           AND ({RUN_STATE} = 'done' OR {IN_OPEN_BATCH})"""
+"""The condition that a request to cancel the run applies to its open children. A run that 0.2.0
+suspended has no state, so only its next delivery can decide that."""
+
+# As text, because the JSON operators of both databases raise errors for some stored values.
+IS_RUN = f"""replace(CAST(e.properties AS TEXT), ' ', '') LIKE '%%"{ROLE}":"run"%%'"""
+
+IS_UNSTARTED = f"""(e.state || '' IN ('active', 'deferred', 'scheduled')
+           AND CASE WHEN {IS_RUN} THEN e.delivery_count = 0 AND e.errors IS NULL
+                    ELSE c.name = '{BATCH}' OR e.delivery_count + e.uncounted_retries = 0
+                                               AND e.error_class IS NULL END)"""
+"""The condition that a cancellation discards the message `e` of the child `c`. That includes the
+members of a batch that await a retry, because no compensation depends on their outcomes."""
+
+TO_STOP = f"c.run + 0 = %(run)s AND {STOPS_CHILDREN}"
+IN_ORDER = "ORDER BY c.name || '', c.position"
+
+UNSTARTED = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
+           AND (SELECT {IS_UNSTARTED} FROM mqlite_messages AS e WHERE e.id = c.child)
+         {IN_ORDER} LIMIT %(limit)s"""
+
+STARTED_RUNS = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
+           AND (SELECT {IS_RUN} AND NOT {IS_UNSTARTED}
+                  FROM mqlite_messages AS e WHERE e.id = c.child)
+           AND (%(again)s OR (SELECT b.state FROM mqlite_steps AS b
+                               WHERE b.run = c.child AND b.name = '{CANCEL}' AND b.position = 0)
+                             IS NULL)
+         {IN_ORDER}"""
+
+CAN_GO_ON = f"""(SELECT CASE t.kind WHEN 'gather' THEN t.state = 'open' AND {OPEN_CHILD} IS NULL
+                                   WHEN 'cancel' THEN t.state = 'open'
+                                   ELSE t.state <> 'open' END
+                  FROM mqlite_steps AS t
+                 WHERE t.run = s.run AND t.name = s.name AND t.position = 0)"""
+"""The condition that a run need not wait at the step to which the row `s` belongs."""
+
+IS_RECEIVING = f"""(SELECT b.value LIKE '%%"is_receiving": true%%' FROM mqlite_steps AS b
+                  WHERE b.run = s.run AND b.name = '{STATE}' AND b.position = 0)"""
+
+WAKES = f"coalesce({CAN_GO_ON}, {IS_RECEIVING})"
+"""The condition that the unseen row `s` wakes its run. Only an unread event belongs to no step."""
+
+CHECK_STEP = f"""SELECT {CAN_GO_ON} OR NOT %(knows_cancel)s AND {IS_CANCELLED}
+          FROM mqlite_steps AS s WHERE {STEP}"""
+
+IS_STOPPING = f"""(SELECT dead_letter_reason FROM mqlite_messages WHERE id = s.run) = 'Discarded'
+           AND (SELECT c.position {FROM_OPEN} AND c.run + 0 = s.run + 0
+                 ORDER BY c.name || '' DESC, c.position DESC LIMIT 1) IS NOT NULL"""
+"""The condition that the run of the row `s` was discarded and has open children."""
+
+OF_RUN = "FROM mqlite_messages WHERE id = %(run)s AND state || '' <> 'completed'"
+
+# The first event counts. A request to cancel has already ended the current wait, unless that is
+# shielded.
+SEND = f"""INSERT INTO mqlite_steps AS s (run, name, kind, state, started_at, finished_at, value)
+        SELECT id, %(name)s, 'wait', 'done', %(now)s, %(now)s, %(value)s {OF_RUN}"""
+UNLESS_SENT = f"""ON CONFLICT (run, name, position) DO UPDATE
+           SET state = 'done', unseen = true, finished_at = %(now)s, value = %(value)s
+         WHERE s.kind = 'wait' AND s.state = 'open'
+           AND (({IS_CANCELLED}) IS NOT TRUE OR {RUN_STATE} = 'shielded')
+        RETURNING ordinal"""
+
+ADD_EVENT = f"""INSERT INTO mqlite_steps
+               (run, name, position, kind, state, unseen, started_at, finished_at, value)
+        SELECT id, %(name)s, %(position)s, 'event', 'done', true, %(now)s, %(now)s, %(value)s
+          {OF_RUN}"""
+
+REQUEST_CANCEL = f"""INSERT INTO mqlite_steps AS s (run, name, kind, state, unseen, started_at)
+        SELECT id, '{CANCEL}', 'cancel', 'open', true, %(now)s {OF_RUN}"""
+UNLESS_REQUESTED = """ON CONFLICT (run, name, position) DO UPDATE
+           SET state = 'open', unseen = true, started_at = %(now)s, finished_at = 0
+         WHERE s.state <> 'open'"""
+
+KEEP = "UPDATE mqlite_messages SET expires_at = 0"
+"""The statement that locks a run, and removes its time to live because it has started."""
+
+OR_REPLACE = """ON CONFLICT (run, name, position) DO UPDATE
+           SET state = excluded.state, ordinal = excluded.ordinal, value = excluded.value,
+               finished_at = excluded.finished_at"""
+
+ADOPT = """UPDATE mqlite_steps AS s
+           SET (state, value, finished_at) = (
+               SELECT CASE m.state WHEN 'completed' THEN 'done' ELSE 'open' END,
+                      CAST(m.result AS TEXT), m.finished_at
+                 FROM mqlite_messages AS m WHERE m.id = s.child)
+         WHERE s.state = 'failed'
+           AND (SELECT m.state FROM mqlite_messages AS m WHERE m.id = s.child) <> 'dead_lettered'"""

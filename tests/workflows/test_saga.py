@@ -1,0 +1,113 @@
+"""Whatever happens, an order is charged at most once, and is then either shipped or refunded."""
+
+import logging
+from random import Random
+
+import pytest
+
+from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.testing import drain
+from django_mqlite.worker.inline import claim, deliver
+from django_mqlite.worker.reaper import run_round, urgent_sweeps
+from django_mqlite.workflows import cancel, send
+
+from .shop import basket, fulfill, world
+
+SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(4, 150))]
+
+ACTIONS = ["charge", "reserve", "ship", "restock", "refund", "close"]
+WEIGHTS = {
+    "order": 2,
+    "work": 22,
+    "hold": 3,
+    "pack": 5,
+    "cancel": 1,
+    "outage": 2,
+    "redrive": 2,
+    "wait": 8,
+}
+
+RIGHT = [
+    [],
+    ["charge", "ship"],
+    ["charge", "refund"],
+    ["charge", "reserve", "ship"],
+    ["charge", "reserve", "restock", "refund"],
+]
+
+
+class Day:
+    """Customers, operators and workers. A held message is running while others act."""
+
+    def __init__(self, seed, clock):
+        self.random, self.clock, self.held = Random(seed), clock, []
+        world.reset(self.random)
+
+    def order(self):
+        choice, orders = self.random.choice, []
+        for number in range(choice([1, 1, 2])):
+            shape = {name: choice(["step", "call"]) for name in ("charge", "ship", "refund")}
+            orders.append([len(world.roots) + number, shape | {"is_nested": choice([True, False])}])
+        root = (
+            fulfill.using(ttl=60).enqueue(*orders[0])
+            if len(orders) == 1
+            else basket.enqueue(orders)
+        )
+        world.roots |= {order: root.id for order, _ in orders}
+
+    def hold(self):
+        self.held += claim("default", "default", worker="test")
+
+    def work(self):
+        self.hold()
+        if self.held:
+            world.version = self.random.choice([1, 2, 2])
+            deliver(self.held.pop(self.random.randrange(len(self.held))), {}, "default")
+
+    def pack(self):
+        if world.runs:
+            send(self.random.choice(list(world.runs.values())[-5:]), "packed")
+
+    def cancel(self):
+        if runs := [*world.roots.values(), *world.runs.values()]:
+            cancel(self.random.choice(runs))
+
+    def outage(self):
+        world.down = set(self.random.sample(ACTIONS, self.random.choice([0, 1, 2, 3])))
+
+    def redrive(self):
+        error_class = self.random.choice([None, "ConnectionError", "StepFailed"])
+        limit = self.random.choice([None, None, 2])
+        DeadLetter.objects.redrive_queue("default", error_class=error_class, limit=limit)
+
+    def wait(self):
+        self.clock.advance(self.random.choice([1, 10, 30]))
+        run_round(urgent_sweeps(), "default")
+
+    def recover(self):
+        """End the outage and the deployment, and resume the failed runs."""
+        world.down, world.version, world.is_calm = set(), 2, True
+        for message in self.held:
+            deliver(message, {}, "default")
+        for _ in range(2):
+            DeadLetter.objects.redrive_queue("default")
+            for _ in range(4):
+                drain()
+                self.clock.advance(300)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_charged_order_is_either_shipped_or_refunded(seed, clock, request):
+    logging.disable()  # formatting the tracebacks would take most of the time
+    request.addfinalizer(lambda: logging.disable(logging.NOTSET))
+    Queue.objects.configure("default", max_delivery_count=2)
+    day = Day(seed, clock)
+
+    for action in day.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=300):
+        getattr(day, action)()
+    day.recover()
+
+    orders = {order: [a for a in done if a != "close"] for order, done in world.ledger.items()}
+    assert {order: done for order, done in orders.items() if done not in RIGHT} == {}
+    assert {done.count("close") for done in world.ledger.values()} == {1}
+    assert not Message.objects.exclude(state__in=["completed", "dead_lettered"]).exists()
