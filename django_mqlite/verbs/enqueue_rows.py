@@ -18,6 +18,8 @@ CHUNK_BYTES = 16 * 1024 * 1024
 Duplicate = int | MessageRow
 """The id of the original in the deduplication window, or the message that has the unique key."""
 
+Enqueued = Stored | Duplicate
+
 
 def store_in_one_statement(
     connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
@@ -123,11 +125,15 @@ def store_many(
     """
     store = for_connection(connection)
     rules = store.enqueue.check_rules(queue, messages)
-    if rules.has_window or any(message.debounce_max_ms for message in messages):
-        return [_store_or_conflict(connection, message, now=now) for message in messages]
     stored: list[Stored | Duplicate | DuplicateConflict] = []
     for chunk in _chunks(messages):
-        stored += _store_chunk(connection, chunk, now=now)
+        if not (rules.has_window or any(message.debounce_max_ms for message in chunk)):
+            stored += _store_chunk(connection, chunk, now=now)
+        elif rules.has_window and (rows := store.enqueue.enqueue_many_if_new(chunk, now=now)):
+            stored += rows
+        else:
+            stored += [_store_or_conflict(connection, message, now=now) for message in chunk]
+            continue
         if rules.takes_turns:
             store.turns.admit_own(queue)
     return stored

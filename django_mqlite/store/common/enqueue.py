@@ -27,6 +27,13 @@ class Enqueue(Subject, Protocol):
         Call check_rules() first, and do not pass messages whose unique key is in use.
         """
 
+    def enqueue_many_if_new(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
+        """Store messages of a queue with a window, or none if each must be checked separately.
+
+        That is always so without a lock for all writers, because each key needs a reservation.
+        """
+        return []
+
     @abstractmethod
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False

@@ -6,6 +6,7 @@ from operator import attrgetter
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
+from ..common.duplicates import data_sha256, possible_keys
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
 from ..rules import NEW_TURN, TAKES_TURNS, TEXTS, UNFINISHED
@@ -94,16 +95,49 @@ class Enqueue(SQLite, common.Enqueue):
                   FROM json_each(%(drafts)s))
          CROSS JOIN mqlite_queues
          WHERE name = %(queue)s
-           AND dedup_window_ms = 0
+           AND (dedup_window_ms = 0 OR %(deduplicated)s)
            AND (ordering_mode <> 'group_fifo' OR group_id IS NOT NULL)
            AND (ordering_mode <> 'strict_fifo' OR priority = 0)
          ORDER BY place
         RETURNING id, state, line, enqueued_at, expires_at
     """)
 
-    def enqueue_many(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
-        rows = self.ENQUEUE_MANY.rows(self.connection, _batch_values(messages, now))
-        return sorted(Stored(*row) for row in rows)
+    def enqueue_many(
+        self, messages: Sequence[NewMessage], *, now: int, deduplicated: bool = False
+    ) -> list[Stored]:
+        params = _batch_values(messages, now) | {"deduplicated": int(deduplicated)}
+        return sorted(Stored(*row) for row in self.ENQUEUE_MANY.rows(self.connection, params))
+
+    ANY_KNOWN_KEY = Statement("""
+        SELECT 1 FROM json_each(%(keys)s) AS requested
+         CROSS JOIN mqlite_dedup AS d ON d.queue = %(queue)s AND d.key = requested.value
+         WHERE d.expires_at + 0 > %(now)s LIMIT 1
+    """)
+
+    REMEMBER_KEYS = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT name, json_extract(value, '$[0]'), json_extract(value, '$[1]'),
+               json_extract(value, '$[2]'), %(now)s + dedup_window_ms
+          FROM mqlite_queues CROSS JOIN json_each(%(rows)s) WHERE name = %(queue)s
+        ON CONFLICT (queue, key) DO UPDATE
+           SET data_sha256 = excluded.data_sha256, message = excluded.message,
+               expires_at = excluded.expires_at
+    """)
+
+    def enqueue_many_if_new(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
+        if any(message.unique_key is not None for message in messages):
+            return []
+        params = {"queue": messages[0].queue, "now": now}
+        keys = {pair["key"]: pair["format_1_key"] for pair in map(possible_keys, messages)}
+        if len(keys) < len(messages) or self.ANY_KNOWN_KEY.one(
+            self.connection, keys=self.array({*keys, *keys.values()}), **params
+        ):
+            return []
+        stored = self.enqueue_many(messages, now=now, deduplicated=True)
+        ids = [row.id for row in stored]
+        rows = list(zip(keys, map(data_sha256, messages), ids, strict=True))
+        self.REMEMBER_KEYS.run(self.connection, rows=json.dumps(rows), **params)
+        return stored
 
     QUEUE_RULES = Statement(f"""
         SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues

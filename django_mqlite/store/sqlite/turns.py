@@ -184,7 +184,7 @@ class Turns(SQLite, common.Turns):
 
 def _misplaced(room: int, first: list[str]) -> Iterator[int]:
     """Yield the waiting messages among a key's first `room`, and the admitted ones after them."""
-    ranks = sorted(rank for part in first for rank in json.loads(part))
+    ranks = sorted(rank for part in first if part != "[]" for rank in json.loads(part))
     for place, (_, is_waiting, _, id) in enumerate(ranks):
         if (place < room) == is_waiting:
             yield id
