@@ -16,7 +16,7 @@ Without a tracer provider, nothing is stored outside a trace.
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from functools import cache, wraps
+from functools import cache, lru_cache, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from .exceptions import Retry
@@ -68,13 +68,16 @@ def with_trace(message: NewMessage, carrier: Mapping[str, str]) -> NewMessage:
 
     A `traceparent` that the caller has passed is kept, and nothing is added beyond the limit.
     """
-    properties = json.loads(message.properties or "{}")
+    return message._replace(properties=_with_carrier(message.properties, *carrier.items()))
+
+
+@lru_cache(maxsize=16)  # the messages of a batch share their properties
+def _with_carrier(text: str | None, *carrier: tuple[str, str]) -> str | None:
+    properties = json.loads(text or "{}")
     if "traceparent" in properties:
-        return message
-    encoded = json.dumps({**properties, **carrier}, ensure_ascii=False)
-    if len(encoded.encode()) > MAX_PROPERTIES:
-        return message
-    return message._replace(properties=encoded)
+        return text
+    encoded = json.dumps(properties | dict(carrier), ensure_ascii=False)
+    return text if len(encoded.encode()) > MAX_PROPERTIES else encoded
 
 
 def current_trace() -> dict[str, str]:

@@ -1,26 +1,27 @@
 """Enqueue calls of different tasks together."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 
 from ..conf import get_settings
-from ..handlers.middleware import with_middleware_properties, without_middleware
-from ..transactions import write_transaction
+from ..doorbell import ring_after_commit
+from ..exceptions import DuplicateConflict
+from ..handlers.middleware import with_middleware_properties
+from ..tracing import current_trace, traced, with_trace
+from ..transactions import after_commit, write_transaction
 from ..types import NewMessage
-from ..utils.foreign_code import safe_repr
+from ..utils.foreign_code import run_guarded, safe_repr
+from ..verbs.enqueue import instance_of
+from ..verbs.enqueue_rows import Enqueued, store_many
 from ..verbs.support.decorator import verb
-from .backend import (
-    Drafter,
-    MqliteBackend,
-    check_dedup_window,
-    message_manager,
-    without_conflicts,
-)
-from .compat import Task
+from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
+from .compat import Task, is_observed, send_signal
 from .eager import run_when_committed
 from .options import Call
+from .results import new_result
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
@@ -38,7 +39,7 @@ def enqueue_tasks(calls: Iterable[Call]) -> list[Any]:
     If one of the tasks has another backend, for example in tests, all are enqueued one by one.
     """
     calls = checked_calls(calls, "enqueue_tasks()")
-    if not all(isinstance(call.task.get_backend(), MqliteBackend) for call in calls):
+    if not all(isinstance(backend, MqliteBackend) for backend in _backends_of(calls).values()):
         return [call.task.enqueue(*call.args, **call.kwargs) for call in calls]
     return results_of(calls, store_drafts(message_manager(), draft_calls(calls)))
 
@@ -63,32 +64,92 @@ def draft_calls(calls: Sequence[Call]) -> list[NewMessage]:
     return drafts
 
 
+class StoredDrafts:
+    """The `rows` of stored drafts. Iteration builds their instances, so do it after the commit."""
+
+    def __init__(
+        self,
+        manager: "MessageManager[Message]",
+        drafts: Sequence[NewMessage],
+        rows: Sequence[Enqueued],
+    ) -> None:
+        self._instance = partial(instance_of, manager.model, manager.database)
+        self._drafts = drafts
+        self.rows = rows
+
+    def __iter__(self) -> "Iterator[Message]":
+        return map(self._instance, self._drafts, self.rows)
+
+
 @verb(retries=True)
-def store_drafts(
-    manager: "MessageManager[Message]", drafts: Sequence[NewMessage]
-) -> "list[Message]":
-    """Store the messages in one transaction, with one statement per queue; keep their order."""
-    by_queue: dict[str, dict[int, NewMessage]] = {}
-    for index, draft in enumerate(drafts):
-        by_queue.setdefault(draft.queue, {})[index] = draft
-    messages: dict[int, Message] = {}
-    with write_transaction(manager.database):
-        for queue, by_index in by_queue.items():
-            stored = without_middleware(manager).enqueue_many(queue, by_index.values())
-            messages.update(zip(by_index, without_conflicts(stored), strict=True))
-    return [messages[index] for index in range(len(drafts))]
+def store_drafts(manager: "MessageManager[Message]", drafts: Sequence[NewMessage]) -> StoredDrafts:
+    """Store the messages in one transaction, queue by queue; keep their order."""
+    by_queue: dict[str, list[NewMessage]] = {}
+    for draft in drafts:
+        by_queue.setdefault(draft.queue, []).append(draft)
+    using = manager.database
+    with write_transaction(using):
+        rows = {queue: iter(enqueue_many(using, queue, new)) for queue, new in by_queue.items()}
+    return StoredDrafts(manager, drafts, [next(rows[draft.queue]) for draft in drafts])
 
 
-def results_of(calls: Sequence[Call], messages: "Sequence[Message]") -> list[Any]:
+@traced
+def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage]) -> list[Enqueued]:
+    """Do what the verb of this name does, without instances. Raises the first DuplicateConflict."""
+    if trace := current_trace():
+        drafts = [with_trace(draft, trace) for draft in drafts]
+    rows = []
+    with write_transaction(using) as (connection, now):
+        for row in store_many(connection, queue, drafts, now=now):
+            if isinstance(row, DuplicateConflict):
+                raise row
+            rows.append(row)
+    ring_after_commit(connection)
+    return rows
+
+
+def results_of(calls: Sequence[Call], messages: "Iterable[Message]") -> list[Any]:
     """Return the results of stored calls. After the commit, send signals and run eager calls."""
-    manager = message_manager()
-    results = [
-        _backend_of(call).stored_results(manager, call.task, [message])[0]
-        for call, message in zip(calls, messages, strict=True)
-    ]
-    if eager := [results[index] for index, call in enumerate(calls) if _backend_of(call).eager]:
+    manager, backends = message_manager(), _backends_of(calls)
+    results: list[Any] = []
+    eager, unannounced = [], []
+    for call, message in zip(calls, messages, strict=True):
+        backend = backends[call.task.backend]
+        if message.duplicate or backend.eager:
+            results += backend.stored_results(manager, call.task, [message])
+        else:
+            results.append(new_result(message, call.task, backend.alias))
+            unannounced.append(results[-1])
+        if backend.eager:
+            eager.append(results[-1])
+    if unannounced:
+        after_commit(manager.database, partial(_send_enqueued, unannounced))
+    if eager:
         run_when_committed(manager.database, eager)
     return results
+
+
+def announce(calls: Sequence[Call], messages: "Iterable[Message]") -> None:
+    """Do what results_of() does for new calls, but build only the results that something reads."""
+    if any(backend.eager for backend in _backends_of(calls).values()):
+        results_of(calls, messages)
+    elif calls:
+        pairs = zip(calls, messages, strict=True)
+        results = (new_result(message, call.task, call.task.backend) for call, message in pairs)
+        after_commit(message_manager().database, partial(_send_enqueued, results))
+
+
+def _send_enqueued(results: Iterable[Any]) -> None:
+    if is_observed("task_enqueued"):
+        for result in results:
+            sender = type(result.task.get_backend())
+            run_guarded(partial(send_signal, "task_enqueued", sender, result))
+
+
+def _backends_of(calls: Sequence[Call]) -> dict[str, MqliteBackend]:
+    """Return the backends by alias. Looking one up costs nearly as much as encoding a call."""
+    examples = {call.task.backend: call for call in calls}
+    return {alias: _backend_of(call) for alias, call in examples.items()}
 
 
 def _backend_of(call: Call) -> MqliteBackend:

@@ -81,7 +81,7 @@ class EnqueueVerbs(Verbs[MessageT]):
                 stored = store_unless_duplicate(connection, new, now=now)
         if not isinstance(stored, Stored) or stored.is_awaited:
             ring_after_commit(connection)
-        return self._instance(connection.alias, new, stored)
+        return instance_of(self.model, connection.alias, new, stored)
 
     @verb(sends=True)
     def enqueue_many(
@@ -121,7 +121,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         message = _new_message(topic, data, options, current_trace(), self._runs_middleware)
         (copies,) = self._store_copies(topic, [message], Publication([message]), store_copy)
         ring_after_commit(self.connection)
-        return [self._instance(self.database, new, result) for new, result in copies]
+        return [instance_of(self.model, self.database, new, result) for new, result in copies]
 
     apublish = async_twin(publish)
 
@@ -184,18 +184,22 @@ class EnqueueVerbs(Verbs[MessageT]):
     def _instance_or_conflict(
         self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
     ) -> MessageT | DuplicateConflict:
-        return (
-            stored if isinstance(stored, DuplicateConflict) else self._instance(using, new, stored)
-        )
+        if isinstance(stored, DuplicateConflict):
+            return stored
+        return instance_of(self.model, using, new, stored)
 
-    def _instance(self, using: str, new: NewMessage, stored: Stored | Duplicate) -> MessageT:
-        if isinstance(stored, int):
-            return duplicate_of(self.model, using, stored, new)
-        if isinstance(stored, MessageRow):
-            (message,) = from_rows(self.model, using, [stored])
-            message.duplicate, message.replaced = True, new.debounce_max_ms > 0
-            return message
-        return from_stored(self.model, using, new, stored)
+
+def instance_of(
+    model: type[MessageT], using: str, new: NewMessage, stored: Stored | Duplicate
+) -> MessageT:
+    """Return the instance of a message that was just stored, or of the one that it duplicates."""
+    if isinstance(stored, int):
+        return duplicate_of(model, using, stored, new)
+    if isinstance(stored, MessageRow):
+        (message,) = from_rows(model, using, [stored])
+        message.duplicate, message.replaced = True, new.debounce_max_ms > 0
+        return message
+    return from_stored(model, using, new, stored)
 
 
 def new_messages_of(

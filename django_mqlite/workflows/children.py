@@ -2,7 +2,9 @@
 
 import json
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from itertools import islice
+from typing import cast
 
 from django.db import connections
 
@@ -10,8 +12,9 @@ from ..message import decode_own_json, encode_json
 from ..message.task_properties import REPLY_TO, ROLE
 from ..message.typed_json import TYPES
 from ..models import Message
+from ..store.rows import Stored
 from ..task_backend import Call, MqliteBackend
-from ..task_backend.bulk import checked_calls, draft_calls, results_of, store_drafts
+from ..task_backend.bulk import announce, checked_calls, draft_calls, store_drafts
 from ..task_backend.values import decoded
 from ..types import NewMessage
 from .exceptions import StepOutcome
@@ -39,13 +42,18 @@ def drafts_of(calls: Sequence[Call], role: str, caller: str) -> list[NewMessage]
 
 def _marked(draft: NewMessage, role: str) -> NewMessage:
     """Set the role. Workers of earlier releases never run a call in the form for typed values."""
-    properties = json.loads(draft.properties or "{}")
-    if role == "batch" or ROLE not in properties:
-        properties[ROLE] = role
     body, typed = draft.body, f'{{"{TYPES}":'.encode()
     if not body.startswith(typed):
         body = b'%b[],"value":%b}' % (typed, body)
-    return draft._replace(body=body, properties=encode_json(properties, "properties"))
+    return draft._replace(body=body, properties=_with_role(draft.properties, role))
+
+
+@lru_cache(maxsize=64)  # the calls of a task share their properties
+def _with_role(text: str | None, role: str) -> str:
+    properties = json.loads(text or "{}")
+    if role == "batch" or ROLE not in properties:
+        properties[ROLE] = role
+    return encode_json(properties, "properties")
 
 
 class Children:
@@ -67,22 +75,25 @@ class Children:
                     "`message_id` the call might not be stored: use .using(unique=False), and no "
                     "message_id."
                 )
-        self._messages: list[Message] = []
+        self._messages: Iterable[Message] = []
 
     def __len__(self) -> int:
         return len(self._calls)
 
     def store(self, using: str, run: int, name: str, *, now: int, new: bool = True) -> None:
         """Enqueue the calls as children of a step. Requires a write transaction."""
-        drafts = [draft._replace(reply_to=f"{REPLY_TO}{run}") for draft in self._drafts]
-        self._messages = store_drafts(Message.objects.db_manager(using), drafts)
-        self._check_lines(using, run)
-        ids = [message.pk for message in self._messages]
+        reply_to = f"{REPLY_TO}{run}"
+        drafts = [draft._replace(reply_to=reply_to) for draft in self._drafts]
+        self._messages = stored = store_drafts(Message.objects.db_manager(using), drafts)
+        rows = cast(Sequence[Stored], stored.rows)  # __init__() refuses possible duplicates
+        self._check_lines(using, run, rows)
+        ids = [row.id for row in rows]
         steps_of(connections[using]).add_children(run, name, ids, now=now, new=new)
 
-    def _check_lines(self, using: str, run: int) -> None:
+    def _check_lines(self, using: str, run: int, rows: Sequence[Stored]) -> None:
         """Refuse a child that would wait behind one of its ancestors, which waits for the child."""
-        children = {(m.queue, m.line): m for m in self._messages if m.line is not None}
+        pairs = zip(self._drafts, rows, strict=True)
+        children = {(draft.queue, row.line): draft for draft, row in pairs if row.line is not None}
         ancestor: tuple[int, str, str] | None = (run, "", "")
         while children and ancestor:
             row = Message.objects.using(using).filter(pk=ancestor[0]).values_list("queue", "line")
@@ -95,7 +106,7 @@ class Children:
 
     def announce(self) -> None:
         """Send task_enqueued for the stored calls, after the caller's commit if there is one."""
-        results_of(self._calls, self._messages)
+        announce(self._calls, self._messages)
 
 
 def outcome_of(row: Row) -> StepOutcome:
