@@ -49,6 +49,18 @@ ADVANCE_IDS = Statement("""
     HAVING max(id) > (SELECT last_value - (NOT is_called)::int FROM mqlite_messages_id_seq)
 """)
 
+RESERVE_IDS = Statement("""
+    SELECT setval('mqlite_messages_id_seq', %(newest)s) FROM mqlite_messages_id_seq
+     WHERE last_value - (NOT is_called)::int < %(newest)s
+""")
+
+# The sequence has no row before the first message.
+RESERVE_SQLITE_IDS = Statement("""
+    REPLACE INTO sqlite_sequence (rowid, name, seq)
+    SELECT max(rowid), 'mqlite_messages', max(coalesce(max(seq), 0), %(newest)s)
+      FROM sqlite_sequence WHERE name = 'mqlite_messages'
+""")
+
 COLUMNS = Statement("""
     SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute
      WHERE attrelid = to_regclass(%(table)s) AND attnum > 0 AND NOT attisdropped
@@ -76,6 +88,12 @@ def end_move(target: Connection) -> None:
 def lock_all_messages(target: Connection) -> None:
     """Keep other transactions from writing messages until this one ends."""
     LOCK_MESSAGES.run(target)
+
+
+def reserve_ids(connection: Connection, newest: int) -> None:
+    """Advance the ids of messages to `newest`, unless they are past it."""
+    statement = RESERVE_SQLITE_IDS if connection.vendor == "sqlite" else RESERVE_IDS
+    statement.run(connection, newest=newest)
 
 
 def without_sequence_reset(sql: str, resets: Collection[str]) -> str:

@@ -1,7 +1,7 @@
 """The private state of Django's transactions that the package uses; see tests/private_apis."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from types import TracebackType
 
@@ -55,6 +55,11 @@ def _release_savepoint(
     for _, function, _ in hooks:
         if id(function) in ours:
             function()
+
+
+def commit_hooks(connection: BaseDatabaseWrapper) -> Iterator[Callable[[], object]]:
+    """Return the functions that on_commit() has registered and that are pending."""
+    return (function for _, function, _ in connection.run_on_commit)
 
 
 def newest_commit_hooks(connection: BaseDatabaseWrapper, count: int) -> list[Callable[[], object]]:

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from django.apps import AppConfig
+from django.db.models.signals import post_migrate, pre_save
 from django.utils.translation import gettext_lazy as _
 
 from ..extensions import extensions
@@ -20,6 +21,19 @@ if TYPE_CHECKING:
     from ..verbs.explain import ExplainContext
 
 
+def _load_message(*, instance: "Message", raw: bool, using: str, **_: Any) -> None:
+    from .loaddata import RunLoad
+
+    if raw and instance.pk is not None and (load := RunLoad.current(using)):
+        load.add_message(instance)
+
+
+def _delete_orphans(*, using: str, **_: Any) -> None:
+    from .loaddata import delete_orphans
+
+    delete_orphans(using)
+
+
 class WorkflowsConfig(AppConfig):
     name = "django_mqlite.workflows"
     label = "mqlite_workflows"
@@ -28,6 +42,8 @@ class WorkflowsConfig(AppConfig):
 
     def ready(self) -> None:
         extensions[self.label] = self
+        pre_save.connect(_load_message, sender="django_mqlite.Message")
+        post_migrate.connect(_delete_orphans, sender=self)
 
     def handler_of(self, message: "Message", handler: "Handler") -> "Handler":
         from .runs import extended

@@ -1,5 +1,7 @@
 """The model of the table of steps, for dumpdata, flush and queries. The store writes its rows."""
 
+from typing import Any
+
 from django.db import models
 
 from ..fields import EpochMillisecondsField
@@ -29,3 +31,13 @@ class Step(models.Model):
 
     def __str__(self) -> str:
         return f"{self.name} of #{self.run}"
+
+    def _save_table(self, raw: bool, *args: Any) -> Any:
+        """Pass a fixture's step to its load. It could overwrite the step of an unrelated run."""
+        from .loaddata import RunLoad  # noqa: PLC0415 - it imports this module
+
+        _cls, _force_insert, _force_update, using, *_ = args
+        if raw and (load := RunLoad.current(using)):
+            load.add_step(self)
+            return False
+        return super()._save_table(raw, *args)  # type: ignore[misc]

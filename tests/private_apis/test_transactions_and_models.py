@@ -142,3 +142,9 @@ def test_health_check_enabled_and_done_make_django_replace_a_connection():
 
     with connection.cursor() as cursor:
         assert cursor.execute("SELECT 1").fetchall() == [(1,)]
+
+
+def test_save_table_gets_raw_first_and_the_database_fifth():
+    names = list(inspect.signature(models.Model._save_table).parameters)
+
+    assert (names[1], names[5]) == ("raw", "using")
