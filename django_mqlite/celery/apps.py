@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from django.apps import AppConfig
 from django.core.checks import CheckMessage, register
 from django.db import connections
-from django.db.models.signals import post_migrate
+from django.db.models.signals import post_migrate, pre_save
 
 from ..extensions import extensions
 from ..handlers import Handler, MessageKind, register_kind
@@ -43,6 +43,8 @@ class CeleryConfig(AppConfig):
 
     def ready(self) -> None:
         extensions[self.label] = self
+        pre_save.connect(_load_message, sender="django_mqlite.Message")
+        pre_save.connect(_reserve_noted_id, sender="mqlite_celery.Record")
         post_migrate.connect(_finish_flush, sender=self)
         register_kind(
             MessageKind(
@@ -77,6 +79,21 @@ def _finish_flush(*, using: str, **options: object) -> None:
     connection = connections[using]
     if "plan" not in options and Record._meta.db_table in connection.introspection.table_names():
         Record.objects.using(using).filter(kind="ended").delete()
+
+
+def _load_message(*, instance: "Message", raw: bool, using: str, **_: Any) -> None:
+    from .loaddata import ChordLoad
+
+    if raw and instance.pk is not None and (load := ChordLoad.current(using)):
+        load.add_message(instance)
+
+
+def _reserve_noted_id(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Keep a new message from sharing the note that `loaddata` loads for an old one."""
+    from ..verbs.loaddata import reserve_ids
+
+    if raw and instance.kind == "ended":
+        reserve_ids(using, int(instance.name))
 
 
 def _handler_of(message: "Message") -> Handler:

@@ -82,6 +82,34 @@ def test_chord_continues_after_dumpdata_and_loaddata(migrate, half_done_chord, t
     assert finish(result) == 10
 
 
+def test_chord_loaded_without_its_count_is_reported(migrate, half_done_chord, tmp_path, caplog):
+    result = half_done_chord()
+    dumps = {app: str(tmp_path / f"{app}.json") for app in ("django_mqlite", APP)}
+    for app, dump in dumps.items():
+        call_command("dumpdata", app, output=dump, verbosity=0)
+    call_command("flush", interactive=False, verbosity=0)
+
+    call_command("loaddata", dumps["django_mqlite"], verbosity=0)
+    call_command("loaddata", *dumps.values(), verbosity=0)
+
+    assert caplog.text.count("loaded without its count") == 1
+    assert finish(result) == 10
+
+
+def test_new_task_does_not_share_a_loaded_note(migrate, add, tmp_path):
+    results, dump = [], str(tmp_path / "dump.json")
+    for _ in range(2):
+        call_command("dumpdata", APP, "django_mqlite.Queue", output=dump, verbosity=0)
+        call_command("flush", interactive=False, verbosity=0)
+        call_command("loaddata", dump, verbosity=0)
+        results.append(add.delay(1, 2))
+        Message.objects.discard(Message.objects.get().pk)
+
+    drain()
+
+    assert [result.state for result in results] == ["REVOKED", "REVOKED"]
+
+
 @pytest.mark.postgresql_only("moves to PostgreSQL")
 @pytest.mark.rule("25.4")
 class TestMove:
