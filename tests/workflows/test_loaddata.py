@@ -50,7 +50,7 @@ def waiting(name):
 
 def finish(run, value):
     send(run, "packed", value)
-    return run.wait().return_value
+    return run.wait(0).return_value
 
 
 def test_backup_without_the_queue_gives_a_new_run_no_steps(dump, django_user_model, caplog):
