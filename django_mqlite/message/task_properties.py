@@ -1,5 +1,7 @@
 """The properties of a task's message that workers and the broker use without the task backend."""
 
+import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..timing import MAX_DURATION_MS
@@ -22,6 +24,19 @@ CELERY_RETRY = "celery:retry"
 
 CELERY_OWN = ("celery:join", "celery:report")
 """The `reply_to` of the Celery app's messages that end a chord or report a failure."""
+
+MODELS_IN_KEY = re.compile(r" \(models: ([^()]+)\)")
+
+
+def key_with_models(key: str, labels: Sequence[str]) -> str:
+    """Add the labels of the models whose primary keys a call's unique key contains."""
+    return f"{key} (models: {' '.join(labels)})" if labels else key
+
+
+def split_models(key: str) -> tuple[str, list[str]]:
+    """Return the arguments of key_with_models(). Version 0.2.0 stored the key without labels."""
+    match = MODELS_IN_KEY.search(key)
+    return (key.replace(match[0], ""), match[1].split()) if match else (key, [])
 
 
 def stored_timeout_ms(value: object) -> int | None:

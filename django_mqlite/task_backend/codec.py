@@ -11,11 +11,15 @@ from inspect import Parameter
 from string import Formatter
 from typing import Any, Literal
 
+from django.apps import apps
+
 from ..exceptions import MessageTooLarge
 from ..message.strict_json import encode_json
+from ..message.task_properties import key_with_models
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.foreign_code import safe_repr, signature_of
 from .compat import AnyTask, InvalidTask
+from .value_types import MODEL
 from .values import Conversion, Encoder
 
 SCALARS = frozenset((type(None), bool, int, float, str))
@@ -134,14 +138,17 @@ def call_key(
         return f"{task.module_path}:{_digest(bound.args[first:], bound.kwargs, conversion)}"
     bound.apply_defaults()
     by_name = {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
-    render = _PlainFormatter(conversion).format if conversion.typed else str.format
+    formatter = _PlainFormatter(conversion)
+    render = formatter.format if conversion.typed else str.format
     try:
-        return render(pattern, *bound.args[first:], **by_name)
+        key = render(pattern, *bound.args[first:], **by_name)
     except (LookupError, AttributeError, TypeError, ValueError) as error:
         raise InvalidTask(
             f"{option}={pattern!r} does not fit this call of {task.name}(): "
             f"{type(error).__name__}: {error}"
         ) from error
+    # Sharing any other key only delays a call, and plain messages must be able to spell it.
+    return key_with_models(key, formatter.models) if option == "unique" else key
 
 
 def _digest(args: Sequence[Any], kwargs: Mapping[str, Any], conversion: Conversion) -> str:
@@ -160,12 +167,25 @@ class _PlainFormatter(Formatter):
 
     def __init__(self, conversion: Conversion) -> None:
         self._conversion = conversion
+        self.models: list[str] = []
+        """The model of each instance that was formatted as its primary key."""
 
     def format_field(self, value: Any, format_spec: str) -> Any:
         if not format_spec:
             with suppress(TypeError):  # a default or an attribute, which need not be storable
-                value = Encoder(self._conversion, "the key").plain(value)
+                encoder = Encoder(self._conversion, "the key")
+                value = encoder.plain(value)
+                self.models += [
+                    _model_label(*detail) for _, name, detail in encoder.notes if name == MODEL.name
+                ]
         return format(value, format_spec)
+
+
+def _model_label(label: str, alias: str | None) -> str:
+    """Return a label that a model shares with its proxies, but not across databases."""
+    model = apps.get_model(label)
+    label = (model._meta.concrete_model or model)._meta.label
+    return f"{label}@{alias}" if alias else label
 
 
 def check_pattern(task: AnyTask, option: str, pattern: str) -> None:

@@ -6,6 +6,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import DuplicateConflict
 from ..message import LAST_VISIBLE_AT, TASK
+from ..message.task_properties import split_models
 from ..store import for_connection
 from ..store.rows import MessageRow, Stored
 from ..types import NewMessage, State
@@ -27,7 +28,8 @@ def store_in_one_statement(
     Raises QueueNotFound, GroupRequired, PriorityRefused or LimitKeyRefused.
     """
     store = for_connection(connection)
-    stored = None if message.debounce_max_ms else store.enqueue.enqueue(message, now=now)
+    needs_holder = message.debounce_max_ms or _key_without_models(message)
+    stored = None if needs_holder else store.enqueue.enqueue(message, now=now)
     if stored is None:
         store.enqueue.check_rules(message.queue, [message])
     elif message.limit_key is not None:
@@ -96,7 +98,7 @@ def _replace_or_store(
     for holder in _holders(connection, [message], now=now).values():
         debounce.lock_line(message)
         if _may_replace(holder, message) and (
-            replaced := debounce.replace(holder.id, message, now=now)
+            replaced := debounce.replace(holder, message, now=now)
         ):
             return replaced
         debounce.free_key(holder.id)
@@ -171,11 +173,32 @@ def _holders(
     if not keys:
         return {}
     queue = messages[0].queue
+    keys.update(filter(None, map(_key_without_models, messages)))
     rows = for_connection(connection).duplicates.holders(queue, sorted(keys))
     expired = [row.id for row in rows if 0 < row.expires_at <= now and row.state != State.LOCKED]
     if expired:
         end_expired(connection.alias, queue, expired)
-    return {str(row.unique_key): row for row in rows if row.id not in expired}
+    by_key = {str(row.unique_key): row for row in rows if row.id not in expired}
+    return {str(m.unique_key): holder for m in messages if (holder := _holder_of(m, by_key))}
+
+
+def _key_without_models(message: NewMessage) -> str | None:
+    """Return the unique key that version 0.2.0 gave the call, if it was a different one."""
+    if message.unique_key is None or message.content_type != TASK:
+        return None
+    key, labels = split_models(message.unique_key)
+    return key if labels else None
+
+
+def _holder_of(message: NewMessage, by_key: dict[str, MessageRow]) -> MessageRow | None:
+    """Return the message with the key, or a call of version 0.2.0 that refers to its models."""
+    if message.unique_key is None:
+        return None
+    key, labels = split_models(message.unique_key)
+    older = by_key.get(key)
+    if older and not all(f'"{label}"'.encode() in bytes(older.body) for label in labels):
+        older = None
+    return by_key.get(message.unique_key, older)
 
 
 def _store_or_conflict(

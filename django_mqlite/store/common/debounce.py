@@ -30,14 +30,13 @@ class Debounce(Subject, Protocol):
         """Do nothing: only PostgreSQL has locks of lines."""
         return
 
-    def replace(self, id: int, message: NewMessage, *, now: int) -> MessageRow | None:
+    def replace(self, holder: MessageRow, message: NewMessage, *, now: int) -> MessageRow | None:
         """Give the message the contents of a repeat; return None if it is no longer debounced.
 
         It keeps its message id, its group and the length of its time to live.
         """
-        row = self.REPLACE.one(
-            self.connection, id=id, now=now, due=message.visible_from(now), **message._asdict()
-        )
+        values = message._asdict() | {"id": holder.id, "unique_key": holder.unique_key}
+        row = self.REPLACE.one(self.connection, now=now, due=message.visible_from(now), **values)
         return None if row is None else MessageRow._make(row)
 
     BEGIN: Statement = Statement(

@@ -4,7 +4,7 @@ import json
 from datetime import date, timedelta
 
 import pytest
-from django.contrib.auth.models import Group
+from django.contrib.auth.models import Group, User
 from django.db import transaction
 from django.utils import translation
 
@@ -363,3 +363,37 @@ def test_schedule_reports_a_queue_that_refuses_its_key(add_schedule, clock):
     dispatch()
 
     assert "does not accept a limit_key" in Schedule.objects.status("s").explanation.text
+
+
+@pytest.fixture
+def group_and_user(set_tasks):
+    set_tasks(OPTIONS={"TYPED_ARGUMENTS": True})
+    return Group.objects.create(pk=7, name="staff"), User.objects.create(pk=7, username="ada")
+
+
+@pytest.mark.rule("13.9")
+@pytest.mark.parametrize("debounce", [None, 5])
+@pytest.mark.parametrize("wrap", [lambda row: row, lambda row: [row]], ids=["alone", "in a list"])
+def test_unique_key_separates_models_with_equal_primary_keys(group_and_user, wrap, debounce):
+    index = plain.using(unique="index-{value}", debounce=debounce)
+    values = [wrap(row) for row in group_and_user] * 2
+
+    results = [index.enqueue(value) for value in values]
+
+    assert [result.wait(60).return_value for result in results] == values
+    assert Message.objects.count() == 2
+
+
+@pytest.mark.rule("13.9")
+@pytest.mark.parametrize("debounce", [None, 5])
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_key_of_version_0_2_holds_only_for_its_model(group_and_user, in_bulk, debounce):
+    waiting = plain.using(unique="index-7", debounce=debounce).enqueue(group_and_user[0])
+    index = plain.using(unique="index-{value}", debounce=debounce)
+
+    if in_bulk:
+        same, other = index.enqueue_many([Draft(row) for row in group_and_user])
+    else:
+        same, other = map(index.enqueue, group_and_user)
+
+    assert waiting.id == same.id != other.id
