@@ -32,7 +32,7 @@ from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.validation import checked_text, suggestion_sentence
 from .checks import check_backend, check_installed
-from .codec import call_key, check_pattern, encoded_call
+from .codec import call_key, check_pattern, encoded_call, is_pattern
 from .compat import (
     AnyTask,
     BaseTaskBackend,
@@ -70,10 +70,22 @@ Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
 """A function from the arguments of a call to its message. Its errors name the argument."""
 
 
-def _declared_timeout(task: AnyTask) -> object:
-    """Return the timeout of the task that its module defines, as with `@task(timeout=…)`."""
+def _declared(task: AnyTask, option: str) -> object:
+    """Return an option of the task that its module defines, as with `@task(timeout=…)`."""
     module, _, name = task.module_path.rpartition(".")
-    return getattr(getattr(sys.modules.get(module), name, None), "timeout", None)
+    return getattr(getattr(sys.modules.get(module), name, None), option, None)
+
+
+def _patterns(task: AnyTask, options: TaskOptions) -> dict[str, Any]:
+    """Return the options from which each call derives a key.
+
+    A `group_id` from using() is literal: it is usually computed, and may contain any braces.
+    """
+    patterns = {option: value for option in KEY_FIELDS if (value := getattr(options, option))}
+    is_declared = getattr(task, "group_id", None) in (None, _declared(task, "group_id"))
+    if options.group_id and is_declared and is_pattern(task, options.group_id):
+        patterns["group_id"] = options.group_id
+    return patterns
 
 
 class MqliteBackend(BaseTaskBackend):
@@ -250,7 +262,8 @@ class MqliteBackend(BaseTaskBackend):
             _ = self.eager  # an invalid value raises before anything is written
             options = options_of(task)
             template = self._template(task, options)
-            drafter = partial(_message_of_call, task, options, self.conversion, template)
+            patterns = _patterns(task, options)
+            drafter = partial(_message_of_call, task, patterns, self.conversion, template)
             if task.run_after is None:  # a naive time depends on the active time zone
                 self._drafters[task.func] = task, drafter
         return drafter
@@ -286,7 +299,7 @@ class MqliteBackend(BaseTaskBackend):
         if options.timeout is not None:
             properties["timeout_ms"] = str(milliseconds(options.timeout, "timeout"))
         encoded = encode_options(task)
-        if "timeout" in encoded and options.timeout == _declared_timeout(task):
+        if "timeout" in encoded and options.timeout == _declared(task, "timeout"):
             del encoded["timeout"]  # the worker reads it from its own code
         if encoded:
             properties["options"] = json.dumps(encoded)
@@ -342,7 +355,7 @@ def _forget_valid_tasks(**kwargs: Any) -> None:
 
 def _message_of_call(
     task: AnyTask,
-    options: TaskOptions,
+    patterns: Mapping[str, Any],
     conversion: Conversion,
     template: NewMessage,
     args: Sequence[Any],
@@ -351,14 +364,12 @@ def _message_of_call(
     max_bytes = get_settings().max_body_bytes
     body = encoded_call(task, args, kwargs, conversion=conversion, max_bytes=max_bytes)
     message = template._replace(body=body, message_id=template.message_id or new_result_id())
-    if not (options.unique or options.limit_key):
-        return message
-    keys: dict[str, Any] = {
-        field: checked_text(call_key(task, option, pattern, (args, kwargs), conversion), field)
-        for option, field in KEY_FIELDS.items()
-        if (pattern := getattr(options, option))
-    }
-    return message._replace(**keys)
+    keys: dict[str, Any] = {}
+    for option, pattern in patterns.items():
+        key = call_key(task, option, pattern, (args, kwargs), conversion)
+        field = KEY_FIELDS.get(option, option)
+        keys[field] = checked_text(key, field)
+    return message._replace(**keys) if keys else message
 
 
 def message_manager() -> "MessageManager[Message]":

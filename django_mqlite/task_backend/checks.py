@@ -11,6 +11,7 @@ from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
 from ..exceptions import LimitKeyRefused
 from ..utils.validation import checked_name, suggestion_sentence
 from .catalog import defined_tasks
+from .codec import is_pattern
 from .compat import InvalidTask
 from .options import MqliteTask, check_consistent, options_of
 
@@ -103,16 +104,18 @@ def _check_tasks(backend: "MqliteBackend") -> Iterator[CheckMessage]:
 
     tasks = defined_tasks() if apps.is_installed("django_mqlite") and handlers_can_be_read() else ()
     for path, task in {task.module_path: task for task in tasks}.items():
-        if task.backend == backend.alias and (refusal := _refusal_of(task)):
+        if task.backend == backend.alias and (problem := _problem_of(task)):
             hint = "Correct the options of the task or of its queue."
-            yield Warning(f"{path} cannot be enqueued. {refusal}", hint=hint, id="mqlite.W038")
+            yield Warning(f"{path} {problem}", hint=hint, id="mqlite.W038")
 
 
-def _refusal_of(task: MqliteTask) -> str | None:
+def _problem_of(task: MqliteTask) -> str | None:
     options, queue = options_of(task), get_settings().queues.get(task.queue_name)
     try:
         check_consistent(options)
     except InvalidTask as error:
-        return str(error)
+        return f"cannot be enqueued. {error}"
+    if (group := options.group_id) and "{" in group and not is_pattern(task, group):
+        return f"puts all calls in one group: the braces in {group!r} do not name its arguments."
     ignores_keys = queue and not (queue.max_in_flight_per_key or queue.rate_per_key or queue.fair)
     return str(LimitKeyRefused(task.queue_name)) if options.limit_key and ignores_keys else None

@@ -126,7 +126,7 @@ def call_key(
     call: tuple[Sequence[Any], Mapping[str, Any]],
     conversion: Conversion,
 ) -> str:
-    """Return the key that the option `unique` or `limit_key` gives to a call's args and kwargs.
+    """Return the key that `unique`, `limit_key` or `group_id` gives to a call's args and kwargs.
 
     For True it is the path of the task and a hash of the arguments; otherwise `pattern` is a format
     string for the arguments. Passing an argument by name makes no difference. Raises InvalidTask if
@@ -207,6 +207,16 @@ def check_pattern(task: AnyTask, option: str, pattern: str) -> None:
                 f"{option}={pattern!r} refers to {{{number}}}, which is not an argument of "
                 f"{task.func.__qualname__}{signature}"
             )
+
+
+def is_pattern(task: AnyTask, text: str) -> bool:
+    """Return whether the text is a format string with fields, which are arguments of the task."""
+    try:
+        check_pattern(task, "", text)
+    except InvalidTask:
+        return False
+    names = _arguments_of("", text)
+    return bool(names) and all(re.fullmatch(r"\w*", name) for name in names)
 
 
 def _arguments_of(option: str, pattern: str) -> list[str]:

@@ -86,6 +86,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     `retry_on`, `give_up_on`: exception classes. Only the first are retried, if they are given, and
     the others never; otherwise the task is FAILED at once.
     `group_id`: tasks of a group run one after the other, in the order in which they were enqueued.
+    It may be a format string, such as "account-{account_id}", but not in `.using()`.
     `ttl`: a timedelta or seconds; a task not started this long after it became due is FAILED.
     `unique`: while a call of the task with the same arguments is unfinished, another one returns
     its result and stores nothing. Pass True, or a format string for the arguments, such as

@@ -397,3 +397,42 @@ def test_key_of_version_0_2_holds_only_for_its_model(group_and_user, in_bulk, de
         same, other = map(index.enqueue, group_and_user)
 
     assert waiting.id == same.id != other.id
+
+
+@task()
+@task_options(group_id="account-{account}")
+def book(amount, account=1):
+    return amount
+
+
+def test_declared_group_orders_the_calls_of_each_account():
+    book.enqueue(10, 7)
+    book.using(max_attempts=2).enqueue_many([Draft(20, account=7), Draft(30)])
+    enqueue_tasks([Call(book, 40, 8)])
+
+    claimed = Message.objects.claim("default", limit=10)
+
+    assert sorted(m.group_id for m in claimed) == ["account-1", "account-7", "account-8"]
+
+
+def test_group_of_the_task_decorator_is_a_format_string(monkeypatch, finish):
+    monkeypatch.setitem(globals(), "plain", plain.using(group_id="g-{value}"))
+
+    assert (finish(plain, 7).return_value, stored("group_id")) == (7, ["g-7"])
+
+
+@pytest.mark.parametrize("group", ["account-{account}", "{0}", "{{a}}", "{", '{"id": 7}'])
+def test_group_of_using_is_literal(finish, group):
+    assert (finish(book.using(group_id=group), 10).return_value, stored("group_id")) == (10, [group])
+
+
+@pytest.mark.parametrize("group", ["g-{other}", "{{value}}", "{", '{"id": 7}'])
+def test_declared_group_with_other_braces_is_literal_and_reported(monkeypatch, group):
+    monkeypatch.setattr(plain.func, "_mqlite_task_options", None, raising=False)
+    task_options(group_id=group)(plain.func)
+
+    plain.using().enqueue(7)
+
+    (warning,) = plain.get_backend().check()
+    assert "plain puts all calls in one group" in warning.msg
+    assert stored("group_id") == [group]
