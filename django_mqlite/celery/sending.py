@@ -48,7 +48,7 @@ def sender_of(
     As with Celery's beat, the task need not be registered, and an argument may be a BeatLazyFunc.
     """
 
-    def send(using: str, properties: Mapping[str, str]) -> Message:
+    def send(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
         task, call = app.tasks.get(name), Call(name, using, properties)
         is_sent_by_task = task is not None and not app.conf.task_always_eager
         apply = task.apply_async if is_sent_by_task else partial(app.send_task, name)

@@ -5,7 +5,7 @@ Such a name comes from outside the code, so it is looked up here and never impor
 
 from collections.abc import Callable, Mapping, Sequence
 from inspect import Signature
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from ..message import TASK
 from ..utils.lazy_dataclass import dataclass
@@ -13,8 +13,12 @@ from ..utils.lazy_dataclass import dataclass
 if TYPE_CHECKING:
     from ..models import Message
 
-Enqueue = Callable[[str, Mapping[str, str]], "Message"]
-"""Enqueue one call on a database, with additional properties, and return its message."""
+
+class Enqueue(Protocol):
+    """A function that enqueues one call, which has been checked."""
+
+    def __call__(self, using: str, properties: Mapping[str, str], key_suffix: str = "") -> "Message":
+        """Return the message, with these properties added, and the suffix on any unique key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping
 from copy import copy
 from functools import cache
 from hashlib import sha256
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
@@ -100,6 +100,21 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
             if message.unique_key and getattr(middleware, "separates_unique_keys", False):
                 message = message._replace(unique_key=_separated_key(message, added))
     return message
+
+
+class Context(NamedTuple):
+    """The additions of the middleware to a message, saved for messages that are enqueued later."""
+
+    properties: Mapping[str, str]
+    key_suffix: str = ""
+
+
+def current_context(message: NewMessage) -> Context | None:
+    """Run each on_enqueue() for an example of the later messages; return None if none adds any."""
+    own, key = json.loads(message.properties or "{}"), message.queue
+    message = with_middleware_properties(message._replace(unique_key=key))
+    added = {k: v for k, v in json.loads(message.properties or "{}").items() if k not in own}
+    return Context(added, str(message.unique_key).removeprefix(key)) if added else None
 
 
 def _separated_key(message: NewMessage, names: Iterable[str]) -> str:

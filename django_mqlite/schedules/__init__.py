@@ -105,7 +105,9 @@ class Schedule:
     options: Mapping[str, Any] = field(default_factory=dict)
     catch_up: str = "latest"
     overlap: str = "allow"
-    enqueue_call: Callable[[str, Mapping[str, str]], Any] | None = None
+    enqueue_call: Callable[..., Any] | None = None
+    context: tuple[Mapping[str, str], str] | None = None
+    """The middleware's Context of the code that created the schedule at run time."""
 
     @property
     def target(self) -> str:

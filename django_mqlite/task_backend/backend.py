@@ -210,10 +210,11 @@ class MqliteBackend(BaseTaskBackend):
         """Check one call, and return the function that enqueues it with additional properties."""
         new = self.drafter(task)(args, kwargs)
 
-        def enqueue(using: str, properties: Mapping[str, str]) -> "Message":
+        def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> "Message":
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
             manager = without_middleware(message_manager().db_manager(using))
-            message = manager.enqueue(new.queue, new._replace(properties=merged))
+            key = new.unique_key and checked_text(new.unique_key + key_suffix, "unique_key")
+            message = manager.enqueue(new.queue, new._replace(properties=merged, unique_key=key))
             if not message.duplicate:
                 results = self.stored_results(manager, task, [message])  # sends task_enqueued
                 if self.eager and "schedule" not in properties:  # a tick would block its worker

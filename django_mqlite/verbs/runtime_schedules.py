@@ -15,6 +15,7 @@ from ..conf import get_settings
 from ..formatting import printable
 from ..handlers import get_known_tasks
 from ..handlers.known_tasks import KnownTask
+from ..handlers.middleware import Context, current_context
 from ..message import LAST_VISIBLE_AT, encode_json, new_message
 from ..schedules import Schedule, ScheduleOptions, read_schedule
 from ..schedules.cron import Cron
@@ -42,6 +43,10 @@ ONLY_JSON = (
 REPLACED = {"cron": ("every", "phase"), "every": ("cron", "timezone")}
 """The stored options that a new option replaces."""
 
+CONTEXT = "middleware_context"
+"""The stored option that holds the Context. Version 0.2.0 refuses to tick with an unknown option,
+whereas it would silently drop any other part of the entry."""
+
 KnownTasks = Callable[[], Mapping[str, KnownTask]]
 
 
@@ -55,12 +60,13 @@ class Entry:
     name: str
     options: Mapping[str, Any]
     record: ScheduleRecord
+    context: Context | None = None
     due: int = 0
     has_index_rows: bool = True
 
     def schedule(self) -> Schedule:
         """Return the schedule; raise TypeError or ValueError if the options are not valid."""
-        return _read(self.name, self.options)
+        return replace(_read(self.name, self.options), context=self.context)
 
 
 def _read(name: str, options: Mapping[str, Any]) -> Schedule:
@@ -80,7 +86,14 @@ def read_entry(name: str, text: str) -> Entry | None:
         return None
     if record is None or not isinstance(options, dict) or type(due) is not int:
         return None
-    return Entry(name=name, options=options, record=record, due=due)
+    match options.pop(CONTEXT, None):
+        case None:
+            context = None
+        case [dict(properties), str(key_suffix)]:
+            context = Context(properties, key_suffix)
+        case _:
+            return None
+    return Entry(name=name, options=options, record=record, context=context, due=due)
 
 
 def store_entry(
@@ -93,7 +106,8 @@ def store_entry(
     """
     store, name, record = for_connection(connection), entry.name, entry.record
     due = 0 if record.paused or due is None or due > LAST_VISIBLE_AT else due
-    text = json.dumps({"options": entry.options, "record": asdict(record), "due": due})
+    options = {**entry.options, CONTEXT: entry.context} if entry.context else entry.options
+    text = json.dumps({"options": options, "record": asdict(record), "due": due})
     if entry.has_index_rows:
         store.schedules.delete_index_rows(name, due=entry.due)
     store.schedules.write_runtime_entry(name, text, due=due, now=now)
@@ -133,6 +147,18 @@ def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, d
     if task.typed_arguments:
         _refuse_enums(name, options)
     return checked, stored, schedule.queue or task.queue
+
+
+def context_for(schedule: Schedule, queue: str) -> Context | None:
+    """Return the caller's context, such as a tenant, for the ticks of a checked schedule."""
+    if not get_settings().middleware:
+        return None
+    data, options = schedule.data, schedule.options
+    if schedule.task is not None:
+        call = {"args": list(schedule.args), "kwargs": dict(schedule.kwargs)}
+        data, task = encode_json(call, "the call").encode(), get_known_tasks()[schedule.task]
+        options = {"subject": task.path, "content_type": task.content_type}
+    return current_context(new_message(queue, data, max_body_bytes=MAX_OPTIONS_BYTES, **options))
 
 
 def _refuse_enums(name: str, options: Mapping[str, Any]) -> None:

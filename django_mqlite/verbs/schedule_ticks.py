@@ -128,12 +128,13 @@ def _enqueue_tick(
 
 def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> "Message":
     properties = properties_of(schedule.name, tick)
+    inherited, key_suffix = schedule.context or ({}, "")
     if schedule.task is not None:
         enqueue_call: Enqueue = schedule.enqueue_call or prepare_task(schedule)
-        return enqueue_call(using, properties)
+        return enqueue_call(using, {**inherited, **properties}, key_suffix)
     options = {
         **schedule.options,
-        "properties": {**(schedule.options.get("properties") or {}), **properties},
+        "properties": {**inherited, **(schedule.options.get("properties") or {}), **properties},
         # Without an id of its own, a queue with a dedup_window would take it for a duplicate.
         "message_id": f"{schedule.name}@{properties['scheduled_for']}{id_suffix}",
     }

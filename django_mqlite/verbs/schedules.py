@@ -24,6 +24,7 @@ from .runtime_schedules import (
     DAMAGED,
     Entry,
     checked_schedule,
+    context_for,
     merged,
     prepared,
     read_entry,
@@ -77,6 +78,7 @@ class ScheduleVerbs(Verbs[M]):
         `options` are those of MQLITE['SCHEDULES']. `task` is a task of a task module, or its path.
         The options are stored as JSON of at most 64 KiB and 100 levels, with the time zone of
         `cron`. The schedule starts with its next tick; running workers need no restart.
+        Each tick has the properties that the middleware returns now, such as the tenant.
 
         Raises ScheduleExists, QueueNotFound, and a TypeError or ValueError that names the invalid
         option or the argument that the task does not accept.
@@ -87,12 +89,13 @@ class ScheduleVerbs(Verbs[M]):
         if name in all_schedules():
             raise ScheduleExists(name, is_declared=True)
         schedule, stored, queue = checked_schedule(name, merged({}, options))
+        context = context_for(schedule, queue)
         with write_transaction(self.database) as (connection, now):
             require_queue(connection, queue)
             if not for_connection(connection).schedules.reserve_name(name, now=now):
                 raise ScheduleExists(name)
             record = ScheduleRecord(definition=schedule.ticks.text, position=now)
-            entry = Entry(name=name, options=stored, record=record)
+            entry = Entry(name=name, options=stored, record=record, context=context)
             store_entry(connection, entry, due=schedule.ticks.after(now), now=now)
             ring_after_commit(connection)
             return statuses_of(connection, [name])[0]

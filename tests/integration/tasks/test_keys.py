@@ -436,3 +436,51 @@ def test_declared_group_with_other_braces_is_literal_and_reported(monkeypatch, g
     (warning,) = plain.get_backend().check()
     assert "plain puts all calls in one group" in warning.msg
     assert stored("group_id") == [group]
+
+
+@task()
+@task_options(unique=True)
+def report():
+    calls.seen.append(translation.get_language())
+
+
+@pytest.fixture
+def tenants(settings):
+    """Treat the active language as the tenant."""
+    middleware = [f"{__name__}.Observer", "django_mqlite.middleware.LocaleMiddleware"]
+    settings.MQLITE = {**settings.MQLITE, "MIDDLEWARE": middleware}
+
+
+@pytest.mark.rule("12.12")
+def test_schedule_keeps_the_context_of_its_creator(tenants, clock):
+    for language in ("de", "es"):
+        with translation.override(language):
+            Schedule.objects.create_schedule(language, every=60, task=report)
+
+    for _ in range(2):
+        clock.advance(60)
+        drain(schedules=True)
+        Schedule.objects.change_schedule("de", overlap="skip")
+        Schedule.objects.pause("es")
+        Schedule.objects.resume("es")
+
+    assert sorted(calls.seen) == ["de", "de", "es", "es"]
+    assert Schedule.objects.status("es").options == {"every": 60, "task": report.module_path}
+
+
+def test_schedule_shares_the_unique_keys_of_its_creator(tenants):
+    with translation.override("de"):
+        Schedule.objects.create_schedule("s", every=60, task=report)
+        report.enqueue()
+
+    assert Schedule.objects.run_now("s") is None
+
+
+def test_properties_of_a_schedule_override_its_context(tenants):
+    with translation.override("de"):
+        Schedule.objects.create_schedule("s", every=60, queue="default")
+    Schedule.objects.change_schedule("s", properties={"time_zone": "Asia/Tokyo"})
+
+    properties = Schedule.objects.run_now("s").properties
+
+    assert (properties["language"], properties["time_zone"]) == ("de", "Asia/Tokyo")

@@ -4,7 +4,7 @@ from django.db import connection
 from django.test import Client
 from django_tenants.utils import schema_context
 
-from django_mqlite.models import Message, Queue
+from django_mqlite.models import Message, Queue, Schedule
 from tests.neighbors.customers.models import Customer, Domain
 from tests.neighbors.shop.models import Order
 from tests.neighbors.shop.tasks import current_schema, ship
@@ -25,6 +25,7 @@ def run():
         assert cursor.fetchall() == [("public",)]
     place_orders()
     check_schedule()
+    check_schedule_of_tenant()
     client = logged_in("north.localhost")
     for url in admin_pages():
         assert client.get(url, follow=True).status_code == 200, url
@@ -52,6 +53,17 @@ def check_schedule():
     ticks = Message.objects.filter(pk__gt=last, state="completed")
     tick = wait_until(ticks.first, "a tick of the schedule")
     assert current_schema.get_result(tick.message_id).return_value == "public"
+
+
+def check_schedule_of_tenant():
+    with schema_context("north"):
+        Schedule.objects.create_schedule("north", every=1, task=current_schema)
+    completed = Message.objects.filter(state="completed")
+    tick = wait_until(
+        lambda: next((m for m in completed.all() if m.properties.get("schedule") == "north"), None),
+        "a tick of the tenant's schedule",
+    )
+    assert current_schema.get_result(tick.message_id).return_value == "north"
 
 
 def delete_tenant():
