@@ -87,7 +87,7 @@ class PriorityRefused(MqliteError):
 
 
 class LimitKeyRefused(MqliteError):
-    """The message has a `limit_key`, but its queue has no option that uses the key."""
+    """A plain message has a `limit_key`, but its queue has never had an option that uses keys."""
 
     def __init__(self, queue: str) -> None:
         self.queue = queue

@@ -8,7 +8,6 @@ from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
-from ..exceptions import LimitKeyRefused
 from ..utils.validation import checked_name, suggestion_sentence
 from .catalog import defined_tasks
 from .codec import is_pattern
@@ -118,4 +117,9 @@ def _problem_of(task: MqliteTask) -> str | None:
     if (group := options.group_id) and "{" in group and not is_pattern(task, group):
         return f"puts all calls in one group: the braces in {group!r} do not name its arguments."
     ignores_keys = queue and not (queue.max_in_flight_per_key or queue.rate_per_key or queue.fair)
-    return str(LimitKeyRefused(task.queue_name)) if options.limit_key and ignores_keys else None
+    if options.limit_key and ignores_keys:
+        return (
+            f"has a limit_key without effect: queue {task.queue_name!r} has none of the options "
+            "max_in_flight_per_key, rate_per_key and fair."
+        )
+    return None

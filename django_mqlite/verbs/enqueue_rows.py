@@ -64,8 +64,10 @@ def _store_checked(connection: BaseDatabaseWrapper, message: NewMessage, *, now:
     """Store a message that is known not to be a duplicate."""
     store = for_connection(connection)
     stored = store.enqueue.enqueue(message, now=now, deduplicated=True)
-    if stored is None:  # the queue or its rules have changed since they were checked
+    if stored is None:  # the queue ignores limit keys, or has changed since it was checked
         store.enqueue.check_rules(message.queue, [message])
+        stored = store.enqueue.enqueue_with_unused_key(message, now=now)
+    if stored is None:
         raise AssertionError(f"queue {message.queue!r} rejected a message without a reason")
     return stored
 

@@ -209,6 +209,8 @@ EXPECTED = {
     "queues.EMPTY_QUEUE": EACH_STATE | {BY_ID},
     "queues.HAS_WORK": EACH_STATE - {"INDEX mqlite_messages_completed (queue=?)"},
     "references.REFERRING_COLUMNS": set(),
+    "enqueue.HAS_TAKEN_TURNS": {QUEUE},
+    "enqueue.SET_LIMIT_KEY": {BY_ID},
     "debounce.BEGIN": {BY_ID},
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},

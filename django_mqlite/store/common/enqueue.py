@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from ...exceptions import GroupRequired, LimitKeyRefused, PriorityRefused, QueueNotFound
+from ...message import TASK
 from ...types import NewMessage
 from ..rows import SenderRules, Stored
 from ..rules import TEXTS
@@ -50,6 +51,30 @@ class Enqueue(Subject, Protocol):
             raise GroupRequired(queue)
         if ordering_mode == "strict_fifo" and any(m.priority for m in messages):
             raise PriorityRefused(queue)
-        if not takes_turns and any(m.limit_key is not None for m in messages):
+        if not takes_turns and self._refuses_keys(queue, messages):
             raise LimitKeyRefused(queue)
         return SenderRules(bool(dedup_window_ms), bool(takes_turns))
+
+    HAS_TAKEN_TURNS: Statement = Statement(
+        "SELECT last_turn > 1 FROM mqlite_queues WHERE name = %(queue)s"
+    )
+
+    def _refuses_keys(self, queue: str, messages: Sequence[NewMessage]) -> bool:
+        """Return True if a plain message has a limit key, and the queue has never used keys.
+
+        Lifting a limit must not break the senders. For tasks, a system check reports the mistake.
+        """
+        has_key = any(m.limit_key is not None and m.content_type != TASK for m in messages)
+        return has_key and not self.HAS_TAKEN_TURNS.value(self.connection, queue=queue)
+
+    # Without a turn, the message is adopted under its key if the queue gets a limit again.
+    SET_LIMIT_KEY: Statement = Statement(
+        "UPDATE mqlite_messages SET limit_key = %(key)s, turn = NULL WHERE id = %(id)s"
+    )
+
+    def enqueue_with_unused_key(self, message: NewMessage, *, now: int) -> Stored | None:
+        """Store a message whose limit key check_rules() accepts, although enqueue() does not."""
+        stored = self.enqueue(message._replace(limit_key=None), now=now, deduplicated=True)
+        if stored is not None:
+            self.SET_LIMIT_KEY.run(self.connection, id=stored.id, key=message.limit_key)
+        return stored

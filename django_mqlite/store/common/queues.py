@@ -22,6 +22,11 @@ CONFIG_COLUMNS = ", ".join(COLUMNS)
 CONFIG_VALUES = ", ".join(f"%({column})s" for column in COLUMNS)
 EXCLUDED_COLUMNS = ", ".join(f"excluded.{column}" for column in COLUMNS)
 
+COUNT_TURN = """last_turn = mqlite_queues.last_turn
+               + CASE WHEN mqlite_queues.fair OR mqlite_queues.max_in_flight_per_key > 0
+                           OR mqlite_queues.key_rate_count > 0 THEN 1 ELSE 0 END"""
+"""The assignment by which a queue remembers that it had an option for keys: `last_turn` > 1."""
+
 RECENT_MS = 3_600_000
 """Dead letters that are newer are counted apart."""
 

@@ -46,7 +46,8 @@ class Queues(SQLite, common.Queues):
         INSERT INTO mqlite_queues (name, created_at, updated_at, {CONFIG_COLUMNS})
         VALUES (%(name)s, %(now)s, %(now)s, {CONFIG_VALUES})
         ON CONFLICT (name) DO UPDATE
-           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at
+           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at,
+               {common.COUNT_TURN}
          WHERE ({CONFIG_COLUMNS}) IS NOT ({EXCLUDED_COLUMNS})
         RETURNING name
     """)

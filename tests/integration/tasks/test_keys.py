@@ -8,7 +8,6 @@ from django.contrib.auth.models import Group, User
 from django.db import transaction
 from django.utils import translation
 
-from django_mqlite import LimitKeyRefused
 from django_mqlite.models import Message, Queue, Schedule
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
 from django_mqlite.task_backend.compat import InvalidTask, task
@@ -142,13 +141,32 @@ def test_stored_calls_run_after_their_task_got_a_contradicting_option(monkeypatc
     assert [result.wait(60).status for result in results] == ["SUCCESSFUL"] * 2
 
 
-def test_queue_without_an_option_for_keys_stores_no_call():
+@pytest.mark.rule("27.9")
+@pytest.mark.parametrize("had_limit", [True, False])
+def test_queue_without_an_option_for_keys_runs_every_call(had_limit):
+    if not had_limit:
+        Queue.objects.delete_queue("default")
     Queue.objects.create_queue("default")
 
-    with pytest.raises(LimitKeyRefused):
-        enqueue_tasks([Call(plain), Call(load, "a")])
+    results = [
+        load.enqueue("a"),
+        load.using(unique=True, debounce=1).enqueue("b"),
+        *enqueue_tasks([Call(plain, "c"), Call(load, "d")]),
+    ]
 
-    assert not Message.objects.exists()
+    assert [result.wait(60).return_value for result in results] == list("abcd")
+
+
+@pytest.mark.rule("27.9")
+def test_restored_limit_applies_to_what_was_enqueued_without_it():
+    Queue.objects.create_queue("default")
+    load.enqueue("a")
+    Message.objects.enqueue("default", None, limit_key="tenant-1")
+    Message.objects.enqueue_many("default", [1, 2], limit_key="tenant-1")
+
+    Queue.objects.configure("default", max_in_flight_per_key=1)
+
+    assert len(Message.objects.claim("default", limit=10)) == 1
 
 
 @pytest.mark.parametrize(
@@ -161,7 +179,7 @@ def test_queue_without_an_option_for_keys_stores_no_call():
         ({}, []),
     ],
 )
-def test_check_reports_a_key_that_the_declared_queue_refuses(settings, queues, tasks):
+def test_check_reports_a_key_that_the_declared_queue_ignores(settings, queues, tasks):
     settings.MQLITE = {**settings.MQLITE, "QUEUES": queues}
 
     found = [(m.id, m.msg.split()[0]) for m in plain.get_backend().check()]
@@ -356,8 +374,8 @@ def test_tick_that_replaces_a_debounced_call_is_not_skipped(add_schedule, clock)
 
 
 def test_schedule_reports_a_queue_that_refuses_its_key(add_schedule, clock):
-    add_schedule(queue="default", limit_key="k")
-    Queue.objects.create_queue("default")
+    Queue.objects.create_queue("plain")
+    add_schedule(queue="plain", limit_key="k")
 
     clock.advance(60)
     dispatch()
