@@ -60,7 +60,7 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
     texts = {
         gettext("Kept because other tables refer to them: %(ids)s"): count.referenced,
         gettext(
-            "Kept because an unfinished message has their unique key: %(ids)s"
+            "Kept because an unfinished or newer message has their unique key: %(ids)s"
         ): count.duplicates,
     }
     for text, ids in texts.items():

@@ -34,6 +34,10 @@ IS_LIMITED = f"(max_in_flight > 0 OR rate_count > 0 OR {TAKES_TURNS})"
 FREE_DEBOUNCED_KEY = "unique_key = CASE WHEN debounce_until = 0 THEN unique_key END"
 """The assignment for a message that becomes due: the next debounced enqueue stores a new one."""
 
+IS_SUPERSEDED = """(SELECT true FROM mqlite_dedup AS mark
+                    WHERE mark.queue = m.queue AND mark.key = 'superseded:' || m.id) IS NOT NULL"""
+"""The condition that a newer debounced message has followed `m`, so that it is not redriven."""
+
 TEXTS = ", ".join(TEXT_OPTIONS)
 M_TEXTS = ", ".join(f"m.{name}" for name in TEXT_OPTIONS)
 TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)

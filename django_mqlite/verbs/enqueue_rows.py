@@ -1,12 +1,13 @@
 """The work of an enqueue in its transaction: duplicates, unique keys and debouncing."""
 
+import json
 from collections.abc import Iterator, Sequence
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import DuplicateConflict
 from ..message import LAST_VISIBLE_AT, TASK
-from ..message.task_properties import split_models
+from ..message.task_properties import ROLE, split_models
 from ..store import for_connection
 from ..store.rows import MessageRow, Stored
 from ..types import NewMessage, State
@@ -97,16 +98,21 @@ def _replace_or_store(
     A holder that is due may already have been read.
     """
     debounce = for_connection(connection).debounce
-    for holder in _holders(connection, [message], now=now).values():
-        debounce.lock_line(message)
+    holders = _holders(connection, [message], now=now)
+    debounce.lock_line(message)
+    for holder in holders.values():
         if _may_replace(holder, message) and (
             replaced := debounce.replace(holder, message, now=now)
         ):
             return replaced
         debounce.free_key(holder.id)
+    if replaced := debounce.replace_blocked(message, now=now):
+        return replaced
     stored = _store_checked(connection, message, now=now)
     debounce.begin(stored.id, until=min(now + message.debounce_max_ms, LAST_VISIBLE_AT))
-    return stored
+    if ROLE in json.loads(message.properties or "{}"):
+        return stored  # a workflow must finish what it has begun, and may wait without end
+    return debounce.join_series(stored, message, now=now)
 
 
 def _may_replace(holder: MessageRow, message: NewMessage) -> bool:

@@ -248,11 +248,12 @@ def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation
     head = context.head
     if head is None:
         return _explanation(message, "no_head", _("waits until its line gets a new head"))
-    line = (
-        _("in group %(group)s") % {"group": message.group_id}
-        if message.line
-        else _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
-    )
+    if not message.line:
+        line = _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
+    elif message.group_id is None:
+        line = _("debounced with the same key")
+    else:
+        line = _("in group %(group)s") % {"group": message.group_id}
     return _explanation(
         message,
         "behind_head",

@@ -8,8 +8,9 @@ from django.db import transaction
 
 from django_mqlite import Draft, enqueue, enqueue_many, publish, timing
 from django_mqlite.message import TASK
+from django_mqlite.message.task_properties import ROLE
 from django_mqlite.models import DeadLetter, Message, Subscription
-from tests.support.verbs import activate, claim_one, row_of
+from tests.support.verbs import activate, claim_one, reap, row_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("27.10")]
 
@@ -101,7 +102,8 @@ def test_change_after_the_message_was_due_is_a_new_message(queue, clock, step):
 
     assert (second.duplicate, third.pk) == (False, second.pk)
     assert Message.objects.get(pk=first.pk).data == "old"
-    assert data_after(clock, 5)[-1] == "newest"
+    Message.objects.discard(first.pk)
+    assert data_after(clock, 5) == ["newest"]
 
 
 @pytest.mark.rule("13.2")
@@ -239,3 +241,80 @@ def test_task_is_replaced_only_by_the_same_task(queue, other, is_replaced):
     repeat = enqueue("jobs", b"{}", **other, **options)
 
     assert (repeat.replaced, Message.objects.count()) == (is_replaced, 1 if is_replaced else 2)
+
+
+def delivered(clock, data, **options):
+    change(data, **options)
+    clock.advance(5)
+    activate()
+    return claim_one("jobs")
+
+
+@pytest.mark.rule("27.12")
+@pytest.mark.parametrize("options", [{}, {"limit_key": "a", "priority": 3}], ids=["plain", "keyed"])
+def test_changes_during_a_delivery_wait_for_its_end_as_one(make_queue, clock, options):
+    make_queue("jobs", fair=bool(options))
+    old = delivered(clock, "old", **options)
+    for data in ("newer", "newest"):
+        change(data, **options)
+        change("other", unique_key="other")
+        assert data_after(clock, 5) == ["other"]
+
+    old.complete()
+
+    assert data_after(clock, 0) == ["newest"]
+
+
+@pytest.mark.rule("27.12")
+def test_retry_comes_before_the_newer_message(queue, clock):
+    delivered(clock, "old").abandon(delay=600)
+
+    change("new")
+
+    assert (data_after(clock, 5), data_after(clock, 600)) == (["old", "new"], [])
+
+
+@pytest.mark.rule("27.12")
+def test_redelivery_after_a_crash_comes_before_the_newer_message(queue, clock):
+    delivered(clock, "old")
+    change("new")
+
+    early = data_after(clock, 60)
+    reap()
+
+    assert early + data_after(clock, 60) == ["old", "new"]
+
+
+@pytest.mark.rule("27.12")
+def test_message_that_keeps_failing_gives_way_to_the_newer_one(queue, clock):
+    delivered(clock, "broken").abandon(delay=600)
+
+    delivered(clock, "corrected").abandon(delay=600)
+
+    assert (data_after(clock, 0), DeadLetter.objects.get().data) == (["corrected"], "broken")
+
+
+@pytest.mark.rule("27.12")
+@pytest.mark.parametrize("group", [None, "g"])
+@pytest.mark.parametrize("into", [None, "other"])
+def test_redrive_skips_superseded_messages(queue, make_queue, clock, into, group):
+    make_queue("other")
+    (old := delivered(clock, "old", group_id=group)).reject("Down")
+    delivered(clock, "newer", group_id=group).complete()
+    (newest := delivered(clock, "newest", group_id=group)).reject("Down")
+
+    count = DeadLetter.objects.redrive([old.pk, newest.pk], into=into)
+
+    assert (list(count.duplicates), data_after(clock, 0, into or "jobs")) == ([old.pk], ["newest"])
+
+
+@pytest.mark.rule("27.12")
+def test_run_of_a_workflow_keeps_its_retries_and_can_be_resumed(queue, clock):
+    run = {"properties": {ROLE: "run"}}
+    delivered(clock, "old", **run).abandon(delay=1)
+    delivered(clock, "new", **run).abandon(delay=0)
+    (old := claim_one("jobs")).reject("Down")
+
+    DeadLetter.objects.redrive([old.pk])
+
+    assert data_after(clock, 0) == ["old", "new"]

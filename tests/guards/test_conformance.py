@@ -39,7 +39,7 @@ RULES_OF_SECTION = {
     24: 9,
     25: 5,
     26: 26,
-    27: 11,
+    27: 12,
     28: 10,
 }
 RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]

@@ -13,7 +13,7 @@ from tests.support.verbs import dead_letter
 
 pytestmark = pytest.mark.django_db
 
-SENTENCE = "Kept because an unfinished message has their unique key: #{}"
+SENTENCE = "Kept because an unfinished or newer message has their unique key: #{}"
 
 
 @pytest.fixture

@@ -130,7 +130,7 @@ class Book:
     def line(self, record: Record) -> tuple[str, str] | None:
         if self.queues[record.queue].ordering_mode == "strict_fifo":
             return record.queue, ""
-        return None if record.new.group is None else (record.queue, record.new.group)
+        return None if record.line is None else (record.queue, record.line)
 
     def enter(self, record: Record) -> None:
         """Make the first message of the line its head unless a later head is locked or deferred."""

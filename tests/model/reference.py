@@ -77,7 +77,7 @@ class Reference(Turns):
             raise GroupRequired(queue)
         if options.ordering_mode == "strict_fifo" and any(new.priority for new in news):
             raise PriorityRefused(queue)
-        if not options.takes_turns and any(new.limit_key for new in news):
+        if not (options.takes_turns or options.took_turns) and any(new.limit_key for new in news):
             raise LimitKeyRefused(queue)
 
     def store_or_conflict(self, queue: str, new: New) -> Any:
@@ -103,7 +103,9 @@ class Reference(Turns):
             holder = None
         if holder is not None and not new.debounce:
             return holder.id, "duplicate"
-        record = holder if holder and self.debounce(holder, new) else self.store_new(queue, new)
+        is_replaced = holder and self.debounce(holder, new)
+        holder = holder if is_replaced else self.replace_blocked(queue, new)
+        record = holder or self.store_new(queue, new)
         if window:
             self.seen[key] = new.body, record.id, self.now + window
         return record.id, "replaced" if record is holder else "new"
@@ -114,6 +116,39 @@ class Reference(Turns):
         record.expires_at = record.visible_at + min(ttls) if ttls else 0
         if new.debounce:
             record.debounced_until = self.now + (new.debounce_max or math.inf)
+            if older := self.latest(queue, new):
+                self.supersede(older, due=record.visible_at)
+            has_line, record.series = self.line(record), (new.unique, new.group)
+            if not has_line:
+                self.enter(record)
+        return record
+
+    # Rule 27.12: the series of a debounced key
+
+    def latest(self, queue: str, new: New) -> Record | None:
+        series = [m for m in self.of(queue) if new.debounce and m.series == (new.unique, new.group)]
+        return next((m for m in series if not m.is_superseded), None)
+
+    def is_in_line_of_series(self, record: Record) -> bool:
+        return self.line(record) == (record.queue, str(record.series))
+
+    def supersede(self, older: Record, *, due: int) -> None:
+        older.is_superseded = True
+        awaits_retry = older.state == "scheduled" and older.deliveries and not older.awaits_token
+        if awaits_retry and self.is_in_line_of_series(older):
+            older.new = replace(older.new, bound=older.deliveries + 1)
+            older.visible_at = min(older.visible_at, due)
+
+    def replace_blocked(self, queue: str, new: New) -> Record | None:
+        record = self.latest(queue, new)
+        if not (record and record.state == "active" and self.is_in_line_of_series(record)):
+            return None
+        if self.heads[self.line(record)] == record.id or record.handled or self.over(record):
+            return None
+        if record.expires_at:
+            record.expires_at += self.now - record.visible_at
+        record.new = replace(new, message_id=record.new.message_id, unique=None)
+        record.priority, record.visible_at = new.priority, self.now
         return record
 
     def debounce(self, holder: Record, new: New) -> bool:
@@ -368,7 +403,7 @@ class Reference(Turns):
         """Redrive dead letters; return their ids, new ones if they were moved."""
         places = {id: place for place, id in reversed(list(enumerate(ids)))}
         dead = [self.messages[id] for id in sorted(places) if id in self.messages]
-        dead = [m for m in dead if m.state == "dead_lettered"]
+        dead = [m for m in dead if m.state == "dead_lettered" and not m.is_superseded]
         if into is not None:
             self.require_queue(into)
         dead = self.with_free_keys(dead, into)

@@ -183,4 +183,5 @@ class Turns(Book):
             record.predates_turns |= not options.takes_turns
         self.waits = {key: wait for key, wait in self.waits.items() if key.queue != queue}
         self.reached["options changed with a backlog"] += bool(self.claimable(queue))
+        options.took_turns |= options.takes_turns
         options.max_in_flight_per_key, options.rate_per_key, options.fair = limit, rate, fair

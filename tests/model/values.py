@@ -43,6 +43,7 @@ class Options(Terse):
     rate_per_key: Rate | None = None
     fair: bool = False
     paused: bool = False
+    took_turns = False  # a memory of earlier options, and not a field
 
     @property
     def takes_turns(self) -> bool:
@@ -100,10 +101,16 @@ class Record:
     awaits_token: bool = False
     predates_turns: bool = False  # stored before the queue's options, and not delivered since
     debounced_until: float = 0
+    series: tuple | None = None  # rule 27.12
+    is_superseded: bool = False
 
     @property
     def key(self) -> Key:
-        return Key(self.queue, self.new.limit_key, self.new.group)
+        return Key(self.queue, self.new.limit_key, None if self.new.limit_key else self.line)
+
+    @property
+    def line(self) -> str | None:
+        return self.new.group or (str(self.series) if self.series else None)
 
     @property
     def lease(self) -> Lease:

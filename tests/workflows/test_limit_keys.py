@@ -99,6 +99,8 @@ def test_repeat_replaces_a_debounced_run_only_until_it_starts(clock):
     drain()
 
     third = approval.enqueue(3)
+    send(third, "answer", "no")
+    assert third.wait(60).return_value == [3, "no"]
     send(first, "answer", "yes")
 
     assert first.id == second.id != third.id
@@ -118,10 +120,16 @@ def test_debounce_is_refused_where_unique_is():
     assert batch([call], then=call).wait(0).return_value == "done"
 
 
-def test_child_whose_queue_refuses_its_key_fails_the_run_without_retries():
+def test_child_whose_queue_ignores_its_key_runs():
     Queue.objects.create_queue("default")
 
-    (error,) = whole.using(limit_key=False).enqueue(7).wait(60).errors
+    assert whole.enqueue(7).wait(60).return_value == [0, 1, 2]
+
+
+def test_child_that_its_queue_refuses_fails_the_run_without_retries():
+    Queue.objects.create_queue("default", ordering_mode="group_fifo")
+
+    (error,) = whole.using(limit_key=False, group_id="g").enqueue(7).wait(60).errors
 
     assert error.exception_class_path.endswith("WorkflowError")
-    assert "does not accept a limit_key" in error.traceback
+    assert "group_fifo" in error.traceback

@@ -154,7 +154,7 @@ def kept_lines(count: BulkCount) -> str:
     """Return the lines to append about the messages that a command has kept; "" if none."""
     reasons = {
         "other tables refer to them": count.referenced,
-        "an unfinished message has their unique key": count.duplicates,
+        "an unfinished or newer message has their unique key": count.duplicates,
     }
     return "".join(
         f"\nKept because {reason}: {format_ids(ids)}" for reason, ids in reasons.items() if ids

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
+from ..rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, PostgreSQL
 from .locks import LINES, UNIQUE_KEYS, lock_rows
@@ -56,8 +56,9 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
                errors = {ERRORS},
                dead_letter_reason = NULL, dead_letter_description = NULL
          WHERE m.id = ANY (ARRAY(
-                   SELECT min(id) FROM mqlite_messages
+                   SELECT min(id) FROM mqlite_messages AS m
                     WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+                      AND NOT {IS_SUPERSEDED}
                     GROUP BY queue, unique_key, CASE WHEN unique_key IS NULL THEN id END))
            AND m.state || '' = 'dead_lettered'
            AND (SELECT true FROM mqlite_messages AS holder
@@ -72,10 +73,10 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
         return self.REDRIVE.run(self.connection, now=now, ids=ids, delays=delays)
 
     # Returns the dead letters that REDRIVE skipped because of their unique key.
-    SKIPPED_DUPLICATES = Statement("""
-        SELECT id FROM mqlite_messages
+    SKIPPED_DUPLICATES = Statement(f"""
+        SELECT id FROM mqlite_messages AS m
          WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
-           AND unique_key IS NOT NULL
+           AND (unique_key IS NOT NULL OR {IS_SUPERSEDED})
          ORDER BY id
     """)
 
@@ -83,12 +84,13 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
     # there or an earlier one of these dead letters has the same unique key.
     DUPLICATES_IN_QUEUE = Statement(f"""
         SELECT id
-          FROM (SELECT id, unique_key,
-                       row_number() OVER (PARTITION BY unique_key ORDER BY id) AS key_rank
-                  FROM mqlite_messages
+          FROM (SELECT id, unique_key, {IS_SUPERSEDED} AS is_superseded,
+                       row_number() OVER (PARTITION BY unique_key, {IS_SUPERSEDED}
+                                          ORDER BY id) AS key_rank
+                  FROM mqlite_messages AS m
                  WHERE id = ANY(%(ids)s::bigint[])
-                   AND state || '' = 'dead_lettered' AND unique_key IS NOT NULL) AS dead
-         WHERE key_rank > 1
+                   AND state || '' = 'dead_lettered') AS dead
+         WHERE is_superseded OR (unique_key IS NOT NULL AND key_rank > 1)
             OR (SELECT true FROM mqlite_messages AS holder
                  WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
                    AND holder.{UNFINISHED})

@@ -6,18 +6,19 @@ from ..statement import Statement
 from .base import MESSAGE_COLUMNS, PostgreSQL
 from .locks import GATE, LINES
 
-REPLACE = common.REPLACE.format(
-    properties="%(properties)s::json", least="least", columns=MESSAGE_COLUMNS
-)
+DIALECT = {"properties": "%(properties)s::json", "least": "least", "columns": MESSAGE_COLUMNS}
+REPLACE = common.REPLACE.format(**DIALECT)
+REPLACE_BLOCKED = common.REPLACE_BLOCKED.format(**DIALECT)
 
 
 class Debounce(PostgreSQL, common.Debounce):
     REPLACE = Statement(REPLACE)
+    REPLACE_BLOCKED = Statement(REPLACE_BLOCKED)
 
     LOCK_LINE = Statement(f"""
-        SELECT CASE WHEN line IS NOT NULL THEN mqlite_lock({LINES}, name, line) END
+        SELECT mqlite_lock({LINES}, name, line)
           FROM (SELECT name,
-                       CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END AS line
+                       CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(line)s END AS line
                   FROM mqlite_queues
                  WHERE name = %(queue)s AND {GATE}
                    FOR KEY SHARE) AS q
@@ -25,4 +26,5 @@ class Debounce(PostgreSQL, common.Debounce):
 
     def lock_line(self, message: NewMessage) -> None:
         """Take the locks that storing the message needs, which come before any message's row."""
-        self.LOCK_LINE.all(self.connection, queue=message.queue, group_id=message.group_id)
+        line = message.group_id or common.series_of(message)
+        self.LOCK_LINE.all(self.connection, queue=message.queue, line=line)

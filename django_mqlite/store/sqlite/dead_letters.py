@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ..common import dead_letters as common
 from ..common.dead_letters import CLASSES
 from ..rows import Redelivery
-from ..rules import M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
+from ..rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import ERRORS, SQLite
 
@@ -37,7 +37,7 @@ class DeadLetters(SQLite, common.DeadLetters):
                   FROM json_each(%(redeliveries)s) AS requested
                  CROSS JOIN mqlite_messages AS m NOT INDEXED
                     ON m.id = json_extract(requested.value, '$[0]')
-                 WHERE m.state = 'dead_lettered') AS redelivery
+                 WHERE m.state = 'dead_lettered' AND NOT {IS_SUPERSEDED}) AS redelivery
          WHERE id = redelivery.dead AND state = 'dead_lettered' AND redelivery.key_rank = 1
            AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
                             WHERE holder.queue = mqlite_messages.queue
@@ -49,11 +49,11 @@ class DeadLetters(SQLite, common.DeadLetters):
         return self.REDRIVE.run(self.connection, redeliveries=json.dumps(redeliveries), now=now)
 
     # Returns the dead letters that REDRIVE skipped because of their unique key.
-    SKIPPED_DUPLICATES = Statement("""
+    SKIPPED_DUPLICATES = Statement(f"""
         SELECT m.id
           FROM json_each(%(ids)s) AS requested
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = requested.value
-         WHERE m.state = 'dead_lettered' AND m.unique_key IS NOT NULL
+         WHERE m.state = 'dead_lettered' AND (m.unique_key IS NOT NULL OR {IS_SUPERSEDED})
          ORDER BY m.id
     """)
 
@@ -61,12 +61,13 @@ class DeadLetters(SQLite, common.DeadLetters):
     # there or an earlier one of these dead letters has the same unique key.
     DUPLICATES_IN_QUEUE = Statement(f"""
         SELECT id
-          FROM (SELECT m.id, m.unique_key,
-                       row_number() OVER (PARTITION BY m.unique_key ORDER BY m.id) AS key_rank
+          FROM (SELECT m.id, m.unique_key, {IS_SUPERSEDED} AS is_superseded,
+                       row_number() OVER (PARTITION BY m.unique_key, {IS_SUPERSEDED}
+                                          ORDER BY m.id) AS key_rank
                   FROM json_each(%(ids)s) AS requested
                  CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = requested.value
-                 WHERE m.state = 'dead_lettered' AND m.unique_key IS NOT NULL) AS dead
-         WHERE key_rank > 1
+                 WHERE m.state = 'dead_lettered') AS dead
+         WHERE is_superseded OR (unique_key IS NOT NULL AND key_rank > 1)
             OR EXISTS (SELECT 1 FROM mqlite_messages AS holder
                         WHERE holder.queue = %(queue)s AND holder.unique_key = dead.unique_key
                           AND holder.{UNFINISHED})

@@ -4,8 +4,11 @@ from ..common import debounce as common
 from ..statement import Statement
 from .base import MESSAGE_COLUMNS, SQLite
 
-REPLACE = common.REPLACE.format(properties="%(properties)s", least="min", columns=MESSAGE_COLUMNS)
+DIALECT = {"properties": "%(properties)s", "least": "min", "columns": MESSAGE_COLUMNS}
+REPLACE = common.REPLACE.format(**DIALECT)
+REPLACE_BLOCKED = common.REPLACE_BLOCKED.format(**DIALECT)
 
 
 class Debounce(SQLite, common.Debounce):
     REPLACE = Statement(REPLACE)
+    REPLACE_BLOCKED = Statement(REPLACE_BLOCKED)

@@ -143,9 +143,10 @@ def test_stored_calls_run_after_their_task_got_a_contradicting_option(monkeypatc
 
 @pytest.mark.rule("27.9")
 @pytest.mark.parametrize("had_limit", [True, False])
-def test_queue_without_an_option_for_keys_runs_every_call(had_limit):
+def test_queue_without_an_option_for_keys_runs_every_call(settings, had_limit):
+    settings.MQLITE = {}
     if not had_limit:
-        Queue.objects.delete_queue("default")
+        Queue.objects.filter(name="default").delete()
     Queue.objects.create_queue("default")
 
     results = [
@@ -226,11 +227,33 @@ def test_call_during_the_delivery_gets_its_own_result(clock):
     first = reindex.enqueue(1, "a")
     clock.advance(5)
     Message.objects.run_now(1)
-    assert Message.objects.claim("default")
+    (held,) = Message.objects.claim("default")
 
     second = reindex.enqueue(1, "b")
+    held.complete()
 
     assert (second.id == first.id, second.wait(60).return_value) == (False, "b")
+
+
+@task()
+@task_options(unique="page", debounce=5, backoff=600)
+def save(text):
+    if calls.failures:
+        raise calls.failures.pop()
+    calls.seen.append(text)
+
+
+def test_retry_of_an_older_call_does_not_overwrite_the_newer_one(clock):
+    calls.failures.append(ConnectionError())
+    for text in ("old", "new"):
+        save.enqueue(text)
+        clock.advance(5)
+        drain(retries=False, raise_errors=False)
+
+    clock.advance(3_600)
+    drain()
+
+    assert calls.seen == ["old", "new"]
 
 
 @pytest.mark.parametrize("together", ["enqueue_many", "enqueue_tasks"])
@@ -441,7 +464,10 @@ def test_group_of_the_task_decorator_is_a_format_string(monkeypatch, finish):
 
 @pytest.mark.parametrize("group", ["account-{account}", "{0}", "{{a}}", "{", '{"id": 7}'])
 def test_group_of_using_is_literal(finish, group):
-    assert (finish(book.using(group_id=group), 10).return_value, stored("group_id")) == (10, [group])
+    assert (finish(book.using(group_id=group), 10).return_value, stored("group_id")) == (
+        10,
+        [group],
+    )
 
 
 @pytest.mark.parametrize("group", ["g-{other}", "{{value}}", "{", '{"id": 7}'])
