@@ -75,6 +75,12 @@ class Children:
                     "`message_id` the call might not be stored: use .using(unique=False), and no "
                     "message_id."
                 )
+        self._inherits_key = [
+            draft.limit_key is None
+            and draft.group_id is None
+            and getattr(call.task, "limit_key", None) is not False
+            for call, draft in zip(self._calls, self._drafts, strict=True)
+        ]
         self._messages: Iterable[Message] = []
 
     def __len__(self) -> int:
@@ -83,7 +89,13 @@ class Children:
     def store(self, using: str, run: int, name: str, *, now: int, new: bool = True) -> None:
         """Enqueue the calls as children of a step. Requires a write transaction."""
         reply_to = f"{REPLY_TO}{run}"
-        drafts = [draft._replace(reply_to=reply_to) for draft in self._drafts]
+        key = (
+            Message.objects.using(using).filter(pk=run).values_list("limit_key", flat=True).first()
+        )
+        drafts = [
+            draft._replace(reply_to=reply_to, limit_key=key if inherits else draft.limit_key)
+            for draft, inherits in zip(self._drafts, self._inherits_key, strict=True)
+        ]
         self._messages = stored = store_drafts(Message.objects.db_manager(using), drafts)
         rows = cast(Sequence[Stored], stored.rows)  # __init__() refuses possible duplicates
         self._check_lines(using, run, rows)

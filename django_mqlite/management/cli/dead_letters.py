@@ -159,8 +159,8 @@ def kept_lines(count: BulkCount) -> str:
     """Return the lines to append about the messages that a command has kept; "" if none."""
     reasons = {
         "other tables refer to them": count.referenced,
-        "an unfinished message has their unique key": count.duplicates,
         f"their workflow or batch has moved on ({len(count.moved_on):,})": count.moved_on,
+        "an unfinished or newer message has their unique key": count.duplicates,
     }
     return "".join(
         f"\nKept because {reason}: {format_ids(ids)}" for reason, ids in reasons.items() if ids

@@ -4,11 +4,10 @@ import json
 from datetime import date, timedelta
 
 import pytest
-from django.contrib.auth.models import Group
+from django.contrib.auth.models import Group, User
 from django.db import transaction
 from django.utils import translation
 
-from django_mqlite import LimitKeyRefused
 from django_mqlite.models import Message, Queue, Schedule
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
 from django_mqlite.task_backend.compat import InvalidTask, task
@@ -142,13 +141,33 @@ def test_stored_calls_run_after_their_task_got_a_contradicting_option(monkeypatc
     assert [result.wait(60).status for result in results] == ["SUCCESSFUL"] * 2
 
 
-def test_queue_without_an_option_for_keys_stores_no_call():
+@pytest.mark.rule("27.9")
+@pytest.mark.parametrize("had_limit", [True, False])
+def test_queue_without_an_option_for_keys_runs_every_call(settings, had_limit):
+    settings.MQLITE = {}
+    if not had_limit:
+        Queue.objects.filter(name="default").delete()
     Queue.objects.create_queue("default")
 
-    with pytest.raises(LimitKeyRefused):
-        enqueue_tasks([Call(plain), Call(load, "a")])
+    results = [
+        load.enqueue("a"),
+        load.using(unique=True, debounce=1).enqueue("b"),
+        *enqueue_tasks([Call(plain, "c"), Call(load, "d")]),
+    ]
 
-    assert not Message.objects.exists()
+    assert [result.wait(60).return_value for result in results] == list("abcd")
+
+
+@pytest.mark.rule("27.9")
+def test_restored_limit_applies_to_what_was_enqueued_without_it():
+    Queue.objects.create_queue("default")
+    load.enqueue("a")
+    Message.objects.enqueue("default", None, limit_key="tenant-1")
+    Message.objects.enqueue_many("default", [1, 2], limit_key="tenant-1")
+
+    Queue.objects.configure("default", max_in_flight_per_key=1)
+
+    assert len(Message.objects.claim("default", limit=10)) == 1
 
 
 @pytest.mark.parametrize(
@@ -161,7 +180,7 @@ def test_queue_without_an_option_for_keys_stores_no_call():
         ({}, []),
     ],
 )
-def test_check_reports_a_key_that_the_declared_queue_refuses(settings, queues, tasks):
+def test_check_reports_a_key_that_the_declared_queue_ignores(settings, queues, tasks):
     settings.MQLITE = {**settings.MQLITE, "QUEUES": queues}
 
     found = [(m.id, m.msg.split()[0]) for m in plain.get_backend().check()]
@@ -208,11 +227,33 @@ def test_call_during_the_delivery_gets_its_own_result(clock):
     first = reindex.enqueue(1, "a")
     clock.advance(5)
     Message.objects.run_now(1)
-    assert Message.objects.claim("default")
+    (held,) = Message.objects.claim("default")
 
     second = reindex.enqueue(1, "b")
+    held.complete()
 
     assert (second.id == first.id, second.wait(60).return_value) == (False, "b")
+
+
+@task()
+@task_options(unique="page", debounce=5, backoff=600)
+def save(text):
+    if calls.failures:
+        raise calls.failures.pop()
+    calls.seen.append(text)
+
+
+def test_retry_of_an_older_call_does_not_overwrite_the_newer_one(clock):
+    calls.failures.append(ConnectionError())
+    for text in ("old", "new"):
+        save.enqueue(text)
+        clock.advance(5)
+        drain(retries=False, raise_errors=False)
+
+    clock.advance(3_600)
+    drain()
+
+    assert calls.seen == ["old", "new"]
 
 
 @pytest.mark.parametrize("together", ["enqueue_many", "enqueue_tasks"])
@@ -356,10 +397,134 @@ def test_tick_that_replaces_a_debounced_call_is_not_skipped(add_schedule, clock)
 
 
 def test_schedule_reports_a_queue_that_refuses_its_key(add_schedule, clock):
-    add_schedule(queue="default", limit_key="k")
-    Queue.objects.create_queue("default")
+    Queue.objects.create_queue("plain")
+    add_schedule(queue="plain", limit_key="k")
 
     clock.advance(60)
     dispatch()
 
     assert "does not accept a limit_key" in Schedule.objects.status("s").explanation.text
+
+
+@pytest.fixture
+def group_and_user(set_tasks):
+    set_tasks(OPTIONS={"TYPED_ARGUMENTS": True})
+    return Group.objects.create(pk=7, name="staff"), User.objects.create(pk=7, username="ada")
+
+
+@pytest.mark.rule("13.9")
+@pytest.mark.parametrize("debounce", [None, 5])
+@pytest.mark.parametrize("wrap", [lambda row: row, lambda row: [row]], ids=["alone", "in a list"])
+def test_unique_key_separates_models_with_equal_primary_keys(group_and_user, wrap, debounce):
+    index = plain.using(unique="index-{value}", debounce=debounce)
+    values = [wrap(row) for row in group_and_user] * 2
+
+    results = [index.enqueue(value) for value in values]
+
+    assert [result.wait(60).return_value for result in results] == values
+    assert Message.objects.count() == 2
+
+
+@pytest.mark.rule("13.9")
+@pytest.mark.parametrize("debounce", [None, 5])
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_key_of_version_0_2_holds_only_for_its_model(group_and_user, in_bulk, debounce):
+    waiting = plain.using(unique="index-7", debounce=debounce).enqueue(group_and_user[0])
+    index = plain.using(unique="index-{value}", debounce=debounce)
+
+    if in_bulk:
+        same, other = index.enqueue_many([Draft(row) for row in group_and_user])
+    else:
+        same, other = map(index.enqueue, group_and_user)
+
+    assert waiting.id == same.id != other.id
+
+
+@task()
+@task_options(group_id="account-{account}")
+def book(amount, account=1):
+    return amount
+
+
+def test_declared_group_orders_the_calls_of_each_account():
+    book.enqueue(10, 7)
+    book.using(max_attempts=2).enqueue_many([Draft(20, account=7), Draft(30)])
+    enqueue_tasks([Call(book, 40, 8)])
+
+    claimed = Message.objects.claim("default", limit=10)
+
+    assert sorted(m.group_id for m in claimed) == ["account-1", "account-7", "account-8"]
+
+
+def test_group_of_the_task_decorator_is_a_format_string(monkeypatch, finish):
+    monkeypatch.setitem(globals(), "plain", plain.using(group_id="g-{value}"))
+
+    assert (finish(plain, 7).return_value, stored("group_id")) == (7, ["g-7"])
+
+
+@pytest.mark.parametrize("group", ["account-{account}", "{0}", "{{a}}", "{", '{"id": 7}'])
+def test_group_of_using_is_literal(finish, group):
+    assert (finish(book.using(group_id=group), 10).return_value, stored("group_id")) == (
+        10,
+        [group],
+    )
+
+
+@pytest.mark.parametrize("group", ["g-{other}", "{{value}}", "{", '{"id": 7}'])
+def test_declared_group_with_other_braces_is_literal_and_reported(monkeypatch, group):
+    monkeypatch.setattr(plain.func, "_mqlite_task_options", None, raising=False)
+    task_options(group_id=group)(plain.func)
+
+    plain.using().enqueue(7)
+
+    (warning,) = plain.get_backend().check()
+    assert "plain puts all calls in one group" in warning.msg
+    assert stored("group_id") == [group]
+
+
+@task()
+@task_options(unique=True)
+def report():
+    calls.seen.append(translation.get_language())
+
+
+@pytest.fixture
+def tenants(settings):
+    """Treat the active language as the tenant."""
+    middleware = [f"{__name__}.Observer", "django_mqlite.middleware.LocaleMiddleware"]
+    settings.MQLITE = {**settings.MQLITE, "MIDDLEWARE": middleware}
+
+
+@pytest.mark.rule("12.12")
+def test_schedule_keeps_the_context_of_its_creator(tenants, clock):
+    for language in ("de", "es"):
+        with translation.override(language):
+            Schedule.objects.create_schedule(language, every=60, task=report)
+
+    for _ in range(2):
+        clock.advance(60)
+        drain(schedules=True)
+        Schedule.objects.change_schedule("de", overlap="skip")
+        Schedule.objects.pause("es")
+        Schedule.objects.resume("es")
+
+    assert sorted(calls.seen) == ["de", "de", "es", "es"]
+    assert Schedule.objects.status("es").options == {"every": 60, "task": report.module_path}
+
+
+def test_schedule_shares_the_unique_keys_of_its_creator(tenants):
+    with translation.override("de"):
+        Schedule.objects.create_schedule("s", every=60, task=report)
+        report.enqueue()
+
+    assert Schedule.objects.run_now("s") is None
+
+
+def test_properties_of_a_schedule_override_its_context(tenants):
+    with translation.override("de"):
+        Schedule.objects.create_schedule("s", every=60, queue="default")
+    Schedule.objects.change_schedule("s", properties={"time_zone": "Asia/Tokyo"})
+
+    properties = Schedule.objects.run_now("s").properties
+
+    assert (properties["language"], properties["time_zone"]) == ("de", "Asia/Tokyo")
