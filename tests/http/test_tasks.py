@@ -493,7 +493,7 @@ def test_database_error_during_the_wait_does_not_hide_the_id(call, call_view, mo
 
 def test_task_keeps_its_limit_key_and_debounce(call):
     reindex = partial(call, task=f"{SHOP}tasks.reindex")
-    assert refusal(reindex(args=[1, "a"])) == (400, "invalid_argument")
+    assert reindex(args=[1, "a"])["id"] == Message.objects.get(limit_key="site-a").message_id
     Queue.objects.create_queue("default", fair=True)
 
     first = reindex(args=[1, "a"], idempotency_key="first")
