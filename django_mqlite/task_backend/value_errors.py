@@ -1,5 +1,7 @@
 """The errors of a stored argument or result that cannot be restored."""
 
+from typing import NoReturn
+
 from django.core.exceptions import ObjectDoesNotExist
 
 from ..exceptions import MqliteError, Reject
@@ -25,3 +27,21 @@ class UnknownType(MqliteError):
     def __init__(self, name: str, cause: str) -> None:
         self.name = name
         super().__init__(f"Cannot restore a value of the type {name!r}: {cause}.")
+
+
+class Missing:
+    """A stand-in for a value that a workflow cannot restore. Using it raises the error."""
+
+    def __init__(self, error: Exception) -> None:
+        self._error = error
+
+    def __repr__(self) -> str:
+        return f"<missing value: {self._error}>"
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(name) if name.startswith("_") else self._error
+
+    def _use(self, *args: object) -> NoReturn:
+        raise self._error
+
+    __bool__ = __eq__ = __hash__ = __str__ = __format__ = __getitem__ = __iter__ = __len__ = _use

@@ -14,7 +14,7 @@ from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_valu
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text
 from ..utils.lazy_dataclass import dataclass
-from .value_errors import InstanceDoesNotExist
+from .value_errors import InstanceDoesNotExist, Missing
 from .value_types import (
     MODEL,
     NOT_FINITE,
@@ -198,7 +198,7 @@ def decoded(document: Any, *, load_models: bool = True, allow_deleted: bool = Fa
     """Return the value of a document. Raises UnknownType or InstanceDoesNotExist.
 
     Without `load_models`, there is no query, and model instances have only their key. With
-    `allow_deleted`, so does an instance whose row no longer exists.
+    `allow_deleted`, a deleted instance has its key, and its other fields are Missing.
     """
     if not has_notes(document):
         return document
@@ -220,10 +220,12 @@ def _restored(plain: Any, name: str, detail: Any, **options: bool) -> Any:
         return deferred_instance(plain, detail)
     try:
         return kind.decode(plain) if detail is None else kind.decode(plain, detail)
-    except InstanceDoesNotExist:
-        if kind is MODEL and options["allow_deleted"]:
-            return deferred_instance(plain, detail)
-        raise
+    except InstanceDoesNotExist as error:
+        if kind is not MODEL or not options["allow_deleted"]:
+            raise
+        instance = deferred_instance(plain, detail)
+        vars(instance).update(dict.fromkeys(instance.get_deferred_fields(), Missing(error)))
+        return instance
 
 
 class StoredValue:

@@ -124,18 +124,20 @@ class DeadLetterVerbs(Verbs[MessageT]):
         spreads the deliveries; the first is due after `delay` (timedelta or seconds).
 
         Ids of other messages are ignored, so repeating the call redrives nothing twice. A dead
-        letter is kept if an unfinished message of the queue has its `unique_key`, and the result's
-        `duplicates` lists it. With `into`, dead letters that a foreign key of the project refers to
-        are kept as well, and the result's `referenced` lists them.
+        letter is kept if an unfinished message of the queue has its `unique_key`, or a newer
+        debounced one has followed it; the result's `duplicates` lists it. With `into`, dead letters
+        that a foreign key of the project refers to are kept as well, and `referenced`
+        lists them.
 
         A child whose workflow or batch no longer waits for it is kept, and the result's `moved_on`
-        lists it. `force` redrives it anyway, and is the default if `ids` names a single message.
+        lists it. `force` redrives it anyway, and is the default if `ids` is a list of one id.
 
         Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`.
         """
         # Without repeated ids, which would be copied twice.
         numbers = sequence_numbers(self.connection, ids, DEAD)
-        force = len(numbers) == 1 if force is None else force
+        if force is None:
+            force = isinstance(ids, list | tuple) and len(ids) == 1
         redrive = self._redrive_action(into, rate, milliseconds(delay, "delay"), force=force)
         return change_ids(self.database, numbers, redrive)
 

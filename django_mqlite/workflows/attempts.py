@@ -2,22 +2,20 @@
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from django.db import transaction
 
 from ..exceptions import NothingHasRun
-from ..handlers import check_has_run, retries
-from ..models import Message, Queue
-from ..store.rules import MAX_UNCOUNTED_RETRIES
-from ..task_backend.options import options_of
+from ..handlers import check_has_run
+from ..task_backend import ReturnValueRefused
 from ..task_backend.results import MqliteTaskContext, shared_backend
 from ..task_backend.runner import encoded_value
-from ..types import Abandonment
 from ..utils.error_text import describe_error
 from ..verbs.under_lease import run_atomically
 from .exceptions import WorkflowError
-from .replay import Replay
+from .replay import Replay, logger
 from .store import Row
 
 
@@ -26,7 +24,6 @@ class Attempts:
 
     def __init__(self, context: MqliteTaskContext, replay: Replay) -> None:
         self._message = context.message
-        self._task = context.task_result.task
         self._typed = shared_backend(context.task_result.backend).conversion.typed
         self._replay = replay
         self._journal = replay.journal
@@ -47,21 +44,28 @@ class Attempts:
                     lambda value, now: self._journal.record_end(step, "done", value),
                     find=partial(self._journal.find_recorded, step.name),
                 )
-            value = self._value_of(step, function)
+            returned = self._call(step, function)
         except (Exception, SystemExit) as error:
             if committed:  # the error is that of an on_commit() callback
                 raise
             self._message.delivery_count = attempt  # a failed commit has not reset it
-            if not self._journal.retrying(partial(self._is_last, error)):
+            if not self._journal.is_last_attempt(error):
                 raise
             return self._journal.record_end(step, "failed", _as_json(error))
-        return self._journal.record_end(step, "done", value)
+        try:
+            return self._journal.record_end(step, "done", self._encoded(returned))
+        except ReturnValueRefused as error:  # the work is done, so neither repeat nor undo it
+            text = (
+                "run #%s: step %r returned a %s that cannot be stored; using it raises StepFailed"
+            )
+            logger.warning(text, self._journal.run, step.name, type(returned).__name__)
+            return self._journal.record_end(step, "unstored", _as_json(error))
 
     def _atomic_value_of(
         self, step: Row, function: Callable[[], object], committed: list[bool]
     ) -> str:
         transaction.on_commit(partial(committed.append, True), using=self._journal.using)
-        value = self._value_of(step, function)
+        value = self._encoded(self._call(step, function))
         if transaction.get_rollback(self._journal.using):
             raise transaction.TransactionManagementError(
                 f"Step {step.name!r} returned, but its transaction is marked for "
@@ -69,8 +73,7 @@ class Attempts:
             )
         return value
 
-    def _value_of(self, step: Row, function: Callable[[], object]) -> str:
-        """Call the function, and return its value as JSON."""
+    def _call(self, step: Row, function: Callable[[], object]) -> object:
         try:
             value = function()
         finally:
@@ -81,22 +84,14 @@ class Attempts:
             problem = "a coroutine or a generator: use async_to_sync(), or return a list."
             error = WorkflowError(f"Step {step.name!r} returned {problem}")
             raise self._replay.abort(error) from None
-        return encoded_value(value, typed=self._typed)
+        return value
 
-    def _is_last(self, error: BaseException) -> bool:
-        message, options = self._message, options_of(self._task)
-        policy = retries.retry_policy(options.retry_on, options.give_up_on)
-        outcome = retries.outcome_of(error, policy)
-        if not isinstance(outcome, Abandonment):
-            return True
-        queues = Queue.objects.using(self._journal.using)
-        limit = message.max_delivery_count or queues.get(pk=message.queue).max_delivery_count
-        return message.delivery_count >= limit and (outcome.counts or self._counts_anyway())
-
-    def _counts_anyway(self) -> bool:
-        """Return whether the run has used up its uncounted retries."""
-        run = Message.objects.using(self._journal.using).filter(pk=self._journal.run)
-        return run.filter(uncounted_retries__gte=MAX_UNCOUNTED_RETRIES).exists()
+    def _encoded(self, value: object) -> str:
+        """Return the value as JSON, with its types if that is the only way to store it."""
+        if not self._typed:
+            with suppress(ReturnValueRefused):
+                return encoded_value(value, typed=False)
+        return encoded_value(value, typed=True)
 
 
 def _as_json(error: BaseException) -> str:

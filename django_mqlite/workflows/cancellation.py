@@ -5,6 +5,8 @@ from functools import partial
 
 from django.db import connections
 
+from ..models import Message
+from ..store import for_connection
 from ..transactions import after_commit, write_transaction
 from ..verbs.support.batches import change_ids, repeat_step
 from ..verbs.support.decorator import verb
@@ -23,7 +25,11 @@ def store_cancel(using: str, run: int) -> bool:
         if has_ended(using, run):
             return False
         steps, runs, requested = steps_of(connection), [run], []
-        steps.free_unique_key(run)
+        unique = Message.objects.using(using).filter(pk=run, unique_key__isnull=False)
+        for queue, key in unique.values_list("queue", "unique_key"):
+            # An enqueue also locks the key before the message that holds it.
+            for_connection(connection).duplicates.holders(queue, [str(key)])
+            steps.free_unique_key(run)
         for id in runs:
             if steps.request_cancel(id, now=now):
                 requested.append(id)

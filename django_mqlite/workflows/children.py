@@ -124,7 +124,7 @@ class Children:
 def outcome_of(row: Row) -> StepOutcome:
     """Return the outcome of a step or a child that has ended. It may load model instances."""
     document = decode_own_json(row.value or "null")
-    if row.state != "failed":
+    if row.state in ("done", "read"):
         return StepOutcome(row.child, decoded(document, allow_deleted=True))
     reason, error_class, text = (document.get(key) for key in ("reason", "class", "message"))
     if reason in ("Discarded", "TTLExpired"):  # the class is that of an earlier attempt

@@ -13,6 +13,7 @@ from .. import timing
 from ..task_backend import Call
 from ..task_backend.bulk import checked_calls
 from ..task_backend.results import MqliteTaskContext
+from ..task_backend.value_errors import Missing
 from ..utils.validation import checked_integer
 from .attempts import Attempts
 from .children import Children, listed, outcome_of
@@ -145,14 +146,20 @@ class Flow:
                 step = join(journal, replay.as_last(step))
                 rows = [] if step.state == "open" else journal.children(step.name)
             replay.suspend_if_open(step)
-            if rows or step.state != "cancelled":
+            if rows or step.state == "done":
                 check_same_calls(step, rows, calls)
             outcomes = _outcomes(rows)
+        if step.state == "refused":  # not recorded: every replay lacks the same value
+            raise StepFailed(name, [StepOutcome(None, error=step.value)] * len(calls))
         return self._values(step, outcomes)
 
     def _start_children(self, step: Row, calls: list[Call], caller: str) -> Row:
         if self._replay.is_cancelled_at(step):
             return self._journal.record_cancel(step)
+        for call in calls:
+            for value in (*call.args, *call.kwargs.values()):
+                if isinstance(value, Missing):
+                    return step._replace(state="refused", value=repr(value))
         self._replay.prepare_wait(step)
         with as_misuse(step.name):
             children = Children(calls, caller)
@@ -188,6 +195,8 @@ class Flow:
         if step.state == "failed":
             self._replay.note_failure(step)
             raise StepFailed(step.name, outcomes)
+        if step.state == "unstored":
+            return [Missing(StepFailed(step.name, [outcome_of(step)]))]
         if step.state == "cancelled":
             raise Cancelled(step.name, outcomes)
         if step.state == "timed_out":

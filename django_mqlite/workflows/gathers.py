@@ -134,9 +134,13 @@ def check_same_calls(step: Row, children: Sequence[Row], calls: Sequence[Call]) 
     """
     count = sum(row.position == place for place, row in enumerate(children, 1))  # no siblings
     has_outcomes = any(row.value not in (None, "null") for row in children)
-    if len(calls) > count or (has_outcomes and len(calls) < count):
+    if len(calls) < count and not (calls and has_outcomes and step.state == "done"):
+        return  # a list of the work that is left shrinks by itself
+    if len(calls) != count:
         problem = f"has {len(calls):,} calls, but was recorded with {count:,}"
-    elif has_outcomes and step.value and _has_moved(step.value, digests_of(calls) or step.value):
+    elif step.value and _has_moved(
+        step.value, digests_of(calls) or step.value, any_order=not has_outcomes
+    ):
         problem = "has its calls in another order than the recorded one"
     else:
         return
@@ -146,8 +150,10 @@ def check_same_calls(step: Row, children: Sequence[Row], calls: Sequence[Call]) 
     )
 
 
-def _has_moved(recorded: str, current: str) -> bool:
+def _has_moved(recorded: str, current: str, *, any_order: bool) -> bool:
     for before, after in zip(json.loads(recorded), json.loads(current), strict=True):
+        if any_order and set(before) == set(after):
+            continue
         known = set(before) - {None}
         if any(new != old and new in known for old, new in zip(before, after, strict=False)):
             return True

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 from .. import timing
 from .run_state import UNKNOWN_STEP, RunState
+from .shields import WORK
 from .store import BATCH, CANCEL, STATE, Row
 
 
@@ -29,10 +30,10 @@ class History:
         self._pinned = [row for row in self._steps if row.state == "pinned"]
         last = self._steps[-1].ordinal if self._steps else 0
         self._last = {row.name for row in self._steps if row.ordinal == last > 0}
-        work = [row.name for row in self._steps if row.kind in ("step", "gather")]
-        self._last_work = set(work[-1:])
+        work = max((row.ordinal for row in self._steps if row.kind in WORK), default=0)
+        self.since_work = {row.name for row in self._steps if row.ordinal >= work > 0}
         if state.ordinal > last:
-            self._last, self._last_work = set(self.begun), self._last_work | self.begun
+            self._last = self.since_work = set(self.begun)
         self.ordinal = max(1, last, state.ordinal)  # the members of a batch have the ordinal 1
 
     def reach(self, name: str, kind: str) -> Row:
@@ -68,5 +69,5 @@ class History:
 
     @property
     def has_work_ahead(self) -> bool:
-        """True if the replay has yet to reach the last step that can have had an effect."""
-        return not self._last_work <= self.reached
+        """True if the replay has yet to reach the last step with an effect, or a later one."""
+        return bool(self.since_work) and self.since_work.isdisjoint(self.reached)

@@ -12,11 +12,15 @@ from django.db.models import QuerySet
 from .. import timing
 from ..doorbell import ring_after_commit
 from ..exceptions import LockLost, MqliteError
+from ..handlers import retries
 from ..message.task_properties import ROLE
-from ..models import Message
+from ..models import Message, Queue
+from ..store.rules import MAX_UNCOUNTED_RETRIES
+from ..task_backend.options import options_of
+from ..task_backend.results import named_task
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
-from ..types import Lease, State
+from ..types import Abandonment, Lease, State
 from ..verbs.progress import keep_newest_progress
 from ..verbs.under_lease import holds_lease, retrying
 from .inbox import oldest_event
@@ -148,6 +152,19 @@ class Journal:
             raise self._lost()
         self._knows_cancel = is_cancelled
         return is_cancelled
+
+    @repeatable
+    def is_last_attempt(self, error: BaseException) -> bool:
+        """Return whether this error would make the run a dead letter."""
+        message, options = self.message, options_of(named_task(self.message))
+        policy = retries.retry_policy(options.retry_on, options.give_up_on)
+        outcome = retries.outcome_of(error, policy)
+        if not isinstance(outcome, Abandonment):
+            return True
+        queues, run = Queue.objects.using(self.using), Message.objects.using(self.using)
+        limit = message.max_delivery_count or queues.get(pk=message.queue).max_delivery_count
+        used_up = run.filter(pk=self.run, uncounted_retries__gte=MAX_UNCOUNTED_RETRIES)
+        return message.delivery_count >= limit and (outcome.counts or used_up.exists())
 
     def record(self, step: Row) -> Row:
         """Store a new step. In a transaction, call this last, because it locks the run."""

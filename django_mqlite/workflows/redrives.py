@@ -16,6 +16,8 @@ from .store import CANCEL, STATE, steps_of
 
 NO_CALLBACK = "django_mqlite.workflows.batches.end_of_batch"
 
+OUTCOMES = ("StepFailed", "WaitTimeout", "Cancelled")
+
 FAILURES = (
     "MaxDeliveryCountExceeded", "NotRetried", "WorkflowError", "InstanceDoesNotExist", "Discarded",
     "TTLExpired",
@@ -24,9 +26,10 @@ FAILURES = (
 
 INTERRUPTIONS = (
     "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted", "TimeoutError", "JournalError",
-    "UnknownTask", "UnknownType", "UnknownVersion", "WorkflowError",
+    "UnknownTask", "UnknownType", "UnknownVersion", "WorkflowError", "OperationalError",
+    "InterfaceError", "ConnectionError",
 )  # fmt: skip
-"""The classes of the errors that end a delivery without running an `except` block."""
+"""The classes of the errors that end a run by accident, and not by its own decision."""
 
 
 def reopened_steps(using: str, run: int) -> list[str]:
@@ -53,23 +56,36 @@ def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
         letters = DeadLetter.objects.using(using).filter(pk__in=list(states))
         letters = letters.exclude(dead_letter_reason="Discarded")
         for run, error_class in letters.values_list("pk", "error_class"):
-            work = steps.filter(Q(kind="gather") | Q(kind="step", state="done"), run=run)
-            if RunState.from_json(states[run]).owes_compensation or (
-                error_class in INTERRUPTIONS and work.exists()
-            ):
+            state, gathers = RunState.from_json(states[run]), steps.filter(kind="gather", run=run)
+            has_worked = error_class in INTERRUPTIONS and (state.ordinal or gathers.exists())
+            if state.owes_compensation or has_worked:
                 runs.add(run)
     return sorted(runs)
 
 
 def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[int]:
-    """Return the children among the dead letters whose run has moved on; await the others again.
+    """Return the runs that have ended, and the children whose run has moved on. Await the others.
 
     Requires a write transaction, in which the runs stay locked.
     """
-    letters = DeadLetter.objects.using(using).filter(pk__in=ids, reply_to__startswith=REPLY_TO)
-    children = sorted(pk for pk, own in letters.values_list("pk", "properties") if _has_role(own))
-    if not children:
-        return []
+    letters = DeadLetter.objects.using(using).filter(
+        Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
+    )
+    ended, children = [], []
+    for id, properties, reason, reply_to in letters.values_list(
+        "pk", "properties", "dead_letter_reason", "reply_to"
+    ):
+        role = properties.get(ROLE) if isinstance(properties, dict) else None
+        if in_place and role in ("run", "batch") and reason in OUTCOMES and has_ended(using, id):
+            ended.append(id)  # under other code, a replay could ship a refunded order
+        elif role and (reply_to or "").startswith(REPLY_TO):
+            children.append(id)
+    return ended + (_await_again(using, ids, children, in_place=in_place) if children else [])
+
+
+def _await_again(
+    using: str, ids: Sequence[int], children: list[int], *, in_place: bool
+) -> list[int]:
     family = Family(using, ids)
     family.lock(children)
     if not in_place:  # no run would learn the outcome of the copy
@@ -79,10 +95,6 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
         failed = Step.objects.using(using).filter(pk=(run, name, 0), state="failed")
         failed.update(state="open", finished_at=None)
     return family.left_behind([child for child in children if child not in awaited])
-
-
-def _has_role(properties: object) -> bool:
-    return isinstance(properties, dict) and ROLE in properties
 
 
 class Family:

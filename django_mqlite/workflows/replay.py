@@ -9,6 +9,7 @@ from typing import NoReturn
 
 from django.db import connections
 
+from ..exceptions import Reject
 from ..handlers.retries import postpone
 from ..transactions import in_callers_transaction
 from ..utils.foreign_code import get_logger
@@ -17,8 +18,8 @@ from .gathers import has_open_children
 from .history import History
 from .journal import Journal
 from .run_state import UNKNOWN_STEP
-from .shields import WORK, Shields, chain_of
-from .source import versions_in
+from .shields import OUTCOMES, WORK, Shields, chain_of
+from .source import CLEANUP, Block, versions_in
 from .store import Row
 from .validation import as_misuse, checked_name
 
@@ -77,7 +78,7 @@ class Replay:
             return self._call(function)
         except StepFailed as error:
             failure, step = error, self._cancellable_failure
-            if not (step and step.ordinal == self.history.ordinal and self.journal.is_cancelled()):
+            if not (step and step.name == error.step and self.journal.is_cancelled()):
                 raise
         self.history = History(self.journal.load(), self.journal.state)
         self.history.recorded[step.name] = step._replace(state="cancelled")
@@ -136,17 +137,13 @@ class Replay:
         """Remember the place in the workflow at which this step raises StepFailed."""
         self._cancellable_failure = None if self.shields.cover(step.kind) else step
         if self.shields.is_compensating():
-            self._failed_cleanups.append((step, self.shields.is_directly_in_cleanup()))
+            self._failed_cleanups.append((step, self.shields.is_irreplaceable()))
 
     def _reopen_cleanups(self, error: BaseException) -> None:
         """Make the failed compensations the last steps, which are those that a redrive reopens."""
         names = {cause.step for cause in chain_of(error) if isinstance(cause, StepFailed)}
         last = self.history.ordinal
-        if steps := [
-            step
-            for step, is_direct in self._failed_cleanups
-            if step.name in names and (is_direct or step.ordinal == last)
-        ]:
+        if steps := [step for step, _ in self._failed_cleanups if step.name in names]:
             self.journal.update(owes_compensation=True, begun=tuple(step.name for step in steps))
             for step in steps:
                 self.journal.save(step._replace(ordinal=last))
@@ -174,24 +171,59 @@ class Replay:
 
     def _checked_step(self, name: str, kind: str) -> Row:
         history = self.history
-        recorded = history.recorded.get(name)
-        if kind != "version" and (
-            not recorded or recorded.state == "open" or recorded.kind != kind
-        ):
+        recorded, has_begun = history.recorded.get(name), name in self.journal.state.begun
+        is_replayed = recorded and recorded.state != "open" and recorded.kind == kind
+        if not (kind == "version" or is_replayed or has_begun):
             self._check_versions(self.shields.frames())
         self._check(name, kind)
-        is_new = not recorded and name not in history.begun
-        if is_new and history.steps_ahead and (error := self.shields.own_error()):
-            raise error  # an earlier delivery got past it, so the work must not be undone
-        self._cancellable_failure = None
+        if not (recorded or has_begun):
+            self._check_direction(name)
+            if kind != "version":
+                self._check_inserted(name)
+        has_failed = self._cancellable_failure or self._failed_cleanups
+        if has_failed and Block.FINALLY not in self.shields.blocks():  # the workflow reacts to it
+            self._cancellable_failure = None
+            self._failed_cleanups = [(step, kept) for step, kept in self._failed_cleanups if kept]
         if not recorded:
             self._record_reaction()
         return history.reach(name, kind)
 
+    def _check_direction(self, name: str) -> None:
+        """Keep an error between steps, which need not recur, from both undoing and doing work."""
+        history, undoing = self.history, self.journal.state.undoing
+        if undoing and undoing != name and undoing not in history.reached:
+            raise Reject(
+                "Compensated",
+                f"step {name!r} cannot start, because step {undoing!r} has begun to undo this run",
+            )
+        if undoing or (error := self.shields.own_error()) is None:
+            return
+        is_cleanup = bool(CLEANUP.intersection(self.shields.blocks()))
+        if is_cleanup and history.has_work_ahead:
+            raise error
+        if (is_cleanup or history.steps_ahead) and not self.journal.is_last_attempt(error):
+            raise error
+        if is_cleanup:
+            self.journal.update(undoing=name)
+
+    def _check_inserted(self, name: str) -> None:
+        """Keep the failure of a step that new code has inserted from undoing later work."""
+        history, ahead = self.history, self.journal.state.ahead
+        is_behind = bool(ahead) and history.reached.isdisjoint(ahead)
+        if not self.shields.handles(OUTCOMES):
+            if history.has_work_ahead and not is_behind:
+                self.journal.update(ahead=tuple(sorted(history.since_work)))
+        elif is_behind and self.shields.is_compensating():
+            raise WorkflowError(
+                f"Step {name!r} would compensate for a new step, although the run has already "
+                f"reached step {ahead[0]!r}: guard the new step with flow.version()."
+            )
+
     def _check_versions(self, frames: Iterable[FrameType]) -> None:
         """Postpone the run if it has a version that none of the running functions asks for."""
         if versions := self.history.unreached_versions():
-            known = versions_in(self._code).union(*(versions_in(frame.f_code) for frame in frames))
+            functions = [(self._code, {}), *((frame.f_code, frame.f_globals) for frame in frames)]
+            known = [name for function in functions for name in versions_in(*function)]
             for version in versions:
                 if version.name not in known:
                     self.postpone(version)

@@ -19,6 +19,8 @@ class RunState(NamedTuple):
     `is_shielded`: a cancellation does not affect the current wait or the open children.
     `is_receiving`: the run waits in receive(), so every new event wakes it.
     `owes_compensation`: the last delivery ended because a compensation, or a child's, had failed.
+    `ahead`: recorded work, and the steps after it, in front of which new code has put a step.
+    `undoing`: the first step of a cleanup after an error in the workflow's own code.
     `warning`: the way in which the code of the last delivery did not match the recorded steps.
     """
 
@@ -27,6 +29,8 @@ class RunState(NamedTuple):
     is_shielded: bool = False
     is_receiving: bool = False
     owes_compensation: bool = False
+    ahead: tuple[str, ...] = ()
+    undoing: str = ""
     warning: str = ""
 
     @classmethod
@@ -34,7 +38,7 @@ class RunState(NamedTuple):
         """Return the state that as_row() has stored, without fields of a later release."""
         stored = json.loads(value or "{}")
         state = cls(**{name: stored[name] for name in cls._fields if name in stored})
-        return state._replace(begun=tuple(state.begun))
+        return state._replace(begun=tuple(state.begun), ahead=tuple(state.ahead))
 
     def as_row(self) -> Row:
         """Return the row to store."""

@@ -6,10 +6,12 @@ from collections.abc import Iterator
 from types import CodeType, FrameType
 
 from .exceptions import Cancelled, StepFailed, WaitTimeout
-from .source import Block, enclosing_blocks
+from .source import CLEANUP, Block, enclosing_blocks
 
 WORK = ("step", "gather")
 """The kinds of steps that run the project's code."""
+
+OUTCOMES = (Cancelled, StepFailed, WaitTimeout)
 
 
 class Shields:
@@ -35,26 +37,32 @@ class Shields:
         After a failure or a timeout, a workflow may carry on in its `except` block, for example to
         wait for another approver. Only a cleanup therefore shields its waits as well.
         """
-        errors = (Cancelled, StepFailed, WaitTimeout) if kind in WORK else Cancelled
-        is_handling = any(isinstance(error, errors) for error in self._errors())
-        return self.depth > 0 or is_handling or Block.CLEANUP in enclosing_blocks(self.frames())
+        blocks = self.blocks()
+        if self.depth or CLEANUP.intersection(blocks):
+            return True
+        if kind in WORK:
+            return self.handles(OUTCOMES)
+        return Block.RETURNING in blocks and self.handles(Cancelled)
+
+    def blocks(self) -> list[Block]:
+        """Return the blocks around the step, from the inside out."""
+        return list(enclosing_blocks(self.frames()))
+
+    def handles(self, classes: type | tuple[type, ...]) -> bool:
+        """Return whether the workflow is handling an error of one of these classes."""
+        return any(isinstance(error, classes) for error in self._errors())
 
     def is_compensating(self) -> bool:
-        """Return whether the workflow is handling Cancelled, or another error in a cleanup."""
-        errors = self._errors()
-        is_cancelled = any(isinstance(error, Cancelled) for error in errors)
-        return is_cancelled or (bool(errors) and Block.CLEANUP in enclosing_blocks(self.frames()))
+        """Return whether the workflow is winding down, as opposed to trying an alternative."""
+        return self.handles(Cancelled) or any(block != Block.GUARDED for block in self.blocks())
 
-    def is_directly_in_cleanup(self) -> bool:
-        """Return whether a failure here leaves the cleanup, so that nothing replaces the step."""
-        return next(enclosing_blocks(self.frames()), None) is Block.CLEANUP
+    def is_irreplaceable(self) -> bool:
+        """Return whether a failure here would end the cleanup after an error unfinished."""
+        return self.handles(BaseException) and bool(CLEANUP.intersection(self.blocks()[:1]))
 
     def own_error(self) -> BaseException | None:
-        """Return the error that a cleanup is handling, unless a step has raised it."""
-        errors = self._errors()
-        if not errors or any(isinstance(e, Cancelled | StepFailed | WaitTimeout) for e in errors):
-            return None
-        return errors[0] if Block.CLEANUP in enclosing_blocks(self.frames()) else None
+        """Return the error that the workflow is handling, unless a step has raised it."""
+        return None if self.handles(OUTCOMES) else next(iter(self._errors()), None)
 
     def _errors(self) -> list[BaseException]:
         return list(chain_of(sys.exception(), until=self._outer_error))

@@ -7,7 +7,7 @@ must not interrupt it. And at a new step, a replay cannot see a call of version(
 import ast
 import dis
 import linecache
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, auto
 from functools import cache
 from itertools import pairwise
@@ -19,8 +19,15 @@ class Block(Enum):
 
     GUARDED = auto()
     """The body, if there is an `except` block."""
-    CLEANUP = auto()
-    """A `finally` block, or an `except` block that names Cancelled or ends with `raise`."""
+    FINALLY = auto()
+    """A `finally` block, or the exit of a context manager."""
+    UNDOING = auto()
+    """An `except` block that names Cancelled, or always ends with `raise`."""
+    RETURNING = auto()
+    """Another `except` block that ends by returning a constant."""
+
+
+CLEANUP = frozenset((Block.FINALLY, Block.UNDOING))
 
 
 @cache
@@ -33,7 +40,7 @@ def enclosing_blocks(frames: Iterable[FrameType]) -> Iterator[Block]:
     """Yield the blocks that the frames are running, from the inside out."""
     for frame in frames:
         if frame.f_code.co_name == "__exit__":
-            yield Block.CLEANUP
+            yield Block.FINALLY
             continue
         for lines, block in _blocks_of(frame.f_code.co_filename):
             if frame.f_lineno in lines and lines.start > frame.f_code.co_firstlineno:
@@ -60,19 +67,21 @@ def _parts_of(node: ast.Try | ast.TryStar) -> Iterator[tuple[list[ast.stmt], Blo
     if node.handlers:
         yield node.body, Block.GUARDED
     if node.finalbody:
-        yield node.finalbody, Block.CLEANUP
+        yield node.finalbody, Block.FINALLY
     for handler in node.handlers:
         names_cancelled = handler.type and "'Cancelled'" in ast.dump(handler.type)
-        if names_cancelled or isinstance(handler.body[-1], ast.Raise):
-            yield handler.body, Block.CLEANUP
+        last, returns = handler.body[-1], any(isinstance(n, ast.Return) for n in ast.walk(handler))
+        if names_cancelled or (isinstance(last, ast.Raise) and not returns):
+            yield handler.body, Block.UNDOING
+        elif isinstance(last, ast.Return) and isinstance(last.value, ast.Constant | None):
+            yield handler.body, Block.RETURNING
 
 
-@cache
-def versions_in(code: CodeType) -> frozenset[object]:
-    """Return the literal names in the calls of version(). Only the loaded code can be trusted."""
-    return frozenset(
-        argument.argval
-        for method, argument in pairwise(dis.get_instructions(code))
-        if method.opname in ("LOAD_METHOD", "LOAD_ATTR")
-        and (method.argval, argument.opname) == ("version", "LOAD_CONST")
-    )
+def versions_in(code: CodeType, constants: Mapping[str, object]) -> Iterator[object]:
+    """Yield the names in the calls of version(). Only the loaded code can be trusted for this."""
+    for method, argument in pairwise(dis.get_instructions(code)):
+        if method.opname in ("LOAD_METHOD", "LOAD_ATTR") and method.argval == "version":
+            if argument.opname == "LOAD_CONST":
+                yield argument.argval
+            elif argument.opname == "LOAD_GLOBAL":
+                yield constants.get(argument.argval)

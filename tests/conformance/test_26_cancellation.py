@@ -138,7 +138,9 @@ def test_wait_for_another_approver_can_be_cancelled():
         try:
             flow.wait("manager", 0)
         except WaitTimeout:
-            flow.wait("director")
+            if flow.wait("director"):
+                return
+            raise
 
     run = start(saga(approve))
     drain()
@@ -184,6 +186,8 @@ def test_last_failure_reaches_a_block_that_only_catches_cancelled(how):
             flow.step("a", fail) if how == "step" else flow.call("a", child(lambda c: fail()))
         except Cancelled:
             flow.call("undo", noted("undo"))
+        finally:
+            flow.step("close", int)
         return flow.step("after", note, "after")
 
     run = start(flow_of)
@@ -266,9 +270,10 @@ def test_cancelled_batch_ends_running_members_and_starts_nothing():
 @pytest.mark.parametrize("is_child", [False, True])
 def test_run_that_has_swallowed_cancelled_can_be_cancelled_again(is_child):
     def stubborn(flow):
-        with suppress(Exception):
+        try:
             flow.wait("first")
-        flow.wait("second")
+        except Exception:  # noqa: BLE001
+            flow.wait("second")
 
     run = start(saga(lambda flow: flow.call("a", nested(stubborn)) if is_child else stubborn(flow)))
     drain()
@@ -302,6 +307,19 @@ def test_command_cancels_a_run_once():
     assert "was asked to cancel" in mqlite("cancel-run", run.id, "--yes")
     with pytest.raises((CommandError, SystemExit)):
         mqlite("cancel-run", run.id, "--yes")
+    drain()
+
+    assert done == ["charge", "refund"]
+
+
+@pytest.mark.rule("26.27")
+def test_removed_step_does_not_delay_a_cancel():
+    run = start(saga(lambda flow: [flow.step("removed", int), packing(flow)]))
+    drain()
+    deploy(run, saga(lambda flow: [packing(flow), flow.step("ship", note, "ship")]))
+
+    send(run, "packed")
+    cancel(run)
     drain()
 
     assert done == ["charge", "refund"]

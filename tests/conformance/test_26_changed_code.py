@@ -6,11 +6,13 @@ from functools import partial
 import pytest
 from django.contrib.auth.models import Group
 
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import send, workflow
+from django_mqlite.workflows import Call, send, workflow
 from django_mqlite.workflows.models import Step
 from tests.support.runs import (
+    ATTEMPTS,
+    any_task,
     broken,
     child,
     crash,
@@ -30,6 +32,8 @@ from tests.support.runs import (
     start,
     value_of,
 )
+
+PAY = "pay"
 
 
 def old(flow, pay=note):
@@ -82,10 +86,18 @@ def test_run_that_no_code_knows_becomes_a_dead_letter_and_resumes():
 
 
 @pytest.mark.rule("26.33")
-def test_step_can_be_added_before_a_version():
+@pytest.mark.parametrize(
+    "newer",
+    [
+        lambda flow: [flow.step("a", note, "a"), flow.version("pay", 2), flow.wait("go")],
+        lambda flow: [flow.step("a", note, "a"), flow.version(PAY, 2), flow.wait("go")],
+    ],
+    ids=["literal", "constant"],
+)
+def test_step_can_be_added_before_a_version(newer):
     run = start(new)
     drain()
-    deploy(run, lambda flow: [flow.step("a", note, "a"), flow.version("pay", 2), flow.wait("go")])
+    deploy(run, newer)
     send(run, "go")
     drain()
 
@@ -158,13 +170,15 @@ def test_gather_with_other_calls_names_its_step(names, problem):
 
 
 @pytest.mark.rule("26.34")
-def test_list_of_calls_without_values_may_shrink():
-    calls = {name: child(lambda context, name=name: done.append(name)) for name in "ab"}
-    run = start(lambda flow: flow.gather("a", [calls[name] for name in calls if name not in done]))
+@pytest.mark.parametrize(("fails", "end"), [("", "b"), ("b", "refund")])
+def test_list_of_the_remaining_work_may_shrink(fails, end):
+    broken.add(fails)
+    run = start(saga(lambda flow: flow.gather("a", [noted(n) for n in "ab" if n not in done])))
 
     drain()
 
-    assert (value_of(run), done) == ([None, None], ["a", "b"])
+    assert done == ["charge", "a", end]
+    assert fails or value_of(run) == ["a", "b"]
 
 
 @pytest.mark.rule("26.35")
@@ -221,22 +235,62 @@ def test_negative_duration_has_already_passed(past):
     assert (done, failure_of(run).partition(":")[0]) == (["charge", "refund"], "WaitTimeout")
 
 
+@pytest.mark.rule("26.35")
+@pytest.mark.parametrize(("failures", "end"), [(1, "ship"), (ATTEMPTS, "refund")])
+def test_error_between_steps_is_compensated_last_and_for_good(failures, end):
+    def flow_of(flow):
+        try:
+            if len(done) < failures:
+                fail()
+            flow.step("ship", note, "ship")
+        except Exception:
+            flow.step("refund", note, "refund")
+            raise
+
+    start(flow_of)
+    drain()
+    DeadLetter.objects.redrive_queue("default")
+    drain()
+
+    assert done[failures:] == [end]
+
+
 @pytest.mark.rule("26.36")
 @pytest.mark.parametrize(
-    ("step", "text"),
+    ("function", "use", "text"),
     [
-        (lambda flow: flow.step("a", object), "Unsupported type"),
-        (lambda flow: flow.step("a", lambda: {1}), "TYPED_ARGUMENTS"),
-        (lambda flow: flow.step("a", lambda: "x" * 2**20), "Store it elsewhere"),
-        (lambda flow: flow.atomic_step("a", Group.objects.create, name="g"), "Group"),
+        (object, lambda flow, value: value.url, "Unsupported type"),
+        (lambda: "x" * 2**20, lambda flow, value: flow.step("b", len, value), "Store it elsewhere"),
+        (object, lambda flow, value: flow.call("b", Call(any_task, value)), "ReturnValueRefused"),
     ],
 )
-def test_value_that_cannot_be_stored_is_compensated(step, text):
-    run = start(saga(step))
+def test_use_of_a_value_that_cannot_be_stored_is_compensated(function, use, text):
+    run = start(saga(lambda flow: use(flow, flow.step("a", function))))
+
+    assert (len(drain()), done) == (1, ["charge", "refund"])
+    assert failure_of(run).startswith("StepFailed")
+    assert text in failure_of(run)
+
+
+@pytest.mark.rule("26.36")
+def test_shipment_whose_value_cannot_be_stored_is_not_refunded(caplog):
+    def middle(flow):
+        flow.step("ship", lambda: [note("ship"), object()])
+        return [*flow.step("typed", set, "a"), flow.call("b", noted("mail"))]
+
+    run = start(saga(middle))
+    drain()
+
+    assert (value_of(run), done) == (["a", "mail"], ["charge", "ship", "mail"])
+    assert "step 'ship' returned a list that cannot be stored" in caplog.text
+    assert "ReturnValueRefused" in mqlite("show", run.id)
+
+
+@pytest.mark.rule("26.36")
+def test_atomic_step_whose_value_cannot_be_stored_is_rolled_back():
+    start(saga(lambda flow: flow.atomic_step("a", lambda: [Group.objects.create(), object()])))
 
     assert (len(drain()), done, Group.objects.count()) == (1, ["charge", "refund"], 0)
-    assert failure_of(run).startswith("StepFailed: step 'a' failed: ReturnValueRefused")
-    assert text in failure_of(run)
 
 
 @workflow
@@ -248,6 +302,7 @@ def with_instance(flow, argument, source):
             "child": lambda: flow.call("load", child(lambda context: Group.objects.get())),
             "event": lambda: flow.receive("load", "group").value,
         }[source]()
+        flow.step("label", str, group.name)
         flow.wait("go")
         flow.step("ship", lambda: note(group.name))
 
@@ -273,7 +328,7 @@ def test_deleted_instance_fails_only_the_step_that_uses_it(group, source):
     drain()
 
     assert done == ["charge", "refund"]
-    assert failure_of(run).startswith("StepFailed: step 'ship' failed: DoesNotExist")
+    assert failure_of(run).startswith("StepFailed: step 'ship' failed: InstanceDoesNotExist")
 
 
 @pytest.mark.rule("26.36")
@@ -284,3 +339,28 @@ def test_run_does_not_start_with_a_deleted_instance(group):
     drain()
 
     assert (done, failure_of(run).partition(":")[0]) == ([], "InstanceDoesNotExist")
+
+
+@pytest.mark.rule("26.25")
+@pytest.mark.parametrize(
+    "inserted",
+    [lambda f: f.wait("new", 60), lambda f: f.step("new", int, "x")],
+    ids=["wait", "step"],
+)
+def test_failure_of_an_inserted_step_does_not_refund_a_shipped_order(inserted, clock):
+    def order(first):
+        return saga(lambda flow: [first(flow), flow.step("ship", note, "ship"), flow.wait("go")])
+
+    run = start(order(lambda flow: None))
+    drain()
+    deploy(run, order(inserted))
+    send(run, "go")
+    drain()
+    clock.advance(60)
+    drain()
+    assert "guard the new step with flow.version()" in failure_of(run)
+
+    deploy(run, order(lambda flow: flow.version("check", 2) == 2 and inserted(flow)))
+    redrive(run)
+    drain()
+    assert (value_of(run), done) == ([False, "ship", None], ["charge", "ship"])

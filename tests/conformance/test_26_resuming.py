@@ -14,8 +14,10 @@ from tests.support.runs import (
     counting,
     crash,
     default_queue,  # noqa: F401
+    deploy,
     done,
     failure_of,
+    message_of,
     mqlite,
     nested,
     note,
@@ -29,6 +31,11 @@ from tests.support.runs import (
 
 def shipping(flow):
     return flow.call("ship", noted("ship"))
+
+
+def release(flow):
+    flow.version("warehouse", 2)
+    flow.step("release", note, "release")
 
 
 def redrive_all(**options):
@@ -98,9 +105,9 @@ def test_cancelled_batch_sends_no_mail_unless_forced(has_callback, make_queue):
     drain()
     members = tuple(children_of(result))
 
-    assert redrive_all().moved_on == members
+    assert redrive_all().moved_on == (message_of(result).pk, *members)
     assert DeadLetter.objects.redrive(members, into="other").moved_on == members
-    assert "has moved on (2)" in mqlite("redrive", "default", "--yes")
+    assert "has moved on (3;" in mqlite("redrive", "default", "--yes")
     drain()
     assert done == []
 
@@ -140,7 +147,7 @@ def test_failed_refund_is_resumed_although_cleanup_has_followed(refund, also_bro
         try:
             saga(shipping, refund=refund)(flow)
         finally:
-            flow.step("release", note, "release")
+            release(flow)
 
     broken.update(["ship", "refund", also_broken])
     start(flow_of)
@@ -231,3 +238,48 @@ def test_run_that_can_be_resumed_keeps_an_event_and_a_cancel(stop, act, end, clo
 
     assert done == ["charge", end]
     assert (send(run, "other"), cancel(run)) == (False, False)
+
+
+@pytest.mark.rule("26.31")
+@pytest.mark.parametrize(
+    ("fails", "effects"),
+    [(["ship", "undo"], ["release", "undo"]), (["release"], ["ship", "release"])],
+    ids=["block that returns", "finally"],
+)
+def test_parent_waits_for_the_last_duties_of_its_child(fails, effects):
+    def inner(flow):
+        try:
+            return shipping(flow)
+        except StepFailed:
+            flow.step("undo", note, "undo")
+            return "undone"
+        finally:
+            release(flow)
+
+    broken.update(fails)
+    start(saga(lambda flow: flow.call("a", nested(inner))))
+    drain()
+
+    redrive_all()
+
+    assert done[1:] == effects
+
+
+@pytest.mark.rule("26.30")
+def test_query_with_one_match_is_still_a_bulk_redrive():
+    broken.add("ship")
+    start(saga(shipping))
+    drain()
+    ids = DeadLetter.objects.filter(error_class="Reject").values_list("pk", flat=True)
+
+    for given in (ids, [*ids, "unknown"]):
+        assert DeadLetter.objects.redrive(given).moved_on == (ids[0],)
+
+
+@pytest.mark.rule("26.30")
+def test_refunded_run_is_not_replayed_under_other_code():
+    run = start(saga(lambda flow: [flow.wait("approval", 0), shipping(flow)]))
+    drain()
+    deploy(run, saga(shipping))
+
+    assert (redrive_all().moved_on, done) == ((message_of(run).pk,), ["charge", "refund"])

@@ -7,6 +7,7 @@ handlers record their runs in files.
 
 import json
 import random
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -176,7 +177,9 @@ def take_over_and_heal(cluster: Cluster, host: str, *, outlasts_connections: boo
 
     wait_until(have_others_taken_over, "the others to finish or take every message")
     if outlasts_connections:
-        wait_until(lambda: "was silent" in worker.output[logged:], "the worker to disconnect")
+        # The first error in the log may already be that of the attempt to reconnect.
+        gave_up = re.compile("was silent|connection timeout expired")
+        wait_until(lambda: gave_up.search(worker.output[logged:]), "the worker to disconnect")
     taken_over = len(cluster.holders())
     heal(cluster, host)
     for hold in holds:

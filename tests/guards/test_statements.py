@@ -115,8 +115,10 @@ def is_literal(node: ast.expr) -> bool:
             return all(map(is_literal, parts))
         case ast.Name(id=name) | ast.FormattedValue(value=ast.Name(id=name)):
             return name.isupper()
-        case ast.FormattedValue(value=ast.Attribute(value=ast.Name(id="common"), attr=name)):
+        case ast.Attribute(value=ast.Name(id="common" | "sql"), attr=name):
             return name.isupper()
+        case ast.FormattedValue(value=ast.Attribute() as constant):
+            return is_literal(constant)
     return False
 
 

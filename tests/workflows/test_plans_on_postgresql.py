@@ -73,7 +73,7 @@ def use_statements():
     with transaction.atomic():
         execute(connection, "SET CONSTRAINTS ALL IMMEDIATE")  # or a commit hides their reads
         waiting = [batch([Call(member.using(run_after=60))] * 3) for _ in range(2)]
-    runs = [everything.enqueue() for _ in range(2)]
+    runs = [everything.using(unique=key).enqueue() for key in "ab"]
     drain()
     assert all([send(runs[0], "event"), cancel(runs[1]), cancel(waiting[0])])
     assert not send(runs[0], "event")

@@ -292,6 +292,18 @@ def test_children_that_are_added_during_a_cancel_are_discarded(moment):
     assert (ending(run), child_states(run)) == ("Cancelled", ["failed"] * 2)
 
 
+def test_replacing_a_unique_run_does_not_deadlock_with_an_enqueue():
+    remind = listen.using(unique="key", debounce=60)
+    old = remind.enqueue()
+
+    with transaction.atomic():
+        cancel(old)
+        other = waiting(remind.enqueue)
+        new = remind.enqueue()
+
+    assert other.end().id == new.id != old.id
+
+
 def test_gather_after_a_discard_stores_nothing():
     run = fan_out.enqueue(2)
     worker = Paused(delivery(), before=SQL.RECORD)

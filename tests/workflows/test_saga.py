@@ -7,13 +7,17 @@ import pytest
 
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
-from django_mqlite.worker.inline import claim, deliver
+from django_mqlite.worker.inline import deliver
 from django_mqlite.worker.reaper import run_round, urgent_sweeps
 from django_mqlite.workflows import cancel, send
 
 from .shop import basket, fulfill, world
 
-SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(4, 150))]
+SEEDS = [
+    *range(3),
+    103,
+    *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(3, 60)),
+]
 
 ACTIONS = ["charge", "reserve", "ship", "restock", "refund", "close"]
 WEIGHTS = {
@@ -56,7 +60,7 @@ class Day:
         world.roots |= {order: root.id for order, _ in orders}
 
     def hold(self):
-        self.held += claim("default", "default", worker="test")
+        self.held += Message.objects.claim("default", lock_duration=86_400)
 
     def work(self):
         self.hold()

@@ -159,7 +159,7 @@ def kept_lines(count: BulkCount) -> str:
     """Return the lines to append about the messages that a command has kept; "" if none."""
     reasons = {
         "other tables refer to them": count.referenced,
-        f"their workflow or batch has moved on ({len(count.moved_on):,})": count.moved_on,
+        f"their run has moved on ({len(count.moved_on):,}; see --force)": count.moved_on,
         "an unfinished or newer message has their unique key": count.duplicates,
     }
     return "".join(

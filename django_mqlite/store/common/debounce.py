@@ -93,11 +93,15 @@ class Debounce(Subject, Protocol):
     )
 
     # A message that waits for a retry gets one last attempt, by the time its successor is due.
+    # One that is running gets at most one retry.
     CUT_RETRIES: Statement = Statement(f"""
         UPDATE mqlite_messages
            SET max_delivery_count = delivery_count + 1,
                visible_at = CASE WHEN visible_at < %(due)s THEN visible_at ELSE %(due)s END
-         WHERE id = {LATEST} AND line || '' = %(series)s AND state || '' = 'scheduled'
+         WHERE id = {LATEST} AND line || '' = %(series)s AND state || '' IN ('scheduled', 'locked')
+           AND delivery_count < coalesce(
+                   nullif(max_delivery_count, 0),
+                   (SELECT max_delivery_count FROM mqlite_queues WHERE name = %(queue)s))
            AND delivery_count > 0 AND coalesce(turn, 0) >= 0
     """)
 

@@ -32,10 +32,12 @@ def explain(
     state = timeline.state()
     counts = timeline.counts([step]).get(step.name, Counts()) if step else Counts()
     if state.warning and message.state != State.LOCKED:
-        code, facts = "unknown_version", {"warning": state.warning}
+        code = "unknown_version"
+        facts = {"warning": state.warning}
         text = _("is postponed. %(warning)s Now: %(usual)s")
     elif is_cancelling.exists():
-        code, text = "cancelling", _cancelling(step, counts, is_shielded=state.is_shielded)
+        code = "cancelling"
+        text = _cancelling(step, counts, is_shielded=state.is_shielded)
         facts["pending"] = counts.open
     elif step is None:
         return usual

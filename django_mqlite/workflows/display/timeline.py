@@ -99,7 +99,7 @@ def status_of(step: Step, run: Message) -> str:
     if step.kind in ("wait", "event") and not step.ordinal:
         return "early"
     if step.state != "open":
-        return "done" if step.state == "pinned" else step.state
+        return "done" if step.state in ("pinned", "unstored") else step.state
     if step.kind == "cancel" and run.state == State.DEAD_LETTERED and can_resume(run):
         return "requested"
     if step.kind != "child" and run.state not in UNFINISHED:
@@ -118,11 +118,11 @@ def can_resume(run: Message) -> bool:
 def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
     """Return the stored value, and the error's `class`, `message` and `traceback` or None."""
     document = decode_own_json(step.value or "null")
-    if step.kind == "gather" or step.state not in ("done", "pinned", "failed"):
+    if step.kind == "gather" or step.state not in ("done", "pinned", "failed", "unstored"):
         return None, None
     if step.kind == "receive":
         return {name: plain_value(value) for name, value in document.items()}, None
-    if step.state != "failed":
+    if step.state in ("done", "pinned"):
         return document, None
     reason = document.get("reason")
     is_general = reason in (None, "MaxDeliveryCountExceeded", "NotRetried")

@@ -197,7 +197,7 @@ class Steps(Protocol):
     # ";" is the character after ":".
     EVENTS: Statement = Statement(f"""
         SELECT count(value), coalesce(max(position), 0) FROM mqlite_steps
-         WHERE run = %(run)s AND name > '{EVENT}' AND name < '{EVENT[:-1]};'
+         WHERE run = %(run)s AND name > '{EVENT}' AND name < ':event;'
     """)
 
     def events(self, run: int) -> tuple[int, int]:

@@ -16,6 +16,7 @@ class Row(NamedTuple):
     `kind`: step, gather, wait, receive, sleep, version, cancel, state, event or child.
     `state`: open, done, failed, timed_out or cancelled. A version that the code must know is
     pinned, an event that receive() has returned is read, and the row STATE can be shielded.
+    A step that has succeeded with a value that cannot be stored is unstored, and has that error.
     `ordinal`: counts the steps in the order in which the run reached them. It is 0 for an event
     that the run has not waited for yet, and for a version, a request to cancel and a child.
     `value`: the result as JSON, or an object with the error's `reason`, `class` and `message`.

@@ -20,6 +20,9 @@ def _indexed(text: str) -> str:
 
 
 OPEN_CHILD, WAKES, IS_STOPPING = map(_indexed, (sql.OPEN_CHILD, sql.WAKES, sql.IS_STOPPING))
+CHECK_STEP, UNSTARTED, STARTED_RUNS = map(
+    _indexed, (sql.CHECK_STEP, sql.UNSTARTED, sql.STARTED_RUNS)
+)
 ADOPT = sql.ADOPT.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
 
 
@@ -29,7 +32,7 @@ class SQLiteSteps(common.Steps):
 
     OPEN_CHILDREN = Statement(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
-    CHECK_STEP = Statement(_indexed(sql.CHECK_STEP))
+    CHECK_STEP = Statement(CHECK_STEP)
 
     RECORD = Statement(f"{INSERT} VALUES (%(run)s, {VALUES})")
 
@@ -65,12 +68,12 @@ class SQLiteSteps(common.Steps):
 
     ADD_EVENT = Statement(sql.ADD_EVENT)
 
-    UNSTARTED = Statement(_indexed(sql.UNSTARTED))
+    UNSTARTED = Statement(UNSTARTED)
 
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self.unstarted(run, limit=limit)
 
-    STARTED_RUNS = Statement(_indexed(sql.STARTED_RUNS))
+    STARTED_RUNS = Statement(STARTED_RUNS)
 
     REQUESTS = Statement(f"SELECT s.rowid {GIVEN_ROWS} AND s.kind = 'cancel'")
 

@@ -87,7 +87,7 @@ class Node:
     @property
     def is_halfway(self) -> bool:
         steps = self.steps.values()
-        has_work = any(s.kind == "gather" or (s.kind, s.state) == ("step", "done") for s in steps)
+        has_work = bool(self.begun) or any(step.kind == "gather" for step in steps)
         is_dead = self.state == "dead_lettered" and self.result != "Discarded"
         return is_dead and (self.owes_compensation or (self.has_crashed and has_work))
 
