@@ -22,6 +22,9 @@ Duplicate = int | MessageRow
 
 Enqueued = Stored | Duplicate
 
+MAX_ADMITTED = 10_000
+"""Maximum messages that a bulk enqueue admits under its write lock. Claims admit the rest."""
+
 
 def store_in_one_statement(
     connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
@@ -144,7 +147,7 @@ def store_many(
         else:
             stored += [_store_or_conflict(connection, message, now=now) for message in chunk]
             continue
-        if rules.takes_turns:
+        if rules.takes_turns and len(stored) <= MAX_ADMITTED:
             store.turns.admit_own(queue)
     return stored
 

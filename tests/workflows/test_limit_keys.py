@@ -8,6 +8,7 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
+from django_mqlite.verbs import enqueue_rows
 from django_mqlite.workflows import Call, batch, journal, send, workflow
 
 
@@ -133,3 +134,12 @@ def test_child_that_its_queue_refuses_fails_the_run_without_retries():
 
     assert error.exception_class_path.endswith("WorkflowError")
     assert "group_fifo" in error.traceback
+
+
+def test_members_that_a_large_batch_leaves_unadmitted_are_claimed(monkeypatch):
+    monkeypatch.setattr(enqueue_rows, "MAX_ADMITTED", 0)
+    batch([Call(part, tenant) for tenant in (1, 1, 2, 3)])
+
+    claimed = Message.objects.claim("default", limit=4)
+
+    assert [message.limit_key for message in claimed] == ["tenant-1", "tenant-2", "tenant-3"]

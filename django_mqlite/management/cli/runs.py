@@ -76,8 +76,8 @@ def _find_run(options: Options) -> tuple[RoleExtension, Message]:
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("send-event", "Send an event to a workflow's run.",
-        _send, _add_send_arguments, "mqlite send-event 5 packed 42"),
+        _send, _add_send_arguments, "mqlite send-event 21 packed 42"),
     Subcommand("cancel-run", "Cancel a workflow's run or a batch, and let it compensate.",
-        _cancel, _add_cancel_arguments, "mqlite cancel-run 5"),
+        _cancel, _add_cancel_arguments, "mqlite cancel-run 21"),
 )
 # fmt: on

@@ -8,6 +8,7 @@ import pytest
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.worker.dispatcher import Dispatcher
+from tests.support.runs import any_workflow
 from tests.support.verbs import claim_ids, claim_one, state_of
 from tests.support.workers import ALIAS
 
@@ -67,6 +68,8 @@ def stop(seconds):
 def test_example_runs(shop, reply, monkeypatch, name):
     shop(STATES.get(name, "active"))
     monkeypatch.setattr(SLEEP, stop)
+    if name in ("send-event", "cancel-run"):
+        any_workflow.using(queue_name="orders").enqueue(0)
     if name in ("export", "import"):
         claim_one("orders").reject("Broken", error=KeyError("id"))
         Path("dead.jsonl").write_text(mqlite("export", "orders"), encoding="utf-8")
