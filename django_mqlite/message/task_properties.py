@@ -16,6 +16,9 @@ ORIGIN, FROM_OUTSIDE = "origin", "http"
 ROLE = "mqlite.workflow"
 """The property of a task that needs the workflows app: "run", "batch" or "child"."""
 
+STORES_STARTS = "mqlite.stores_starts"
+"""The property of a run whose steps are stored when they start. Those of 0.2.0 were not."""
+
 REPLY_TO = "workflow:"
 """The beginning of the `reply_to` of a workflow's child. The sequence number of its run follows."""
 

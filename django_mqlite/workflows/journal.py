@@ -13,7 +13,7 @@ from .. import timing
 from ..doorbell import ring_after_commit
 from ..exceptions import LockLost, MqliteError
 from ..handlers import retries
-from ..message.task_properties import ROLE
+from ..message.task_properties import ROLE, STORES_STARTS
 from ..models import Message, Queue
 from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.options import options_of
@@ -114,6 +114,8 @@ class Journal:
     @repeatable
     def _first_state(self, steps: list[Row]) -> RunState:
         """Return the state of a new run, or of one that 0.2.0 has started."""
+        if not steps and STORES_STARTS in self.message.properties:
+            return RunState()
         message, progress = self.message, max((step.started_at for step in steps), default=0)
         times = [error.failed_at for error in task_facts(message).errors if error.failed_at]
         has_failed = any(timing.epoch_ms(at) >= progress for at in times)

@@ -9,7 +9,6 @@ from django.db import transaction
 
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Cancelled, WaitTimeout, batch, cancel, cancellation, send
-from django_mqlite.workflows.models import Step
 from tests.support.runs import (
     ATTEMPTS,
     broken,
@@ -24,6 +23,7 @@ from tests.support.runs import (
     fail,
     failure_of,
     flaky,
+    forget_starts,
     message_of,
     mqlite,
     nested,
@@ -122,7 +122,7 @@ def test_cancel_spares_a_refund_by_a_child(cause, refund, has_state, clock):
     run = start(saga(middle, refund=lambda flow: flow.call("refund", call)))
     drain(retries=False)
     if not has_state:
-        Step.objects.filter(kind="state").delete()
+        forget_starts()
 
     assert cancel(run)
     drain(retries=False)
@@ -169,7 +169,7 @@ def test_charge_that_awaits_a_retry_ends_and_is_refunded(how):
     if how == "child":
         deliver()
     if how == "step in 0.2.0":
-        Step.objects.all().delete()
+        forget_starts()
     broken.clear()
 
     cancel(run)

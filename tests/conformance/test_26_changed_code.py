@@ -9,12 +9,12 @@ from django.contrib.auth.models import Group
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, send, workflow
-from django_mqlite.workflows.models import Step
 from tests.support.runs import (
     ATTEMPTS,
     any_task,
     broken,
     child,
+    claim,
     crash,
     default_queue,  # noqa: F401
     deliver,
@@ -23,6 +23,8 @@ from tests.support.runs import (
     fail,
     failure_of,
     flaky,
+    forget_starts,
+    lose_leases,
     message_of,
     mqlite,
     note,
@@ -126,7 +128,7 @@ def test_run_that_has_attempted_the_old_step_gets_version_1(how):
     if how == "failed":
         redrive(run)
     if how == "error in 0.2.0":
-        Step.objects.all().delete()
+        forget_starts()
     inserted = [child(lambda context: None)] * (how == "inserted step")
 
     deploy(run, lambda flow: [inserted and flow.gather("a", inserted), new(flow, pay)])
@@ -364,3 +366,14 @@ def test_failure_of_an_inserted_step_does_not_refund_a_shipped_order(inserted, c
     redrive(run)
     drain()
     assert (value_of(run), done) == ([False, "ship", None], ["charge", "ship"])
+
+
+@pytest.mark.rule("26.25")
+def test_crash_before_the_first_line_does_not_make_a_run_old():
+    start(new)
+    claim()
+    lose_leases()
+
+    drain()
+
+    assert done == ["charge-2"]

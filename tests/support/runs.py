@@ -19,6 +19,7 @@ from django_mqlite.verbs.sweeps import release_worker
 from django_mqlite.worker import inline
 from django_mqlite.workflows import Cancelled, StepFailed, WaitTimeout, workflow
 from django_mqlite.workflows.models import Step
+from tests.support.verbs import overwrite
 
 ATTEMPTS = 3
 
@@ -150,6 +151,13 @@ def start(function: Callable[..., Any], **options: Any) -> Any:
     """Enqueue a run of the function, and return its result."""
     call = nested(function, **options)
     return call.task.enqueue(*call.args)
+
+
+def forget_starts() -> None:
+    """Leave the runs as 0.2.0 would have stored them."""
+    Step.objects.filter(kind="state").delete()
+    runs = Message.objects.filter(subject=any_workflow.module_path)
+    overwrite(runs, properties={"backend": "default", "mqlite.workflow": "run"})
 
 
 def deploy(run: Any, function: Callable[..., Any]) -> None:
