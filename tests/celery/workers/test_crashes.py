@@ -162,13 +162,13 @@ def test_timeout_of_a_sibling_does_not_repeat_a_task(database, shared_clock):
     database.queue("celery", backoff_base=0, lock_duration=HOUR)
     tasks = [again.s("stuck").set(time_limit=60), *(once.s("wait") for _ in range(3))]
     options = ["--threads=2", "--processes=2", "--shutdown-timeout=0"]
-    _, (overdue, *others) = start_waiting(database, *tasks, options=options)
+    worker, (overdue, *others) = start_waiting(database, *tasks, options=options)
 
     shared_clock.advance(90)
 
-    wait_until(overdue.ready, "the stuck task to end")
+    wait_until(lambda: worker.output.count(" serves ") > 2, "a replacement for the stuck process")
     database.go_on()
-    wait_until(lambda: all(result.ready() for result in others), "the others to end")
+    wait_until(lambda: all(result.ready() for result in (overdue, *others)), "all tasks to end")
     assert isinstance(overdue.result, TimeLimitExceeded)
     assert Counter(type(result.result) for result in others) == {int: 3}
     assert Counter(notes()) == {"stuck 0": 1, "wait 0": 3}
