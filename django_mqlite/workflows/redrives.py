@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from functools import cache
 
 from django.db import connections
-from django.db.models import Max, Q
+from django.db.models import Max, Q, QuerySet
 
 from ..message.task_properties import REPLY_TO, ROLE
-from ..models import DeadLetter, Message
+from ..models import Message
 from ..types import UNFINISHED, State
 from ..verbs.support.batches import BATCH as QUERY_SIZE
 from .models import Step
@@ -53,7 +53,7 @@ def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
     for start in range(0, len(ids), QUERY_SIZE):
         rows = steps.filter(run__in=ids[start : start + QUERY_SIZE], name=STATE)
         states = dict(rows.values_list("run", "value"))
-        letters = DeadLetter.objects.using(using).filter(pk__in=list(states))
+        letters = _dead_letters(using, list(states))
         letters = letters.exclude(dead_letter_reason="Discarded")
         for run, error_class in letters.values_list("pk", "error_class"):
             state, gathers = RunState.from_json(states[run]), steps.filter(kind="gather", run=run)
@@ -68,8 +68,8 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
 
     Requires a write transaction, in which the runs stay locked.
     """
-    letters = DeadLetter.objects.using(using).filter(
-        Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
+    letters = _dead_letters(using, ids).filter(
+        Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES)
     )
     ended, children = [], []
     for id, properties, reason, reply_to in letters.values_list(
@@ -81,6 +81,11 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
         elif role and (reply_to or "").startswith(REPLY_TO):
             children.append(id)
     return ended + (_await_again(using, ids, children, in_place=in_place) if children else [])
+
+
+def _dead_letters(using: str, ids: Sequence[int]) -> QuerySet[Message]:
+    """Select by id. With `state = …`, PostgreSQL might read the index of all dead letters."""
+    return Message.objects.using(using).filter(pk__in=ids, state__iexact=State.DEAD_LETTERED)
 
 
 def _await_again(
