@@ -105,7 +105,7 @@ class Enqueue(SQLite, common.Enqueue):
     def enqueue_many(
         self, messages: Sequence[NewMessage], *, now: int, deduplicated: bool = False
     ) -> list[Stored]:
-        params = _batch_values(messages, now) | {"deduplicated": int(deduplicated)}
+        params = _batch_values(messages, now, deduplicated=deduplicated)
         return sorted(Stored(*row) for row in self.ENQUEUE_MANY.rows(self.connection, params))
 
     ANY_KNOWN_KEY = Statement("""
@@ -154,7 +154,9 @@ def _values(message: NewMessage, now: int, *, deduplicated: bool = False) -> dic
     return values
 
 
-def _batch_values(messages: Sequence[NewMessage], now: int) -> dict[str, object]:
+def _batch_values(
+    messages: Sequence[NewMessage], now: int, *, deduplicated: bool = False
+) -> dict[str, object]:
     drafts, start = [], 1
     for message in messages:
         drafts.append(_encoded(message, start, now))
@@ -163,6 +165,7 @@ def _batch_values(messages: Sequence[NewMessage], now: int) -> dict[str, object]
     return {
         "queue": messages[0].queue,
         "now": now,
+        "deduplicated": int(deduplicated),
         "drafts": json.dumps(drafts),
         "bodies": b"".join(message.body for message in messages),
         **{f"has_{name}": int(column.count(None) < len(column)) for name, column in texts},
