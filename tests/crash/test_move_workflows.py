@@ -91,7 +91,11 @@ def test_runs_continue_after_a_move_and_repeat_no_step(use, clock, capsys):
     }
     assert outcome(members) == [{"sum": 3}, {"sum": 7}]
     assert before.count("step charge") == 6
-    assert sorted(capsys.readouterr().out.splitlines()) == ["step refund cancelled", "step report"]
+    assert sorted(capsys.readouterr().out.splitlines()) == [
+        "step refund cancelled",
+        "step refund cancelled child",
+        "step report",
+    ]
 
 
 def test_end_of_a_child_that_no_sweep_has_seen_wakes_the_run_after_a_move(use):
