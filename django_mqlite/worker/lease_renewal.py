@@ -12,7 +12,7 @@ from django.db import Error, connections
 from .. import timing
 from ..exceptions import Discarded, LockLost
 from ..logs import CurrentMessage
-from ..models import PROGRESS_INTERVAL_MS, Message
+from ..models.messages import PROGRESS_INTERVAL_MS, Message
 from ..timing import EPOCH
 from ..transactions import close_broken_connection, service_connection
 from ..types import State

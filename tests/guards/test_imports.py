@@ -61,7 +61,7 @@ AT_FIRST_USE = (
     "verbs.explain", "verbs.health", "verbs.retention", "verbs.schedule_statuses",
     "verbs.task_counts", "verbs.topic_filters", "verbs.workers",
 )  # fmt: skip
-MAX_MODULES = 147
+MAX_MODULES = 153
 """Each module of the package adds about 0.3 ms to the start of every process."""
 MAX_DATACLASSES = 12
 """Each adds about 0.6 ms, unless it comes from utils.lazy_dataclass and is not used at import."""

@@ -1,10 +1,9 @@
 """Guards for the parts of the ORM that would bypass the verbs. Each error names the verb to use."""
 
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, models
+from django.db import OperationalError, connections, models
 
 from ...store.statement import with_any_text
 from ...types import QueueConfig
@@ -86,51 +85,20 @@ class GuardedQuerySet(models.QuerySet[M]):
     """A query set that raises TypeError on creating rows or updating columns with a verb."""
 
     def _fetch_all(self) -> None:
-        _read_any_text(self.db, super()._fetch_all)
+        read_any_text(self.db, super()._fetch_all)
 
     def create(self, **values: Any) -> NoReturn:
-        _refuse_create(self.model, "objects.create()")
+        refuse_create(self.model, "objects.create()")
 
     def bulk_create(self, *args: Any, **options: Any) -> NoReturn:
-        _refuse_create(self.model, "objects.bulk_create()")
+        refuse_create(self.model, "objects.bulk_create()")
 
     def update(self, **values: Any) -> int:
-        _refuse_columns(self.model, "update()", values)
+        refuse_columns(self.model, "update()", values)
         return super().update(**values)
 
 
-class GuardedModel(models.Model):
-    """A model whose rows are written by verbs, and reread from the database that has them."""
-
-    class Meta:
-        abstract = True
-
-    def save(self, *args: Any, **options: Any) -> None:
-        """Save only `update_fields` that no rule depends on; raise TypeError for anything else.
-
-        Verbs create rows, and saving all columns of a row that was read could overwrite a lease.
-        """
-        if self._state.adding:
-            _refuse_create(type(self), "save()")
-        fields = options.get("update_fields")
-        if fields is None:
-            raise TypeError(
-                f"{type(self).__name__}: save() would overwrite what verbs have changed since the "
-                "row was read. Use a verb, or list columns that no rule uses in update_fields."
-            )
-        _refuse_columns(type(self), "save()", fields)
-        super().save(*args, **options)
-
-    def refresh_from_db(
-        self, using: str | None = None, fields: Any = None, from_queryset: Any = None
-    ) -> None:
-        """Reload the row, by default from the instance's database rather than a replica."""
-        using = using or self._state.db
-        reread = partial(super().refresh_from_db, using, fields, from_queryset)
-        _read_any_text(using or DEFAULT_DB_ALIAS, reread)
-
-
-def _read_any_text(using: str, read: Callable[[], None]) -> None:
+def read_any_text(using: str, read: Callable[[], None]) -> None:
     """Read again if a text is not UTF-8: decoding in Python would slow large query sets down."""
     try:
         return read()
@@ -140,14 +108,14 @@ def _read_any_text(using: str, read: Callable[[], None]) -> None:
     return with_any_text(connections[using], read)
 
 
-def _refuse_create(model: type[models.Model], how: str) -> NoReturn:
+def refuse_create(model: type[models.Model], how: str) -> NoReturn:
     """Raise a TypeError that names the verb that creates rows of the model."""
     name = _table_model_name(model)
     shown = model.__name__ if name == "MetaEntry" else name
     raise TypeError(f"{shown}: {how} would bypass the queue's rules. Use {CREATE_VERBS[name]}.")
 
 
-def _refuse_columns(model: type[models.Model], how: str, columns: Iterable[str]) -> None:
+def refuse_columns(model: type[models.Model], how: str, columns: Iterable[str]) -> None:
     name = _table_model_name(model)
     for column in columns:
         verb = COLUMN_VERBS[name].get(model._meta.pk.name if column == "pk" else column)

@@ -174,6 +174,14 @@ def test_django_tasks_may_use_either_name_of_its_error(run_python):
     assert process.returncode == 0, process.stderr
 
 
+def test_backend_can_be_imported_before_the_apps_are_loaded(run_python):
+    process = run_python(
+        "from django.conf import settings; settings.configure(); import django_mqlite.task_backend"
+    )
+
+    assert process.returncode == 0, process.stderr
+
+
 BROKEN = {
     "missing module": {"BACKEND": "no.such.Backend"},
     "module that raises": {"BACKEND": "tests.integration.tasks.broken.Backend"},

@@ -1,0 +1,24 @@
+"""The models of the eight tables. Rows change through verbs, not save()."""
+
+# Queues come first: Django restores tables in this order, with serialized_rollback for example, and
+# the others refer to them.
+# isort: off
+from .queues import Queue, Subscription
+from .messages import DeadLetter, Message
+from .receipts import Dedup, ReceiveAttempt, SettlementReceipt
+from .meta import MetaEntry, Schedule, Task
+from .access_keys import AccessKey
+
+__all__ = [
+    "AccessKey",
+    "DeadLetter",
+    "Dedup",
+    "Message",
+    "MetaEntry",
+    "Queue",
+    "ReceiveAttempt",
+    "Schedule",
+    "SettlementReceipt",
+    "Subscription",
+    "Task",
+]

@@ -1,0 +1,303 @@
+"""Messages and dead letters."""
+
+from datetime import datetime
+from functools import partial
+from typing import Any, ClassVar
+
+from django.db import models
+from django.utils.functional import cached_property
+from django.utils.translation import gettext_lazy as _
+
+from .. import message
+from ..delivery import Delivery
+from ..exceptions import LeaseVerb, LockLost
+from ..fields import (
+    ComputedTextField,
+    DocumentField,
+    EpochMillisecondsField,
+)
+from ..managers import (
+    DeadLetterManager,
+    MessageManager,
+)
+from ..timing import Duration, epoch_ms, milliseconds, now_ms
+from ..types import (
+    Abandonment,
+    Completion,
+    Deferral,
+    Explanation,
+    Lease,
+    LostLease,
+    Outcome,
+    Rejection,
+    State,
+    fingerprint,
+)
+from ..utils.validation import checked_fraction, checked_text
+from ..verbs.support.decorator import async_twin, verb
+from ..verbs.under_lease import report_progress, retrying
+from .base import GuardedModel
+
+PROGRESS_INTERVAL_MS = 1_000
+"""The minimum time between two writes of a handler's progress."""
+
+
+class Message(GuardedModel):
+    """A message in any state, with its lease while it is locked."""
+
+    id = models.BigAutoField(primary_key=True)
+    queue = models.TextField(_("queue"))
+    state = models.TextField(
+        _("state"),
+        choices=[(state.value, state.value) for state in State],
+        default=State.ACTIVE.value,
+    )
+    priority = models.BigIntegerField(_("priority"), default=0)
+    line = models.TextField(_("line"), null=True)
+    blocked = models.BooleanField(_("blocked"), default=False)
+    visible_at = EpochMillisecondsField(_("visible at"))
+    enqueued_at = EpochMillisecondsField(_("enqueued at"))
+    expires_at = EpochMillisecondsField(_("expires at"))
+    locked_at = EpochMillisecondsField(_("locked at"))
+    locked_until = EpochMillisecondsField(_("locked until"))
+    lock_token = models.TextField(_("lock token"), null=True)
+    locked_by = models.TextField(_("locked by"), null=True)
+    delivery_count = models.BigIntegerField(_("delivery count"), default=0)
+    max_delivery_count = models.BigIntegerField(_("maximum delivery count"), default=0)
+    message_id = models.TextField(_("message id"), null=True)
+    unique_key = models.TextField(_("unique key"), null=True)
+    correlation_id = models.TextField(_("correlation id"), null=True)
+    reply_to = models.TextField(_("reply to"), null=True)
+    group_id = models.TextField(_("group id"), null=True)
+    subject = models.TextField(_("subject"), null=True)
+    content_type = models.TextField(_("content type"), null=True)
+    properties = DocumentField(_("properties"), null=True)
+    body = models.BinaryField(_("body"))
+    errors = DocumentField(_("errors"), null=True)
+    result = DocumentField(_("result"), null=True)
+    finished_at = EpochMillisecondsField(_("finished at"))
+    dead_letter_reason = models.TextField(_("dead-letter reason"), null=True)
+    dead_letter_description = models.TextField(_("dead-letter description"), null=True)
+    interruptions = models.BigIntegerField(_("interruptions"), default=0)
+    uncounted_retries = models.BigIntegerField(_("uncounted retries"), default=0)
+    progress = DocumentField(_("progress"), null=True)
+    kept_until = EpochMillisecondsField(_("kept until"))
+    error_class = ComputedTextField(_("error class"), null=True)
+    limit_key = models.TextField(_("limit key"), null=True)
+    turn = models.BigIntegerField(_("turn"), null=True)
+    debounce_until = EpochMillisecondsField(_("debounced until"))
+
+    objects: ClassVar[MessageManager["Message"]] = MessageManager()  # type: ignore[assignment]
+
+    class Meta:
+        db_table = "mqlite_messages"
+        verbose_name = _("message")
+        verbose_name_plural = _("messages")
+        permissions = [
+            ("redrive_message", "Can redrive dead letters"),
+            ("purge_message", "Can purge dead letters"),
+            ("release_message", "Can release leases"),
+            ("discard_message", "Can discard messages"),
+            ("empty_queue", "Can delete the waiting messages of queues"),
+            ("prune_message", "Can delete completed messages"),
+            ("view_body", "Can view bodies, results and the texts of errors"),
+            ("redrive_edited_message", "Can redrive dead letters with an edited body"),
+            ("enqueue_message", "Can enqueue messages in the admin"),
+        ]
+
+    def __str__(self) -> str:
+        return f"#{self.pk} of {self.queue}"
+
+    duplicate = False
+    """True if enqueue() returned an existing message instead of storing a new one.
+
+    It was found in the deduplication window, or it is unfinished and has the same unique key.
+    """
+
+    replaced = False
+    """True if a debounced enqueue() replaced this message's content. Implies `duplicate`."""
+
+    @cached_property
+    def delivery(self) -> Delivery:
+        """The state of the delivery that this instance was claimed for."""
+        return Delivery()
+
+    @property
+    def claimed_token(self) -> str | None:
+        """The lock token that this instance was claimed with; None if it was only read."""
+        return self.delivery.token
+
+    @claimed_token.setter
+    def claimed_token(self, token: str | None) -> None:
+        self.delivery = Delivery(token, vars(self).get("locked_at"))
+
+    @property
+    def claimed_at(self) -> datetime:
+        """The `locked_at` of this instance's claim, even if a refresh has replaced that since."""
+        return self.delivery.claimed_at or self.locked_at
+
+    @property
+    def idempotency_key(self) -> str:
+        """A key unique to this message, to pass to services that the handler calls.
+
+        It is the same for every delivery and after a redrive in place. The id alone is not enough:
+        after a backup is restored, another message can get the same id.
+        """
+        return f"{self.pk}-{epoch_ms(self.enqueued_at)}"
+
+    @property
+    def data(self) -> Any:
+        """The body, decoded by its content type: parsed JSON, text, or bytes."""
+        return message.decode(bytes(self.body), self.content_type)
+
+    @property
+    def lease(self) -> Lease | None:
+        """The lease that this instance was claimed under; None if it was only read.
+
+        A long handler should check `message.lease.lost` from time to time: once it is True, the
+        handler can no longer settle the message.
+        """
+        delivery = self.delivery
+        if delivery.token is None:
+            return None
+        kind = LostLease if delivery.is_lost else Lease
+        # This is faster than calling the class.
+        return tuple.__new__(kind, (self.queue, self.id, delivery.token))
+
+    @property
+    def lease_fingerprint(self) -> str | None:
+        """The fingerprint of the current lease, for release(); None if there is no lease.
+
+        It may be shown to people: unlike the lock token, it cannot settle the message.
+        """
+        return None if self.lock_token is None else fingerprint(self.lock_token)
+
+    @verb
+    def complete(self) -> None:
+        """Complete the message: delete it, or retain it if its queue has `retain_completed`.
+
+        Inside `transaction.atomic()` the completion commits or rolls back with the caller's writes.
+        Repeating the call within 30 minutes succeeds and changes nothing. Raises LockLost if the
+        lease has ended or was settled in another way.
+        """
+        # A deleted child would count as failed.
+        is_child = self.delivery.batch is not None and self.reply_to
+        self._settle("complete", Completion(retain_ms=1 if is_child else None))
+
+    acomplete = async_twin(complete)
+
+    @verb
+    def abandon(
+        self, *, delay: Duration | None = None, error: BaseException | str | None = None
+    ) -> None:
+        """Return the message to its queue; at its delivery limit, make it a dead letter.
+
+        It is delivered again after `delay` (timedelta or seconds; 0 means immediately), by default
+        after the queue's backoff. `error` is appended to `errors`. Repeating the call within 30
+        minutes succeeds and changes nothing. Raises LockLost if the lease has ended, or if the
+        call is repeated with another delay.
+        """
+        delay_ms = None if delay is None else milliseconds(delay, "delay")
+        self._settle("abandon", Abandonment(delay_ms=delay_ms), error)
+
+    aabandon = async_twin(abandon)
+
+    @verb
+    def reject(
+        self, reason: str, description: str = "", *, error: BaseException | str | None = None
+    ) -> None:
+        """Make the message a dead letter, because it can never succeed.
+
+        `reason` is a short name to search for, and `description` is for people. Repeating the call
+        within 30 minutes succeeds and changes nothing. Raises LockLost if the lease has ended, or
+        if the call is repeated with other arguments, and ValueError for an empty reason.
+        """
+        if not reason:
+            raise ValueError("reason must not be empty: it is the name to search for")
+        self._settle("reject", Rejection(reason=reason, description=description), error)
+
+    areject = async_twin(reject)
+
+    @verb
+    def defer(self) -> None:
+        """Set the message aside until it is activated, or claimed with claim_deferred().
+
+        It keeps its place in its group, so the other messages of the group wait. Repeating the call
+        within 30 minutes succeeds and changes nothing. Raises LockLost if the lease has ended.
+        """
+        self._settle("defer", Deferral())
+
+    adefer = async_twin(defer)
+
+    @verb
+    def explain(self) -> Explanation:
+        """Explain why the message is waiting, who is handling it, or how it ended."""
+        return self._manager().explain(self.pk)
+
+    aexplain = async_twin(explain)
+
+    @verb
+    def cancel(self) -> bool:
+        """Delete the message if it is scheduled and was never delivered; otherwise return False.
+
+        Repeating the call returns False. A redriven dead letter that waits because of a rate cannot
+        be cancelled either.
+        """
+        return self._manager().cancel(self.pk)
+
+    acancel = async_twin(cancel)
+
+    @verb
+    def renew(self, lock_duration: Duration | None = None) -> None:
+        """Renew the lease for `lock_duration` (timedelta or seconds), by default the queue's.
+
+        The duration starts now; a lease is never shortened. Raises LockLost if the lease has ended:
+        an expired lease of claim() cannot be renewed.
+
+        On PostgreSQL, a rollback does not undo it. A lease cannot be renewed while a transaction
+        holds the message's row, for example after select_for_update().
+        """
+        if not retrying(self, partial(self._manager().renew_many, [self], lock_duration))[0]:
+            raise LockLost(self.queue, self.pk, "renew")
+
+    arenew = async_twin(renew)
+
+    @verb
+    def set_progress(self, fraction: float, text: str = "") -> None:
+        """Record how much of the work is done, from 0 to 1, with a short description.
+
+        The admin, `mqlite show` and a task's result show it. At most one call per second is
+        written at once, but a `fraction` of 1 always is; the newest value is written later. Raises
+        LockLost if the lease has ended, and TypeError or ValueError for invalid arguments.
+        """
+        fraction = checked_fraction(fraction, "fraction")
+        text = checked_text(text, "text", min_length=0)
+        self.delivery.newest_progress = (fraction, text)
+        now = now_ms()
+        if fraction < 1 and abs(now - self.delivery.progress_at) < PROGRESS_INTERVAL_MS:
+            return
+        if not report_progress(self, fraction, text):
+            raise LockLost(self.queue, self.pk, "set the progress of")
+        self.delivery.progress_at = now
+
+    aset_progress = async_twin(set_progress)
+
+    def _settle(
+        self, verb: LeaseVerb, outcome: Outcome, error: BaseException | str | None = None
+    ) -> None:
+        if not retrying(self, partial(self._manager().settle, self, outcome, error=error)):
+            raise LockLost(self.queue, self.pk, verb)
+
+    def _manager(self) -> "MessageManager[Message]":
+        return Message.objects.db_manager(self._state.db)
+
+
+class DeadLetter(Message):
+    """A permanently failed message: a proxy of Message with its own admin."""
+
+    objects: ClassVar[DeadLetterManager["DeadLetter"]] = DeadLetterManager()  # type: ignore[assignment]
+
+    class Meta:
+        proxy = True
+        verbose_name = _("dead letter")
+        verbose_name_plural = _("dead letters")
