@@ -2,8 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from threading import Event, Thread
 
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -48,7 +47,8 @@ class Pool:
         self._on_thread_died = on_thread_died
         self._finished: deque[DeliveryResult] = deque()
         self._is_gathering = False
-        self._all_finished: SimpleQueue[None] = SimpleQueue()
+        # Not a SimpleQueue: on Python 3.11, its get() with a short timeout can block forever.
+        self._all_finished = Event()
         self.busy = Event()
         """Set when a message is started. The lease renewer waits for it while no handler runs."""
         # Keyed by id(): after a lost lease two deliveries of one message may run at once.
@@ -115,11 +115,10 @@ class Pool:
 
         `on_finished` is not called for those that end meanwhile.
         """
-        self._all_finished = SimpleQueue()
+        self._all_finished.clear()
         self._is_gathering = True
         if not self._have_all_finished:
-            with suppress(Empty):
-                self._all_finished.get(timeout=seconds)
+            self._all_finished.wait(seconds)
         self._is_gathering = False  # before the result is read, so that no handler is missed
         return bool(self._finished)
 
@@ -196,4 +195,4 @@ class Pool:
         if not self._is_gathering:
             self._on_finished()
         elif self._have_all_finished:
-            self._all_finished.put(None)
+            self._all_finished.set()

@@ -175,6 +175,17 @@ def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, se
     pool.close()
 
 
+def test_wait_for_all_ends_if_its_time_has_passed_before_the_wait(pool):
+    """The thread can lose the processor between computing its deadline and waiting."""
+    pool.start(Message(id=1))
+    waits = threading.Thread(target=lambda: [pool.wait_for_all(1e-9) for _ in range(20_000)])
+
+    waits.start()
+    waits.join(PATIENCE)
+
+    assert not waits.is_alive()
+
+
 def test_no_message_waits_behind_a_handler_that_blocks():
     together = threading.Barrier(4)
 
