@@ -66,7 +66,7 @@ crash: $(INSTALLED) ## Run the tests that kill real processes, with 200 kills ea
 	@MQLITE_TEST_CRASH_ROUNDS=$${ROUNDS:-200} MQLITE_TEST_IDLE_LOOKS=240 MQLITE_TEST_MANY=10000 \
 	MQLITE_TEST_SCHEDULE_DAYS=7 \
 	$(PYTEST) tests/crash tests/http/test_faults.py tests/concurrency/test_limits.py tests/concurrency/test_schedules.py \
-		tests/integration/test_registry.py tests/integration/test_event_loop.py \
+		tests/integration/worker/upkeep/test_registry.py tests/integration/worker/delivery/test_event_loop.py \
 		-o faulthandler_timeout=0
 
 soak: $(INSTALLED) ## Run a producer and a worker for MINUTES=30, and measure their growth

@@ -38,19 +38,7 @@ CELERY_NEIGHBORS = (
 ENGINE_TESTS = [
     *("tests/conformance", "tests/engine", "tests/migrations", "tests/releases", "tests/store"),
     *("tests/model", "tests/concurrency", "tests/crash", "tests/integration/tasks"),
-    *(
-        f"tests/integration/test_{name}.py"
-        for name in (
-            "consumer",
-            "database_errors",
-            "delivery_context",
-            "executor",
-            "lease_renewal",
-            "reaper",
-            "supervisor",
-        )
-    ),
-    *(f"tests/integration/test_worker_{name}.py" for name in ("process", "signals", "startup")),
+    "tests/integration/worker",
 ]
 
 

@@ -29,7 +29,7 @@ class MqliteConfig(AppConfig):
         from .models import Message  # noqa: PLC0415
         from .signals import connect_logging  # noqa: PLC0415 - only when the apps are ready
         from .transactions.pools import track_cursors  # noqa: PLC0415
-        from .verbs.loaddata import keep_ids  # noqa: PLC0415
+        from .verbs.upkeep.loaddata import keep_ids  # noqa: PLC0415
 
         connect_logging()
         escape_tracebacks()
@@ -107,7 +107,7 @@ def prepare_upgrade(
     The code of that release fails on parts of the new tables.
     """
     from .migrations._0002_format_1 import UpgradeFormat1, is_format_1  # noqa: PLC0415
-    from .worker.registry import running_workers  # noqa: PLC0415 - the registry is ready only now
+    from .worker.upkeep.registry import running_workers  # noqa: PLC0415 - the registry is ready only now
 
     operations = (operation for migration, _ in plan for operation in migration.operations)
     upgrade = next((step for step in operations if isinstance(step, UpgradeFormat1)), None)

@@ -8,12 +8,12 @@ from .message.task_properties import ROLE
 if TYPE_CHECKING:
     from django.http import HttpRequest, HttpResponse
 
-    from .admin.message_page import MessagePage
+    from .admin.messages.page import MessagePage
     from .handlers import Handler
     from .models import Message
     from .store.rows import MessageStatus
     from .types import Explanation
-    from .verbs.explain import ExplainContext
+    from .verbs.inspection.explain.message import ExplainContext
 
 
 class Extension(Protocol):

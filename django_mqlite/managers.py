@@ -10,18 +10,18 @@ Verbs run on the database that the routers choose for writing. `db_manager(alias
 from django.db import models
 
 from .types import State
+from .verbs.access_keys import KeyT, KeyVerbs
 from .verbs.activate import ActivateVerbs
-from .verbs.claim import ClaimVerbs
 from .verbs.dead_letters import DeadLetterVerbs
-from .verbs.deletion import DeletionVerbs
+from .verbs.delivery.claim import ClaimVerbs
 from .verbs.discard import DiscardVerbs
-from .verbs.enqueue import EnqueueVerbs
-from .verbs.find import FindVerbs
-from .verbs.keys import KeyT, KeyVerbs
+from .verbs.inspection.find import FindVerbs
 from .verbs.queues import QueueVerbs
-from .verbs.schedules import SCHEDULE_ROWS, ScheduleVerbs
+from .verbs.schedules.control import SCHEDULE_ROWS, ScheduleVerbs
+from .verbs.sending.enqueue import EnqueueVerbs
+from .verbs.sending.topics import TopicVerbs
 from .verbs.support.base import M, MessageT
-from .verbs.topics import TopicVerbs
+from .verbs.upkeep.deletion import DeletionVerbs
 
 __all__ = [
     "AccessKeyManager",

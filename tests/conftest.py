@@ -36,17 +36,24 @@ def pytest_report_header() -> str:
 
 
 ON_BOTH_DATABASES = (
-    *("conformance/", "store/", "model/", "migrations/", "http/", "releases/", "neighbors/"),
-    *("integration/tasks/", "integration/admin/", "integration/mqlite_command/"),
-    *("integration/testing/test_drain", "integration/test_wakeup", "integration/test_supervisor"),
-    *("integration/test_referenced_dead_letters", "integration/test_unique_dead_letters"),
-    *(f"concurrency/test_{name}" for name in ("discard", "limits", "unique_keys", "workers")),
-    *("integration/test_metrics", "integration/test_tracing", "integration/test_refused_settles"),
-    *("crash/test_broker", "crash/test_worker", "concurrency/test_schedules"),
-    *("integration/test_consumer", "workflows/", "crash/test_workflows", "celery/"),
-    *("integration/test_sentry", "integration/test_handler_connections"),
-    "disturbances/",
-)
+    "celery/", "conformance/", "disturbances/", "http/", "migrations/", "model/", "neighbors/",
+    "releases/", "store/", "workflows/",
+    "concurrency/test_discard", "concurrency/test_limits", "concurrency/test_schedules",
+    "concurrency/test_unique_keys", "concurrency/test_workers",
+    "crash/test_broker", "crash/test_worker", "crash/test_workflows",
+    "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
+    "integration/monitoring/test_metrics",
+    "integration/monitoring/test_sentry",
+    "integration/monitoring/test_tracing",
+    "integration/testing/test_drain",
+    "integration/verbs/test_referenced_dead_letters",
+    "integration/verbs/test_unique_dead_letters",
+    "integration/worker/claiming/test_consumer",
+    "integration/worker/claiming/test_refused_settles",
+    "integration/worker/claiming/test_wakeup",
+    "integration/worker/delivery/test_handler_connections",
+    "integration/worker/processes/test_supervisor",
+)  # fmt: skip
 """The beginnings of the paths whose tests also run on PostgreSQL."""
 
 

@@ -9,9 +9,9 @@ from django.db import connection
 
 from benchmarks.measure import Row, timed
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs import sweeps
-from django_mqlite.verbs.retention import Retention
-from django_mqlite.worker.reaper import BATCH
+from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.verbs.upkeep.retention import Retention
+from django_mqlite.worker.upkeep.reaper import BATCH
 
 SIZES = {"256 bytes": 256, "1 MiB": 1024 * 1024}
 ROUNDS = 5

@@ -14,7 +14,7 @@ from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
 from django_mqlite.transactions import write_transaction
-from django_mqlite.verbs.task_tally import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskTally
 
 ROWS = 1_000_000
 QUEUES = 5

@@ -27,13 +27,16 @@ from django.contrib import admin
 from django.contrib.admin import AdminSite
 
 from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
+from ..utils.deprecation import former_module
+from .access_keys import AccessKeyAdmin
 from .dead_letters import DeadLetterAdmin
-from .keys import AccessKeyAdmin
 from .messages import MessageAdmin
 from .queues import QueueAdmin
 from .schedules import ScheduleAdmin
 from .subscriptions import SubscriptionAdmin
 from .tasks import TaskAdmin
+
+keys = former_module("django_mqlite.admin.keys")
 
 
 def register(site: AdminSite) -> None:

@@ -13,7 +13,8 @@ from ..exceptions import QueueNotFound
 from ..models import DeadLetter, Message
 from ..types import State
 from ..utils.validation import clamped
-from .filters import (
+from .formatting import shortened
+from .messages.filters import (
     DiedSinceFilter,
     DiedUntilFilter,
     ErrorClassFilter,
@@ -22,8 +23,7 @@ from .filters import (
     ReasonFilter,
     TaskFilter,
 )
-from .formatting import shortened
-from .messages import BaseMessageAdmin
+from .messages.model_admin import BaseMessageAdmin
 
 SHOWN_ERRORS = 8
 """The most classes of errors above the list."""

@@ -19,10 +19,10 @@ from ..exceptions import MqliteError, NameConflict
 from ..message import new_message
 from ..models import Subscription
 from ..utils.validation import checked_name
-from ..verbs.match_counts import match_counts
+from ..verbs.sending.match_counts import match_counts
+from .base import BaseAdmin, validated
 from .formatting import shortened
-from .message_forms import PropertiesField
-from .model_admin import BaseAdmin, validated
+from .messages.forms import PropertiesField
 
 TRY_BUTTON = "_try"
 """The name of the button that tries the filter without saving."""
@@ -69,7 +69,7 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
         return validated(checked_name, self.cleaned_data["subscription"])
 
     def clean_filter(self) -> str:
-        from ..verbs.topic_filters import check_filter  # noqa: PLC0415
+        from ..verbs.sending.topic_filters import check_filter  # noqa: PLC0415
 
         expression: str = self.cleaned_data["filter"].strip()
         try:
@@ -85,7 +85,7 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
         return values
 
     def _try_filter(self, values: dict[str, Any]) -> None:
-        from ..verbs.topic_filters import FilterVariables, evaluate  # noqa: PLC0415
+        from ..verbs.sending.topic_filters import FilterVariables, evaluate  # noqa: PLC0415
 
         texts: dict[str, Any] = {name: values[f"sample_{name}"] or None for name in SAMPLE_TEXTS}
         try:

@@ -90,7 +90,7 @@ def _load_message(*, instance: "Message", raw: bool, using: str, **_: Any) -> No
 
 def _reserve_noted_id(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
     """Keep a new message from sharing the note that `loaddata` loads for an old one."""
-    from ..verbs.loaddata import reserve_ids
+    from ..verbs.upkeep.loaddata import reserve_ids
 
     if raw and instance.kind == "ended":
         reserve_ids(using, int(instance.name))

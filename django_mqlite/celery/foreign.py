@@ -17,7 +17,7 @@ from kombu.exceptions import EncodeError
 from ..models import Message
 from ..transactions import after_commit
 from ..utils.foreign_code import get_logger
-from ..verbs.under_lease import holds_lease
+from ..verbs.delivery.under_lease import holds_lease
 from .backend import ResultBackend
 from .runs import Abort, Run, current_run, read, records, write, write_records
 

@@ -9,9 +9,9 @@ from ..exceptions import Reject, Retry
 from ..models import Message
 from ..transactions import write_transaction
 from ..types import Abandonment, Completion
-from ..verbs.settle import Settlement, restoring_states
+from ..verbs.delivery.settle import Settlement, restoring_states
+from ..verbs.delivery.under_lease import holds_lease, retrying
 from ..verbs.support.decorator import verb
-from ..verbs.under_lease import holds_lease, retrying
 from .runs import Run
 from .store import Records
 

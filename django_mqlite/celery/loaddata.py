@@ -7,7 +7,7 @@ from ..message import CELERY
 from ..models import Message
 from ..types import UNFINISHED
 from ..utils.foreign_code import get_logger
-from ..verbs.loaddata import Load
+from ..verbs.upkeep.loaddata import Load
 from .models import Record
 
 logger = get_logger("django_mqlite.tasks")

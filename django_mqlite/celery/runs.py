@@ -23,8 +23,8 @@ from ..models import Message
 from ..transactions import in_callers_transaction, is_in_transaction, write_transaction
 from ..transactions.outages import limited_waits
 from ..types import Completion, HandlerResult, Outcome
-from ..verbs.settle import Settlement
-from ..verbs.under_lease import commit, holds_lease, retrying, settle_in_transaction
+from ..verbs.delivery.settle import Settlement
+from ..verbs.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
 from .store import Records
 
 T = TypeVar("T")

@@ -12,7 +12,7 @@ from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import MessageOptions
 from ..models import Message
-from ..verbs.enqueue import new_messages_of
+from ..verbs.sending.enqueue import new_messages_of
 from .exceptions import NotSupported
 
 

@@ -1,6 +1,6 @@
 """A task's soft and hard time limit, which raise an exception in the thread of its body.
 
-The hard limit is the timeout of the delivery. `worker/interrupts.py` describes which calls an
+The hard limit is the timeout of the delivery. `worker/delivery/interrupts.py` describes which calls an
 exception can end.
 """
 
@@ -16,8 +16,8 @@ from django.db import Error, connections
 from ..message import timeout_ms_of
 from ..models import Message
 from ..utils.foreign_code import get_logger, is_interrupt
-from ..worker.cancellation import Activity, cancel_query, current_activity
-from ..worker.interrupts import (
+from ..worker.delivery.cancellation import Activity, cancel_query, current_activity
+from ..worker.delivery.interrupts import (
     RETRY_INTERVAL,
     Interruption,
     is_in_subprocess,

@@ -13,7 +13,7 @@ from ..message import CELERY_RETRY, MessageOptions
 from ..models import Message
 from ..types import NewMessage
 from ..utils.validation import checked_name
-from ..verbs.enqueue import new_messages_of
+from ..verbs.sending.enqueue import new_messages_of
 from ..verbs.support.base import require_queue
 from . import envelope
 from .control import apply_mark, run_command

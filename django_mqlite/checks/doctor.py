@@ -11,7 +11,6 @@ from typing import Any
 from django.core.checks import run_checks
 
 from ..sqlite3.driver import has_wal_reset_bug
-from ..verbs.database_file import find_damage, unused_bytes
 from ..verbs.health import (
     FAILING,
     LATE,
@@ -23,7 +22,8 @@ from ..verbs.health import (
     transaction_problems,
     wal_problems,
 )
-from ..verbs.storage import DatabaseFile, DatabaseServer, storage
+from ..verbs.upkeep.database_file import find_damage, unused_bytes
+from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
 from . import checking
 
 FREE_PAGES_RATIO = 0.25

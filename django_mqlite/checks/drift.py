@@ -17,8 +17,8 @@ from ..schema import missing_app_table, needs_migration, schema_differences
 from ..store import VENDORS, for_connection
 from ..types import OrderingMode, QueueConfig
 from ..utils.validation import suggestion
-from ..verbs.schedules import stored_definitions
-from ..verbs.workers import live_workers
+from ..verbs.schedules.control import stored_definitions
+from ..verbs.statistics.workers import live_workers
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode

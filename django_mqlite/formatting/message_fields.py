@@ -1,7 +1,7 @@
 """The fields of a message that the admin's page, `mqlite show` and the commands' JSON show.
 
 To show a new column in all three, add it to SHOWN_FIELDS. The admin shows its value to everyone who
-may view the message, so a column that can quote the body also needs a row in admin/message_rows.py
+may view the message, so a column that can quote the body also needs a row in admin/messages/rows.py
 that masks it.
 """
 

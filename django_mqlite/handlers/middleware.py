@@ -4,7 +4,7 @@ A middleware has one or both of these methods:
 
 - `on_enqueue(message)` gets a NewMessage, and returns the properties to add, or None.
 - `around_delivery(message)` gets the claimed Message, and returns a context manager. See
-  worker/middleware.py.
+  worker/delivery/middleware.py.
 
 With `separates_unique_keys = True`, messages with different properties from that middleware never
 have the same unique key.
@@ -155,5 +155,5 @@ def without_middleware(manager: ManagerT) -> ManagerT:
     their context, such as the active language, is not that of the message.
     """
     plain: Any = copy(manager)
-    plain._runs_middleware = False  # noqa: SLF001 - read by verbs/enqueue.py
+    plain._runs_middleware = False  # noqa: SLF001 - read by verbs/sending/enqueue.py
     return plain  # type: ignore[no-any-return]

@@ -9,11 +9,11 @@ from typing import Any
 
 from django.db import Error
 
-from ..verbs.waiting import await_task
+from ..verbs.inspection.waiting import await_task
 from . import wire
+from .access_keys import Key
 from .broker import Broker, Headers, Reply, decoded, error_reply, readable, record_request, required
 from .errors import invalid_argument
-from .keys import Key
 from .lifespan import lifespan
 from .limits import LimitedBody, check_request_size
 from .rpcs import RECEIVE

@@ -15,8 +15,8 @@ from ..formatting import printable
 from ..routers import queue_alias
 from ..utils.foreign_code import get_logger
 from . import wire
+from .access_keys import Key, Keyring, configured_keyring
 from .errors import Refusal, invalid_argument, refusal_of
-from .keys import Key, Keyring, configured_keyring
 from .limits import check_items, check_json
 from .metrics import process_counts, render
 from .openapi import document

@@ -7,7 +7,7 @@ A broker writes its clients' completions to the database when it is scraped, whe
 every 15 s while clients complete messages. A killed broker, or a WSGI process that ends, loses the
 rest.
 
-The label `task` is bounded: see MAX_TASKS in verbs/task_tally.py.
+The label `task` is bounded: see MAX_TASKS in verbs/statistics/task_counter.py.
 """
 
 import re
@@ -32,12 +32,12 @@ from ..signals import message_completed
 from ..transactions import service_connection
 from ..types import QueueStats, ScheduleStatus
 from ..utils.foreign_code import get_logger
-from ..verbs.completions import Completions
-from ..verbs.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
-from ..verbs.schedule_statuses import declared_statuses
-from ..verbs.storage import DatabaseFile, DatabaseServer, storage
-from ..verbs.task_stats import counted_runs, stats_by_task
-from ..verbs.workers import busy_slots, counted_deliveries, live_workers
+from ..verbs.schedules.statuses import declared_statuses
+from ..verbs.statistics.client_counts import Completions
+from ..verbs.statistics.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
+from ..verbs.statistics.task_stats import counted_runs, stats_by_task
+from ..verbs.statistics.workers import busy_slots, counted_deliveries, live_workers
+from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
 
 try:
     from prometheus_client import CollectorRegistry, Histogram, generate_latest, start_http_server

@@ -7,8 +7,8 @@ from django.db.models import QuerySet
 
 from ..models import DeadLetter
 from ..types import Right
+from .access_keys import Key
 from .errors import Refusal
-from .keys import Key
 
 RESERVED = "application/vnd.django-mqlite."
 """The prefix of the content types that a worker runs as code, such as that of a task."""

@@ -18,11 +18,11 @@ from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
 from ..transactions.pools import release_pooled_connections
-from ..verbs.waiting import wait_for_task
+from ..verbs.inspection.waiting import wait_for_task
 from . import wire
+from .access_keys import Key
 from .broker import Broker, Reply, decoded, error_reply, readable, record_request, required
 from .errors import invalid_argument
-from .keys import Key
 from .limits import LimitedBody
 from .long_polls import Polls
 from .rpcs import RECEIVE

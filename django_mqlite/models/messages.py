@@ -34,8 +34,8 @@ from ..types import (
     fingerprint,
 )
 from ..utils.validation import checked_fraction, checked_text
+from ..verbs.delivery.under_lease import report_progress, retrying
 from ..verbs.support.decorator import async_twin, verb
-from ..verbs.under_lease import report_progress, retrying
 from .base import GuardedModel
 
 PROGRESS_INTERVAL_MS = 1_000

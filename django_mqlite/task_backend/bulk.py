@@ -14,8 +14,8 @@ from ..tracing import current_trace, traced, with_trace
 from ..transactions import after_commit, write_transaction
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
-from ..verbs.enqueue import instance_of
-from ..verbs.enqueue_rows import Enqueued, store_many
+from ..verbs.sending.enqueue import instance_of
+from ..verbs.sending.enqueue_rows import Enqueued, store_many
 from ..verbs.support.decorator import verb
 from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
 from .compat import Task, is_observed, send_signal

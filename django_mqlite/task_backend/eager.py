@@ -26,7 +26,7 @@ from .results import MqliteTaskResult, readable_result, shared_backend
 
 if TYPE_CHECKING:
     from ..models import Message
-    from ..worker.inline import InlineWorker
+    from ..worker.inline.worker import InlineWorker
 
 logger = logging.getLogger("django_mqlite.tasks")
 
@@ -73,7 +73,7 @@ def _run(using: str, results: Sequence[MqliteTaskResult]) -> None:
     A call that an eager task enqueues runs after that task, as it would in a worker with one
     thread. It may be next in the task's group, and a long chain would overflow the stack.
     """
-    from ..worker.inline import InlineWorker  # noqa: PLC0415 - only eager backends need it
+    from ..worker.inline.worker import InlineWorker  # noqa: PLC0415 - only eager backends need it
 
     if calls := _calls.get():
         calls.extend(results)

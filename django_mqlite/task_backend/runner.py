@@ -258,7 +258,7 @@ class Attempt:
         try:
             with suppress(InterfaceError, OperationalError):  # an instance could not be loaded
                 return decoded(self.call.typed_call)
-            from ..verbs.under_lease import retrying  # noqa: PLC0415 - needs the app registry
+            from ..verbs.delivery.under_lease import retrying  # noqa: PLC0415 - needs the app registry
 
             return retrying(self.message, partial(decoded, self.call.typed_call))
         except UnknownType:

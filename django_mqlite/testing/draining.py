@@ -16,10 +16,10 @@ from ..transactions import in_callers_transaction
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer
-from ..worker.dispatcher import Dispatcher
-from ..worker.inline import AWAITS_TOKEN, claim, deliver
-from ..worker.inline_connections import worker_connections
-from ..worker.reaper import run_round, urgent_sweeps
+from ..worker.inline.connections import worker_connections
+from ..worker.inline.worker import AWAITS_TOKEN, claim, deliver
+from ..worker.upkeep.dispatcher import Dispatcher
+from ..worker.upkeep.reaper import run_round, urgent_sweeps
 from .fake_clock import FakeClock
 
 

@@ -17,7 +17,7 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from .. import timing
-from ..observers import is_unobserved
+from ..cursor_instrumentation import is_unobserved
 from ..store.postgresql.transactions import (
     limit_idle,
     limit_waits,

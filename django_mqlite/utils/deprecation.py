@@ -14,10 +14,12 @@ from typing import Any, Final, TypeVar, cast
 F = TypeVar("F", bound=Callable[..., Any])
 
 MOVED: Final = {
+    "django_mqlite.admin.keys.AccessKeyAdmin": "django_mqlite.admin.AccessKeyAdmin",
     "django_mqlite.clock.Clock": "django_mqlite.timing.Clock",
     "django_mqlite.clock.use_clock": "django_mqlite.timing.use_clock",
     "django_mqlite.drafts.MessageOptions": "django_mqlite.message.MessageOptions",
     "django_mqlite.types.MinuteTally": "django_mqlite.types.PeriodTally",
+    "django_mqlite.verbs.keys.NewKey": "django_mqlite.verbs.access_keys.NewKey",
 }
 """The new path of each name, by its old path."""
 

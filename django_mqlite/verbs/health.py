@@ -15,13 +15,13 @@ from ..schedules import Schedule
 from ..timing import epoch_ms
 from ..types import QueueOverview, ScheduleRecord, State, WorkerRecord
 from ..utils.lazy_dataclass import dataclass
-from .match_counts import match_counts
-from .schedule_records import stored_schedules
-from .schedule_statuses import runtime_findings
-from .storage import disk_free, oldest_transaction, wal_bytes
+from .schedules.records import stored_schedules
+from .schedules.statuses import runtime_findings
+from .sending.match_counts import match_counts
+from .statistics.task_stats import TaskStats, task_stats
+from .statistics.workers import dead_workers, registered_workers, split_by_life
 from .support.base import get_model
-from .task_stats import TaskStats, task_stats
-from .workers import dead_workers, registered_workers, split_by_life
+from .upkeep.storage import disk_free, oldest_transaction, wal_bytes
 
 LARGE_WAL = 128 * 1024 * 1024
 """Bytes: twice sqlite_options()'s `journal_size_limit`, to which checkpoints truncate the log."""

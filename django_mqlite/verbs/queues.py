@@ -243,9 +243,9 @@ class QueueVerbs(Verbs[M]):
         caller has read them already. With `queue`, only that queue is counted; raises
         QueueNotFound.
         """
-        from .delivery_stats import delivery_times, periods  # noqa: PLC0415
-        from .slots import BusySlots, slots_for  # noqa: PLC0415
-        from .workers import counted_deliveries, live_workers  # noqa: PLC0415
+        from .statistics.delivery_stats import delivery_times, periods  # noqa: PLC0415
+        from .statistics.slots import BusySlots, slots_for  # noqa: PLC0415
+        from .statistics.workers import counted_deliveries, live_workers  # noqa: PLC0415
 
         if workers is not None and not (
             isinstance(workers, Sequence)

@@ -13,12 +13,12 @@ from ..extensions import extensions
 if TYPE_CHECKING:
     from django.http import HttpRequest, HttpResponse
 
-    from ..admin.message_page import MessagePage
+    from ..admin.messages.page import MessagePage
     from ..handlers import Handler
     from ..models import Message
     from ..store.rows import MessageStatus
     from ..types import Explanation
-    from ..verbs.explain import ExplainContext
+    from ..verbs.inspection.explain.message import ExplainContext
 
 
 def _load_message(*, instance: "Message", raw: bool, using: str, **_: Any) -> None:

@@ -13,7 +13,7 @@ from ..task_backend import ReturnValueRefused
 from ..task_backend.results import MqliteTaskContext, shared_backend
 from ..task_backend.runner import encoded_value
 from ..utils.error_text import describe_error
-from ..verbs.under_lease import run_atomically
+from ..verbs.delivery.under_lease import run_atomically
 from .exceptions import WorkflowError
 from .replay import Replay, logger
 from .store import Row

@@ -16,8 +16,8 @@ from ..task_backend.options import options_of
 from ..task_backend.results import new_result_id, unchecked_task
 from ..transactions import write_transaction
 from ..types import NewMessage
+from ..verbs.delivery.under_lease import retrying
 from ..verbs.support.decorator import verb
-from ..verbs.under_lease import retrying
 from .children import Children, drafts_of, listed, outcome_of
 from .exceptions import Cancelled, StepOutcome
 from .gathers import join

@@ -21,8 +21,8 @@ from ..task_backend.results import named_task
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..types import Abandonment, Lease, State
-from ..verbs.progress import keep_newest_progress
-from ..verbs.under_lease import holds_lease, retrying
+from ..verbs.delivery.progress import keep_newest_progress
+from ..verbs.delivery.under_lease import holds_lease, retrying
 from .inbox import oldest_event
 from .run_state import UNKNOWN_STEP, RunState
 from .store import CANCEL, STATE, Row, Steps, steps_of

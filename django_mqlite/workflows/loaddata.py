@@ -15,7 +15,7 @@ from ..message.task_properties import REPLY_TO, ROLE
 from ..models import Message
 from ..types import State
 from ..utils.foreign_code import get_logger
-from ..verbs.loaddata import Load, has_table, reserve_ids
+from ..verbs.upkeep.loaddata import Load, has_table, reserve_ids
 from .models import Step
 
 logger = get_logger("django_mqlite.tasks")

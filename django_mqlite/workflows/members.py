@@ -15,8 +15,8 @@ from ..task_backend import Call
 from ..task_backend.runner import send_succeeded
 from ..transactions.outages import limited_waits
 from ..types import Completion, HandlerResult, State
-from ..verbs.settle import Settlement
-from ..verbs.under_lease import commit, settle_in_transaction
+from ..verbs.delivery.settle import Settlement
+from ..verbs.delivery.under_lease import commit, settle_in_transaction
 from .batches import Batch
 from .children import MAX_CHILDREN, Children
 from .exceptions import WorkflowError

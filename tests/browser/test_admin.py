@@ -5,7 +5,7 @@ import re
 import pytest
 
 from django_mqlite.verbs.support.batches import BATCH
-from django_mqlite.worker.registry import release_dead_workers
+from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.support.waiting import wait_until
 
 from .site import ALIAS, QUEUE

@@ -8,7 +8,7 @@ from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Task
 from django_mqlite.types import Completion
-from django_mqlite.verbs.task_tally import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskTally
 from tests.support.task_runs import PLANTED, SIX_TASKS, json_call, write
 
 from .site import ALIAS, QUEUE

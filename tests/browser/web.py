@@ -20,7 +20,7 @@ def with_cached_static_files(environ, start_response):
 
 
 def main() -> None:
-    from django_mqlite.admin import bulk_actions  # noqa: PLC0415 - needs the apps
+    from django_mqlite.admin.messages import bulk_actions  # noqa: PLC0415 - needs the apps
 
     # The time of a bulk action is up at the second check, so each request handles one batch.
     seconds = count(step=0.75 * bulk_actions.MAX_SECONDS)

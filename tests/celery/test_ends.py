@@ -13,7 +13,7 @@ from django_mqlite.celery.models import Record
 from django_mqlite.celery.sweep import RETRY_MS, sweep
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
-from django_mqlite.worker.inline import deliver
+from django_mqlite.worker.inline.worker import deliver
 from tests.support.engines import execute
 from tests.support.waiting import HOUR
 

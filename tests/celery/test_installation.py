@@ -10,7 +10,7 @@ from django_mqlite.celery.models import Record
 from django_mqlite.extensions import extensions
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
-from django_mqlite.worker.startup import check_writable
+from django_mqlite.worker.claiming.startup import check_writable
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support import engines, postgresql
 from tests.support.schema import golden, schema_of

@@ -8,8 +8,8 @@ from celery import chain, chord, group
 from django.contrib.auth.models import Permission
 
 from django_mqlite import handlers
-from django_mqlite.admin.masking import MASK
-from django_mqlite.admin.message_content import ContentView
+from django_mqlite.admin.messages.content import ContentView
+from django_mqlite.admin.messages.masking import MASK
 from django_mqlite.celery.sweep import sweep
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message

@@ -16,7 +16,7 @@ from django_mqlite.http.metrics import DatabaseCollector
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.models import DeadLetter, Message, Schedule
 from django_mqlite.testing import assert_enqueued, drain
-from django_mqlite.verbs.sweeps import release_worker
+from django_mqlite.verbs.upkeep.sweeps import release_worker
 from tests.integration.mqlite_command.calls import answer, mqlite
 from tests.support import plans
 from tests.support.task_runs import new_entry

@@ -15,7 +15,7 @@ from django.db import connection, transaction
 from django_mqlite.celery.time_limits import Alarm
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.worker.cancellation import track_subprocesses
+from django_mqlite.worker.delivery.cancellation import track_subprocesses
 from tests.support.waiting import PATIENCE, wait_until
 
 SHORT = 0.02

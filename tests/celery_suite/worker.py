@@ -42,7 +42,7 @@ def start_worker(app, **_):
     from django_mqlite.celery.backend import ResultBackend
     from django_mqlite.handlers import get_handlers
     from django_mqlite.worker.options import WorkerOptions
-    from django_mqlite.worker.process import run_worker_process
+    from django_mqlite.worker.processes.process import run_worker_process
     from django_mqlite.worker.shutdown import Shutdown
 
     assert isinstance(app.backend, ResultBackend)

@@ -71,7 +71,7 @@ def run_worker(queues: list[str]) -> None:
     from django_mqlite import Retry  # noqa: PLC0415 - after setup
     from django_mqlite.handlers import Handler  # noqa: PLC0415
     from django_mqlite.worker.options import WorkerOptions  # noqa: PLC0415
-    from django_mqlite.worker.process import run_worker_process  # noqa: PLC0415
+    from django_mqlite.worker.processes.process import run_worker_process  # noqa: PLC0415
     from django_mqlite.worker.shutdown import Shutdown  # noqa: PLC0415
 
     def handle(message: Any) -> None:

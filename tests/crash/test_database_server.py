@@ -21,7 +21,7 @@ from django_mqlite.models import Message
 from django_mqlite.store.postgresql.locks import LISTENERS
 from django_mqlite.transactions import service_connection
 from django_mqlite.types import Completion
-from django_mqlite.verbs.settle import Settlement
+from django_mqlite.verbs.delivery.settle import Settlement
 from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening
 from tests.http.serving import Client, free_port, lease_of, start_server
@@ -221,7 +221,7 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
 def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constants):
     polls = [f"doorbell.postgresql.{name}" for name in ("SLOW_POLL", "FAST_POLL", "FIRST_PAUSE")]
-    set_constants(dict.fromkeys((*polls, "worker.consumer.MAX_POLL_INTERVAL"), HOUR))
+    set_constants(dict.fromkeys((*polls, "worker.claiming.consumer.MAX_POLL_INTERVAL"), HOUR))
     listen = {"HOST": postgresql.socket_directory(), "PORT": 5432}
     worker = database.start(
         "--no-reaper",

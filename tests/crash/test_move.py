@@ -12,8 +12,8 @@ from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
 from django_mqlite.store import move as store
 from django_mqlite.types import Completion
-from django_mqlite.verbs.database_file import NotPossible
-from django_mqlite.verbs.move import Move
+from django_mqlite.verbs.upkeep.database_file import NotPossible
+from django_mqlite.verbs.upkeep.move import Move
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support import engines
 from tests.support.engines import execute

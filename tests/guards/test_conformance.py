@@ -124,7 +124,7 @@ def test_option_selects_the_tests_of_a_rule_or_a_section(option, rules):
 def test_command_runs_the_tests_of_one_rule(subprocesses):
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--rule=1.1"]
     output = subprocess.run(
-        [*command, "tests/conformance/test_1_enqueue.py"],
+        [*command, "tests/conformance/sending/test_1_enqueue.py"],
         cwd=ROOT, check=True, capture_output=True, text=True,
     ).stdout  # fmt: skip
 

@@ -87,7 +87,7 @@ import sys
 import django
 
 django.setup()
-import django_mqlite.worker.process
+import django_mqlite.worker.processes.process
 print(*sys.modules)
 """
 
@@ -132,7 +132,7 @@ def test_web_process_imports_no_worker_and_no_library_for_it(database):
 
     imported = set(run(WEB_PROCESS, database).split())
 
-    assert "django_mqlite.verbs.enqueue" in imported
+    assert "django_mqlite.verbs.sending.enqueue" in imported
     assert imported.intersection(FOR_WORKERS_AND_COMMANDS) == set()
 
 

@@ -45,8 +45,12 @@ def test_forbidden_packages_exist():
 @pytest.mark.parametrize(
     ("module", "imported", "contract"),
     [
-        ("verbs/claim.py", "django_mqlite.worker.pool", "Imports only go downwards"),
-        ("admin/keys.py", "django_mqlite.store", "The edges use the verbs, never the store"),
+        (
+            "verbs/delivery/claim.py",
+            "django_mqlite.worker.delivery.pool",
+            "Imports only go downwards",
+        ),
+        ("admin/access_keys.py", "django_mqlite.store", "The edges use the verbs, never the store"),
         ("timing.py", "django", "The store, its foundation and the client do not import Django"),
     ],
     ids=["layers", "edges", "without Django"],

@@ -8,9 +8,9 @@ from threading import Thread
 
 import httpx
 
+from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.keys import Keyring
 from tests.http.serving import TOKEN
 from tests.support.waiting import PATIENCE
 

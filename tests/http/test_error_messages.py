@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.errors import refusal_of
-from django_mqlite.http.keys import Keyring
 from tests.http.serving import Client, b64, lease_of
 from tests.http.test_additions import OwnClient
 

@@ -14,9 +14,9 @@ from django.core.management import call_command
 from django.core.management.base import CommandError
 
 from django_mqlite.extensions import extensions
+from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.keys import Keyring
 from django_mqlite.http.server import Limits
 from django_mqlite.http.server import Server as HttpServer
 from django_mqlite.models import AccessKey

@@ -6,8 +6,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import RequestFactory
 
 from django_mqlite.http import views
+from django_mqlite.http.access_keys import Keyring, configured_keyring
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.keys import Keyring, configured_keyring
 from tests.http.in_process import serve_in_process
 from tests.http.serving import Client, start_server
 from tests.support.workers import ALIAS

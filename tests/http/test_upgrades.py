@@ -10,9 +10,9 @@ from threading import Thread
 import httpx
 import pytest
 
+from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.keys import Keyring
 from django_mqlite.http.server import Limits, Server
 from django_mqlite.worker.shutdown import Shutdown
 from tests.http.serving import TOKEN, Client, b64, free_port, start_server

@@ -8,8 +8,8 @@ from django.db import connections
 from django.test import RequestFactory
 
 from django_mqlite.http import views
+from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.keys import Keyring
 
 PATH = "mqlite.v1.AdminService/TestFilter"
 BODY = b'{"expr":' + b" " * views.CHUNK + b'"true"}'

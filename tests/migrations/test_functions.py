@@ -10,7 +10,7 @@ from django_mqlite import enqueue, schema
 from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.models import Message, Queue
 from example_project.postgresql import find_binaries
-from tests.store.postgresql.exchanging import exchange, states
+from tests.store.postgresql.round_trips import exchange, states
 from tests.support import postgresql
 from tests.support.engines import execute
 from tests.support.schema import golden, schema_of

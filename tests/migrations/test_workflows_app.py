@@ -13,7 +13,7 @@ from django.test import override_settings
 from django_mqlite import MigrationRequired
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
-from django_mqlite.worker.startup import NotReady, check_writable
+from django_mqlite.worker.claiming.startup import NotReady, check_writable
 from django_mqlite.workflows import Call, batch, cancel, send
 from django_mqlite.workflows.models import Step
 from tests.integration.mqlite_command.calls import failed, mqlite

@@ -13,7 +13,7 @@ from django.contrib.auth.models import Group, User
 from django.core.management.base import BaseCommand, CommandParser, OutputWrapper
 from django.test import RequestFactory
 
-from django_mqlite.admin.bulk_actions import SELECT_ACROSS
+from django_mqlite.admin.messages.bulk_actions import SELECT_ACROSS
 from django_mqlite.models import AccessKey
 
 

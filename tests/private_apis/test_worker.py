@@ -29,7 +29,7 @@ def wrapper(tmp_path, django_db_blocker):
         yield wrapper
 
 
-# worker/delivery_context.py
+# worker/delivery/context.py
 
 
 def test_asgiref_context_to_thread_executor_chooses_the_thread():
@@ -46,7 +46,7 @@ def test_asgiref_context_to_thread_executor_chooses_the_thread():
         assert Context().run(run, executor).startswith("chosen")
 
 
-# worker/cleanup.py
+# worker/delivery/cleanup.py
 
 
 def test_only_a_frame_that_has_ended_refers_to_its_code():
@@ -90,7 +90,7 @@ def test_wrapper_keeps_queries_in_queries_log(wrapper):
     assert wrapper.queries == []
 
 
-# worker/inline_connections.py
+# worker/inline/connections.py
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_wrapper_has_the_attributes_that_drain_shares(wrapper):
     assert hasattr(wrapper.wrap_database_errors, "__exit__")
 
 
-# worker/launch.py
+# worker/processes/launch.py
 
 
 def test_autoreload_has_snapshot_files_and_get_child_arguments(tmp_path, monkeypatch):
@@ -151,7 +151,7 @@ def test_child_arguments_end_with_the_arguments_of_the_command(monkeypatch):
     assert not inspect.signature(autoreload.ensure_echo_on).parameters
 
 
-# worker/cancellation.py and worker/subprocesses.py
+# worker/delivery/cancellation.py and worker/subprocesses.py
 
 
 @pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())

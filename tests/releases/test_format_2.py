@@ -14,7 +14,7 @@ from django.db import IntegrityError, connections
 
 from django_mqlite import MigrationRequired, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.sweeps import activate_due
+from django_mqlite.verbs.upkeep.sweeps import activate_due
 from tests.releases.releases import contents, environment_for, restored
 from tests.support.schema import golden, schema_of
 from tests.support.source import ROOT

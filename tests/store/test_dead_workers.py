@@ -3,11 +3,11 @@
 import pytest
 
 from django_mqlite.models import Message, MetaEntry
-from django_mqlite.verbs import workers
 from django_mqlite.verbs.health import health
-from django_mqlite.verbs.workers import register, registered_workers, unregister
-from django_mqlite.worker.registry import release_dead_workers
-from tests.integration.test_registry import ELSEWHERE, NO_PID, record
+from django_mqlite.verbs.statistics import workers
+from django_mqlite.verbs.statistics.workers import register, registered_workers, unregister
+from django_mqlite.worker.upkeep.registry import release_dead_workers
+from tests.integration.worker.upkeep.test_registry import ELSEWHERE, NO_PID, record
 from tests.support.sessions import Caller
 from tests.support.verbs import overwrite, state_of
 

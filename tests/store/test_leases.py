@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs import sweeps
+from django_mqlite.verbs.upkeep import sweeps
 from tests.support.verbs import claim_one, reap
 
 pytestmark = pytest.mark.django_db

@@ -6,8 +6,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Subscription
 from django_mqlite.verbs.health import health
-from django_mqlite.verbs.match_counts import match_counts, merge_match_counts
-from django_mqlite.worker.reaper import run_all
+from django_mqlite.verbs.sending.match_counts import match_counts, merge_match_counts
+from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.engines import Running
 from tests.support.statements import writes_of
 from tests.support.verbs import overwrite

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.verbs import find
+from django_mqlite.verbs.inspection import find
 from tests.support.verbs import dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from django_mqlite import enqueue
-from django_mqlite.verbs.sweeps import next_event_in
+from django_mqlite.verbs.upkeep.sweeps import next_event_in
 from tests.support.verbs import activate, claim_one
 
 pytestmark = pytest.mark.django_db

@@ -10,13 +10,13 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, Task
 from django_mqlite.store import for_connection
-from django_mqlite.verbs import task_tally
-from django_mqlite.verbs.task_counts import DAY, HOUR, LAST_RUNS
-from django_mqlite.verbs.task_stats import counted_runs, task_stats
-from django_mqlite.verbs.task_tally import OTHER, TaskTally
-from django_mqlite.worker.delivery_result import DeliveryResult
+from django_mqlite.verbs.statistics import task_counter as task_tally
+from django_mqlite.verbs.statistics.task_counter import OTHER, TaskTally
+from django_mqlite.verbs.statistics.task_counts import DAY, HOUR, LAST_RUNS
+from django_mqlite.verbs.statistics.task_stats import counted_runs, task_stats
+from django_mqlite.worker.claiming.pending_settles import PendingSettles
+from django_mqlite.worker.delivery.result import DeliveryResult
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.pending_settles import PendingSettles
 from tests.integration.admin.pages import read_only
 from tests.support.task_runs import deliver, enqueue_call, new_entry, record, record_jump, write
 

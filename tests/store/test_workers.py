@@ -7,16 +7,16 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Queue
-from django_mqlite.verbs.delivery_stats import (
+from django_mqlite.verbs.statistics.delivery_stats import (
     Tally,
     delivery_times,
     duration_class,
     merge_tallies,
     periods,
 )
-from django_mqlite.verbs.workers import register, registered_workers, unregister
+from django_mqlite.verbs.statistics.workers import register, registered_workers, unregister
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.registry import WorkerEntry
+from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.verbs import activate, claim_one, enqueue_and_claim, record, tallies
 
 pytestmark = pytest.mark.django_db

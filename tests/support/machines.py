@@ -18,7 +18,7 @@ def be_on_machine() -> None:
     name = os.environ.get(MACHINE)
     if name is None:
         return
-    from django_mqlite.worker import identity, registry  # noqa: PLC0415 - after setup
+    from django_mqlite.worker.upkeep import identity, registry  # noqa: PLC0415 - after setup
 
     socket.gethostname = lambda: name
     identity.boot_id = registry.boot_id = lambda: f"boot of {name}"

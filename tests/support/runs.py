@@ -15,8 +15,8 @@ from django_mqlite.handlers import get_handlers
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import Call, task_options
 from django_mqlite.task_backend.compat import task
-from django_mqlite.verbs.sweeps import release_worker
-from django_mqlite.worker import inline
+from django_mqlite.verbs.upkeep.sweeps import release_worker
+from django_mqlite.worker.inline import worker as inline
 from django_mqlite.workflows import Cancelled, StepFailed, WaitTimeout, workflow
 from django_mqlite.workflows.models import Step
 from tests.support.verbs import overwrite

@@ -14,7 +14,7 @@ from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.task_backend.compat import task
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.process import ProcessResult, run_worker_process
+from django_mqlite.worker.processes.process import ProcessResult, run_worker_process
 from django_mqlite.worker.shutdown import Shutdown
 
 QUEUE = "default"

@@ -9,9 +9,9 @@ from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
-from django_mqlite.verbs.task_tally import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskTally
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.registry import WorkerEntry
+from django_mqlite.worker.upkeep.registry import WorkerEntry
 
 SIX_TASKS = [f"shop.tasks.{name}" for name in ("mail", "index", "resize", "bill", "sync", "ping")]
 PLANTED = "shop.tasks.resize"

@@ -9,8 +9,8 @@ from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.store.rows import Released
 from django_mqlite.types import WorkerRecord
-from django_mqlite.worker.lost_claims import new_secret
-from django_mqlite.worker.reaper import BATCH_PAUSE, Reaper
+from django_mqlite.worker.claiming.lost_claims import new_secret
+from django_mqlite.worker.upkeep.reaper import BATCH_PAUSE, Reaper
 
 
 def claim_one(queue: Queue | str, **options: Any) -> Message:

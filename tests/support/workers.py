@@ -415,7 +415,7 @@ def set_constants(monkeypatch) -> Callable[[dict[str, float]], None]:
 @pytest.fixture
 def quick_watchdogs(set_constants) -> None:
     """Let workers check their parent, their files and their memory more than once a second."""
-    set_constants({"worker.watchdogs.CHECK_INTERVAL": 0.05})
+    set_constants({"worker.upkeep.watchdogs.CHECK_INTERVAL": 0.05})
 
 
 @pytest.fixture

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from django_mqlite.verbs.delivery_stats import duration_class
-from django_mqlite.verbs.task_counts import CLASSES, Period
-from django_mqlite.verbs.task_jumps import jumps
+from django_mqlite.verbs.statistics.delivery_stats import duration_class
+from django_mqlite.verbs.statistics.task_counts import CLASSES, Period
+from django_mqlite.verbs.statistics.task_jumps import jumps
 
 SLOWER, FAILING = ["run_time"], ["failure_rate"]
 

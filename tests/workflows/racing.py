@@ -12,7 +12,7 @@ from django_mqlite import Reject
 from django_mqlite.models import Message
 from django_mqlite.store.statement import Statement
 from django_mqlite.task_backend.compat import task
-from django_mqlite.worker.inline import deliver
+from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, workflow
 from django_mqlite.workflows.models import Step
 from tests.support.sessions import Caller

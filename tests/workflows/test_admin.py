@@ -11,7 +11,7 @@ from django.urls import path, reverse
 from django.utils.html import strip_tags
 
 from django_mqlite import admin
-from django_mqlite.admin.messages import MessageAdmin
+from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, batch, cancel, send

@@ -22,7 +22,7 @@ from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.testing import drain
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.registry import WorkerEntry
+from django_mqlite.worker.upkeep.registry import WorkerEntry
 from django_mqlite.workflows import Call, batch, send, workflow
 from tests.http.in_process import serve_in_process
 from tests.http.serving import TOKEN

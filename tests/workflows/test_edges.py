@@ -12,10 +12,10 @@ from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.task_facts import task_facts
 from django_mqlite.timing import iso, moment
 from django_mqlite.verbs.health import STUCK, health
+from django_mqlite.verbs.statistics.task_stats import task_stats
 from django_mqlite.verbs.support import batches
-from django_mqlite.verbs.task_stats import task_stats
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.registry import WorkerEntry
+from django_mqlite.worker.upkeep.registry import WorkerEntry
 from django_mqlite.workflows import Call, batch, cancel, send, workflow
 from django_mqlite.workflows.sweep import sweep
 from tests.support.runs import mqlite

@@ -14,8 +14,8 @@ from django_mqlite.store.postgresql.settle import Settle
 from django_mqlite.testing import drain
 from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion
-from django_mqlite.verbs.settle import Settlement
-from django_mqlite.worker.inline import deliver
+from django_mqlite.verbs.delivery.settle import Settlement
+from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, batch, cancel, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.store.postgresql import PostgreSQLSteps as SQL  # noqa: N814

@@ -9,7 +9,7 @@ from django_mqlite import LockLost
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.types import Completion
-from django_mqlite.verbs.sweeps import prune_completed
+from django_mqlite.verbs.upkeep.sweeps import prune_completed
 from django_mqlite.workflows import WaitTimeout, batch, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.sweep import sweep

@@ -7,8 +7,8 @@ import pytest
 
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
-from django_mqlite.worker.inline import deliver
-from django_mqlite.worker.reaper import run_round, urgent_sweeps
+from django_mqlite.worker.inline.worker import deliver
+from django_mqlite.worker.upkeep.reaper import run_round, urgent_sweeps
 from django_mqlite.workflows import cancel, send
 
 from .shop import basket, fulfill, world

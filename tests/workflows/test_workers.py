@@ -29,8 +29,8 @@ def without_polls(set_constants):
         {
             "doorbell.sqlite.SLOW_POLL": HOUR,
             "doorbell.postgresql.SLOW_POLL": HOUR,
-            "worker.reaper.MAX_POLL_INTERVAL": HOUR,
-            "worker.consumer.MAX_POLL_INTERVAL": HOUR,
+            "worker.upkeep.reaper.MAX_POLL_INTERVAL": HOUR,
+            "worker.claiming.consumer.MAX_POLL_INTERVAL": HOUR,
         }
     )
 

@@ -16,8 +16,8 @@ from ...formatting import (
 from ...limits import KeyLimits
 from ...types import DeliveryTimes, KeyStats, QueueOverview, State
 from ...utils.lazy_dataclass import dataclass
-from ...verbs.find import BLOCKED, RETRYING
 from ...verbs.health import LATE, STUCK, UNSERVED
+from ...verbs.inspection.find import BLOCKED, RETRYING
 from ..charts import grouped, sparkline
 from .situation import ALARM, PLAIN, QUIET, WARNING, Fact, Situation, Urls
 

@@ -12,7 +12,7 @@ from ...models import Queue
 from ...types import QueueOverview, WorkerRecord
 from ...utils.lazy_dataclass import dataclass
 from ...verbs.health import Health, health_of
-from ...verbs.workers import dead_workers, registered_workers, split_by_life
+from ...verbs.statistics.workers import dead_workers, registered_workers, split_by_life
 
 ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
 """The CSS classes of a figure, from the worst."""

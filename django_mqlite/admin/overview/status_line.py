@@ -7,7 +7,6 @@ from django.template.defaultfilters import filesizeformat
 from django.utils.translation import gettext, ngettext
 
 from ...formatting import format_duration
-from ...verbs.find import RETRYING
 from ...verbs.health import (
     FAILING,
     LARGE_WAL,
@@ -18,6 +17,7 @@ from ...verbs.health import (
     UNSERVED,
     Health,
 )
+from ...verbs.inspection.find import RETRYING
 from ..charts import grouped
 from .situation import ALARM, PLAIN, WARNING, Fact, Situation, Urls
 

@@ -13,8 +13,8 @@ The translation keeps expr's meaning where CEL differs:
 import re
 from collections.abc import Mapping
 
-from ...verbs.topic_filter_costs import Budget
-from ...verbs.topic_filters import search_once
+from ...verbs.sending.topic_filter_costs import Budget
+from ...verbs.sending.topic_filters import search_once
 from .operators import (
     FUNCTIONS,
     METHODS,

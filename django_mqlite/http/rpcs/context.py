@@ -8,8 +8,8 @@ from ...handlers.known_tasks import Enqueue
 from ...handlers.middleware import without_middleware
 from ...managers import DeadLetterManager, MessageManager, QueueManager, SubscriptionManager
 from ...models import DeadLetter, Message, Queue, Subscription
-from ...verbs.routing import Publication
-from ..keys import Key
+from ...verbs.sending.routing import Publication
+from ..access_keys import Key
 
 
 @dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create

@@ -19,8 +19,8 @@ from ...message import FROM_OUTSIDE, LAST_VISIBLE_AT, ORIGIN, Draft, MessageOpti
 from ...models import Message
 from ...tracing import has_provider
 from ...utils.validation import checked_text
-from ...verbs.enqueue import new_messages_of
-from ...verbs.routing import Publication, routes_of
+from ...verbs.sending.enqueue import new_messages_of
+from ...verbs.sending.routing import Publication, routes_of
 from ...verbs.support.base import runs_foreign_code
 from .. import wire
 from ..errors import Refusal, invalid_argument

@@ -17,9 +17,9 @@ from ...models import Message
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
 from ...types import patterns_of
 from ...utils.validation import checked_text, optional_text, suggestion_sentence
-from ...verbs.idempotency import enqueue_once
+from ...verbs.sending.idempotency import enqueue_once
+from ..access_keys import Key
 from ..errors import Refusal, invalid_argument
-from ..keys import Key
 from ..rights import denied
 from ..wire import Integer, Request, Response
 from .context import Context

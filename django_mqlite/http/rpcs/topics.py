@@ -7,7 +7,7 @@ from ...conf import get_settings
 from ...exceptions import MessageTooLarge
 from ...message import new_message
 from ...types import patterns_of
-from ...verbs.topic_filters import FilterVariables, check_filter, evaluate
+from ...verbs.sending.topic_filters import FilterVariables, check_filter, evaluate
 from .. import wire
 from ..errors import Refusal
 from ..expr.parser import translate

@@ -1,12 +1,12 @@
 """The subcommands of `manage.py mqlite`: one entry each in a table."""
 
 from . import (
+    access_keys,
     dead_letters,
     empty_and_prune,
     enqueue,
     export_import,
     health,
-    keys,
     maintenance,
     message_actions,
     message_lists,
@@ -25,7 +25,7 @@ from .arguments import Subcommand
 
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
-    empty_and_prune, queues, subscriptions, worker_list, schedules, keys, health, maintenance,
+    empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health, maintenance,
     runs, worker,
 )  # fmt: skip
 SUBCOMMANDS: dict[str, Subcommand] = {

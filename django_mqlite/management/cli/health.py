@@ -9,7 +9,7 @@ from django_mqlite.formatting import format_duration, format_time, printable
 from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
 from django_mqlite.verbs.health import MAX_LISTED, health
-from django_mqlite.verbs.storage import DatabaseFile, DatabaseServer
+from django_mqlite.verbs.upkeep.storage import DatabaseFile, DatabaseServer
 
 from .arguments import Options, Subcommand, seconds
 from .output import ERROR, SUCCESS, WARNING, Output, lines

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from django_mqlite.routers import queue_alias
-from django_mqlite.verbs.database_file import (
+from django_mqlite.verbs.upkeep.database_file import (
     BACKUP_ADVICE,
     VACUUM_ADVICE,
     back_up,
@@ -13,7 +13,7 @@ from django_mqlite.verbs.database_file import (
     vacuum_fully,
     vacuum_incrementally,
 )
-from django_mqlite.verbs.move import Move
+from django_mqlite.verbs.upkeep.move import Move
 
 from .arguments import Options, Subcommand, add_yes
 from .output import Output, cell

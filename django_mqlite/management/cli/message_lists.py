@@ -4,7 +4,7 @@ from argparse import ArgumentParser
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.utils.validation import optional_error_class
-from django_mqlite.verbs.find import PARTS
+from django_mqlite.verbs.inspection.find import PARTS
 
 from .arguments import TASK, Options, Subcommand, count, state
 from .message_formats import SUMMARY, columns, document, row

@@ -20,7 +20,7 @@ from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.formatting import SECOND, format_duration, printable
 from django_mqlite.worker.database_errors import advice
-from django_mqlite.worker.progress_bar import progress_bar
+from django_mqlite.worker.processes.progress_bar import progress_bar
 
 from .table import Cell, Column, Page, format_table, truncated
 

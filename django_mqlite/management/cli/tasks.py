@@ -10,10 +10,10 @@ from django_mqlite.formatting import format_precise_duration, format_share, shor
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
-from django_mqlite.verbs.find import LastErrorText
-from django_mqlite.verbs.task_counts import WINDOWS, Period, Run, Window
-from django_mqlite.verbs.task_jumps import Jump
-from django_mqlite.verbs.task_stats import TaskStats, defined_tasks, task_stats
+from django_mqlite.verbs.inspection.find import LastErrorText
+from django_mqlite.verbs.statistics.task_counts import WINDOWS, Period, Run, Window
+from django_mqlite.verbs.statistics.task_jumps import Jump
+from django_mqlite.verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
 
 from .arguments import Options, Subcommand
 from .output import ERROR, Marked, Output, ago, shortened

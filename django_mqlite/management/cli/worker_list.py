@@ -7,7 +7,7 @@ from django_mqlite.formatting.workers import queue_labels
 from django_mqlite.models import Queue
 from django_mqlite.timing import iso
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.workers import is_live, registered_workers
+from django_mqlite.verbs.statistics.workers import is_live, registered_workers
 
 from .arguments import Options, Subcommand
 from .output import (

@@ -21,11 +21,11 @@ from django_mqlite.management.cli.output import as_command_error
 from django_mqlite.management.cli.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
 from django_mqlite.utils.foreign_code import get_logger
-from django_mqlite.worker.dispatcher import Dispatcher
-from django_mqlite.worker.reaper import Reaper
+from django_mqlite.worker.claiming.startup import check_writable
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
-from django_mqlite.worker.startup import check_writable
-from django_mqlite.worker.watchdogs import watched
+from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.worker.upkeep.reaper import Reaper
+from django_mqlite.worker.upkeep.watchdogs import watched
 
 logger = get_logger("django_mqlite.http")
 
@@ -83,9 +83,9 @@ class Command(ShellCommand):
         shutdown = Shutdown()
         with as_command_error():
             # Not before the extra is needed, so that `manage.py help` works without it.
+            from django_mqlite.http.access_keys import configured_keyring  # noqa: PLC0415
             from django_mqlite.http.asgi import MqliteBroker  # noqa: PLC0415
             from django_mqlite.http.broker import Broker  # noqa: PLC0415
-            from django_mqlite.http.keys import configured_keyring  # noqa: PLC0415
             from django_mqlite.http.server import Server  # noqa: PLC0415
 
             using = options["database"] or queue_alias()

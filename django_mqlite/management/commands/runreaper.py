@@ -10,10 +10,10 @@ from django_mqlite.management.cli.metrics import add_metrics, check_metrics_extr
 from django_mqlite.management.cli.output import as_command_error
 from django_mqlite.management.cli.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
-from django_mqlite.worker.dispatcher import Dispatcher
-from django_mqlite.worker.reaper import Reaper, run_all
+from django_mqlite.worker.claiming.startup import check_writable
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
-from django_mqlite.worker.startup import check_writable
+from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.worker.upkeep.reaper import Reaper, run_all
 
 
 class Command(ShellCommand):

@@ -14,7 +14,7 @@ from django.db import Error, connections
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.models import Queue
 from django_mqlite.schema import check_migrated
-from django_mqlite.worker.project_files import project_files, project_roots
+from django_mqlite.worker.processes.project_files import project_files, project_roots
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 
 from . import guard

@@ -9,6 +9,7 @@ A method performs one complete operation. The verbs choose the transaction and t
 from typing import Protocol
 
 from ..statement import Connection
+from .access_keys import AccessKeys
 from .activate import Activate
 from .claim import Claim
 from .dead_letters import DeadLetters
@@ -17,17 +18,16 @@ from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
 from .enqueue import Enqueue
-from .exchanges import Exchanges
 from .explain import Explain
 from .find import Find
 from .key_usage import KeyUsage
-from .keys import Keys
 from .leases import Leases
 from .limits import Limits
 from .lines import Lines
 from .queues import Queues
 from .references import References
 from .retention import Retention
+from .round_trip import Exchanges
 from .schedules import Schedules
 from .schema import Schema
 from .settle import Settle
@@ -55,7 +55,7 @@ class Store(Protocol):
     explain: Explain
     find: Find
     key_usage: KeyUsage
-    keys: Keys
+    access_keys: AccessKeys
     leases: Leases
     limits: Limits
     lines: Lines

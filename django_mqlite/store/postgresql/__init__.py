@@ -9,7 +9,7 @@ Many poolers reject prepared statements, so the most frequent operations call th
 migration 0005, whose plans the server keeps.
 """
 
-from ..common import Store, keys
+from ..common import Store, access_keys
 from ..statement import Connection
 from .activate import Activate
 from .base import PostgreSQL
@@ -20,7 +20,6 @@ from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
 from .enqueue import Enqueue
-from .exchanges import Exchanges
 from .explain import Explain
 from .find import Find
 from .key_usage import KeyUsage
@@ -30,6 +29,7 @@ from .lines import Lines
 from .queues import Queues
 from .references import References
 from .retention import Retention
+from .round_trip import Exchanges
 from .schedules import Schedules
 from .schema import Schema
 from .settle import Settle
@@ -40,7 +40,7 @@ from .turns import Turns
 from .workers import Workers
 
 
-class Keys(PostgreSQL, keys.Keys):
+class AccessKeys(PostgreSQL, access_keys.AccessKeys):
     """The access keys, whose statements are the same on both databases."""
 
 
@@ -59,7 +59,7 @@ class PostgreSQLStore(Store):
         self.explain = Explain(self)
         self.find = Find(self)
         self.key_usage = KeyUsage(self)
-        self.keys = Keys(self)
+        self.access_keys = AccessKeys(self)
         self.leases = Leases(self)
         self.limits = Limits(self)
         self.lines = Lines(self)

@@ -5,7 +5,7 @@ Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated st
 planner would otherwise walk a partial index for each id.
 """
 
-from ..common import Store, keys
+from ..common import Store, access_keys
 from ..statement import Connection
 from .activate import Activate
 from .base import SQLite
@@ -35,7 +35,7 @@ from .turns import Turns
 from .workers import Workers
 
 
-class Keys(SQLite, keys.Keys):
+class AccessKeys(SQLite, access_keys.AccessKeys):
     """The access keys, whose statements are the same on both databases."""
 
 
@@ -54,7 +54,7 @@ class SQLiteStore(Store):
         self.explain = Explain(self)
         self.find = Find(self)
         self.key_usage = KeyUsage(self)
-        self.keys = Keys(self)
+        self.access_keys = AccessKeys(self)
         self.leases = Leases(self)
         self.limits = Limits(self)
         self.lines = Lines(self)

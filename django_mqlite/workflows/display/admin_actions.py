@@ -12,12 +12,12 @@ from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...admin.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
+from ...admin.base import log
 from ...admin.formatting import ngettext_lazy
-from ...admin.message_forms import REFUSALS, StrictDecoder, may_enqueue
-from ...admin.message_page import MessagePage
-from ...admin.model_admin import log
-from ...admin.single_actions import act_on_message
+from ...admin.messages.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
+from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
+from ...admin.messages.page import MessagePage
+from ...admin.messages.single_actions import act_on_message
 from ...models import Message
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed

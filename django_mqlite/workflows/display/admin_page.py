@@ -10,12 +10,12 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...admin.actions import REDRIVE, is_permitted
 from ...admin.formatting import preformatted, printable, time_with_age
-from ...admin.message_content import ContentView, content_of, has_masks
-from ...admin.message_page import MessagePage
-from ...admin.single_actions import offered_actions
-from ...admin.task_runs import MAX_BODY_BYTES
+from ...admin.messages.actions import REDRIVE, is_permitted
+from ...admin.messages.content import ContentView, content_of, has_masks
+from ...admin.messages.page import MessagePage
+from ...admin.messages.single_actions import offered_actions
+from ...admin.tasks.runs import MAX_BODY_BYTES
 from ...formatting import format_precise_duration
 from ...message.task_properties import ROLE
 from ...models import Message

@@ -10,7 +10,7 @@ from django.contrib.messages.storage.cookie import CookieStorage
 from django.contrib.sessions.backends.db import SessionStore
 from django.test import Client, RequestFactory
 
-from django_mqlite.admin import bulk_actions
+from django_mqlite.admin.messages import bulk_actions
 
 VIEW = ("view_queue", "view_message", "view_deadletter", "view_subscription", "view_body")
 PERMISSIONS = {

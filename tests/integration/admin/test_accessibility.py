@@ -8,7 +8,7 @@ from django.urls import reverse
 
 from django_mqlite import timing
 from django_mqlite.models import Subscription
-from django_mqlite.verbs.workers import register
+from django_mqlite.verbs.statistics.workers import register
 from tests.support.verbs import record, tallies
 
 from .conftest import PERMISSIONS, VIEW

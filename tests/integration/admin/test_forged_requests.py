@@ -3,7 +3,7 @@
 import pytest
 from django.urls import reverse
 
-from django_mqlite.admin.actions import MESSAGE_ACTIONS
+from django_mqlite.admin.messages.actions import MESSAGE_ACTIONS
 from django_mqlite.models import DeadLetter
 from tests.support.verbs import dead_letter
 

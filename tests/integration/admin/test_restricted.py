@@ -10,10 +10,10 @@ from django.db.models import Exists, OuterRef
 from django.db.models.functions import Length
 from django.http import Http404
 
-from django_mqlite.admin.actions import MESSAGE_ACTIONS
 from django_mqlite.admin.dead_letters import DeadLetterAdmin
-from django_mqlite.admin.messages import MessageAdmin
-from django_mqlite.admin.queues import QueueAdmin
+from django_mqlite.admin.messages.actions import MESSAGE_ACTIONS
+from django_mqlite.admin.messages.model_admin import MessageAdmin
+from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.models import DeadLetter, Message, Queue
 from tests.support.verbs import dead_letter, enqueue_and_claim, state_of
 

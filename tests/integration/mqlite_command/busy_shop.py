@@ -3,8 +3,8 @@
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.delivery_stats import COMPLETED, FAILED
-from django_mqlite.verbs.workers import register
+from django_mqlite.verbs.statistics.delivery_stats import COMPLETED, FAILED
+from django_mqlite.verbs.statistics.workers import register
 from tests.support.verbs import claim_one, deferred
 
 LONG = "imports-of-articles-from-the-warehouse-in-another-country"

@@ -10,8 +10,8 @@ from django.core.management import CommandError
 from django.db import connections, transaction
 
 from django_mqlite.store.sqlite import database_file as store
-from django_mqlite.verbs import database_file
-from django_mqlite.verbs.storage import storage
+from django_mqlite.verbs.upkeep import database_file
+from django_mqlite.verbs.upkeep.storage import storage
 from tests.support.workers import ALIAS
 
 from .calls import answer, mqlite

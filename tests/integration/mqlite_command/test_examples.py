@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
-from django_mqlite.worker.dispatcher import Dispatcher
+from django_mqlite.worker.upkeep.dispatcher import Dispatcher
 from tests.support.runs import any_workflow
 from tests.support.verbs import claim_ids, claim_one, state_of
 from tests.support.workers import ALIAS

@@ -8,7 +8,7 @@ from django.db import connection
 from django_mqlite.models import Message, Queue
 from django_mqlite.verbs import health as health_verb
 from django_mqlite.verbs.health import LARGE_WAL, RESTART_MS, health
-from django_mqlite.verbs.workers import LIVE_WITHIN_MS
+from django_mqlite.verbs.statistics.workers import LIVE_WITHIN_MS
 from tests.support.verbs import claim_one, enqueue_and_claim
 
 from .calls import answer, failed, mqlite

@@ -39,7 +39,7 @@ def test_list_filters_by_the_error_and_state_in_its_table(queue, option, ids):
 
 
 def test_list_reports_where_the_search_stopped(queue, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.find.MAX_SEARCHED", 100)
+    monkeypatch.setattr("django_mqlite.verbs.inspection.find.MAX_SEARCHED", 100)
     Message.objects.enqueue_many("jobs", range(101))
 
     assert "among the 100 that were searched" in mqlite("list", "--error-class=KeyError")

@@ -6,8 +6,8 @@ import pytest
 from rich.cells import cell_len
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.delivery_stats import Tally
-from django_mqlite.verbs.workers import register
+from django_mqlite.verbs.statistics.delivery_stats import Tally
+from django_mqlite.verbs.statistics.workers import register
 from tests.support.bulk import restart_ids
 
 from .busy_shop import LONG, QUEUES, fill, worker

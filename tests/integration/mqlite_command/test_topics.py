@@ -5,7 +5,7 @@ from django.core.management import CommandError
 
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.registry import WorkerEntry
+from django_mqlite.worker.upkeep.registry import WorkerEntry
 
 from .calls import answer, mqlite
 

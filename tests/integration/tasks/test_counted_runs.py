@@ -4,8 +4,8 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.task_stats import task_stats
-from django_mqlite.verbs.task_tally import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskTally
+from django_mqlite.verbs.statistics.task_stats import task_stats
 from tests.releases.releases import check_out, manage
 from tests.support.task_runs import write
 from tests.support.worker_app.tasks import double, double_async

@@ -17,7 +17,7 @@ from django_mqlite import Retry
 from django_mqlite.models import Message, Queue
 from django_mqlite.task_backend import Call, Draft, eager, enqueue_tasks
 from django_mqlite.task_backend.compat import task
-from django_mqlite.worker import inline
+from django_mqlite.worker.inline import worker as inline
 from tests.support.waiting import PATIENCE
 
 from . import calls

@@ -9,8 +9,8 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.models import Message, Queue
-from django_mqlite.worker.isolation import MAX_WAIT
-from django_mqlite.worker.timeouts import CANCEL_GRACE_MS
+from django_mqlite.worker.claiming.poison_messages import MAX_WAIT
+from django_mqlite.worker.delivery.timeouts import CANCEL_GRACE_MS
 from tests.support.subsets import variations
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import (
@@ -32,9 +32,9 @@ STUCK = OVERDUE + CANCEL_GRACE_MS / 1_000
 def workers_database(database, set_constants):
     set_constants(
         {
-            "worker.supervisor.MAX_START_DELAY": 0.01,
-            "worker.supervised_leases.MAX_CHECK_INTERVAL": 0.1,
-            "worker.executor.POLICY_TIMEOUT": PATIENCE,
+            "worker.processes.supervisor.MAX_START_DELAY": 0.01,
+            "worker.processes.supervised_leases.MAX_CHECK_INTERVAL": 0.1,
+            "worker.delivery.executor.POLICY_TIMEOUT": PATIENCE,
         }
     )
     database.queue("default", lock_duration=HOUR)

@@ -21,7 +21,7 @@ from django_mqlite.task_backend.compat import (
     task_backends,
 )
 from django_mqlite.timing import epoch_ms
-from django_mqlite.verbs import sweeps
+from django_mqlite.verbs.upkeep import sweeps
 from tests.support.verbs import claim_one
 
 from . import calls

@@ -18,8 +18,8 @@ from django_mqlite.task_backend.compat import (
     task,
 )
 from django_mqlite.task_backend.runner import handler_of
-from django_mqlite.verbs import sweeps
-from django_mqlite.worker.executor import Executor
+from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.worker.delivery.executor import Executor
 from tests.support.verbs import overwrite
 
 from . import calls

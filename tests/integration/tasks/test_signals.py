@@ -13,8 +13,8 @@ from django_mqlite.models import Message
 from django_mqlite.task_backend import MqliteBackend
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.task_backend.runner import run
-from django_mqlite.verbs import sweeps
-from django_mqlite.worker.executor import Executor
+from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.worker.delivery.executor import Executor
 
 from . import calls
 

@@ -15,7 +15,7 @@ from django_mqlite.models import Message
 from django_mqlite.task_backend import results
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import run
-from django_mqlite.verbs.settle import Settlement
+from django_mqlite.verbs.delivery.settle import Settlement
 
 from . import calls
 

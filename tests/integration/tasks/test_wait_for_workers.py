@@ -18,8 +18,8 @@ from django_mqlite.models import Message
 from django_mqlite.task_backend import Draft
 from django_mqlite.task_backend import waiting as results
 from django_mqlite.testing import drain
-from django_mqlite.verbs import waiting
-from django_mqlite.verbs.waiting import wait_for_task
+from django_mqlite.verbs.inspection import waiting
+from django_mqlite.verbs.inspection.waiting import wait_for_task
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
 from tests.support.workers import WorkerRouter

@@ -15,7 +15,7 @@ from django_mqlite import QueueNotFound, Reject, TransactionRefused, enqueue, ha
 from django_mqlite import timing as clocks
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import FakeClock, TooManyDeliveries, drain
-from django_mqlite.worker.reaper import BATCH
+from django_mqlite.worker.upkeep.reaper import BATCH
 from tests.support import steps
 from tests.support.steps import FLAVOURS, enqueue_flavour
 from tests.support.verbs import state_of

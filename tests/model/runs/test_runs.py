@@ -13,8 +13,8 @@ from django_mqlite import enqueue
 from django_mqlite.handlers import get_handlers
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing.fake_clock import START_MS, FakeClock
-from django_mqlite.worker.inline import deliver
-from django_mqlite.worker.reaper import run_round, urgent_sweeps
+from django_mqlite.worker.inline.worker import deliver
+from django_mqlite.worker.upkeep.reaper import run_round, urgent_sweeps
 from django_mqlite.workflows import Call, batch, cancel, send
 from tests.model.runs.nodes import UNFINISHED, Node
 from tests.model.runs.programs import (

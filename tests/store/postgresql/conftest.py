@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 from django.db import connection, connections
 
-from django_mqlite.observers import is_unobserved
+from django_mqlite.cursor_instrumentation import is_unobserved
 from tests.support.sessions import Session
 
 

@@ -7,8 +7,8 @@ from django.db import connection, transaction
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
 from django_mqlite.store.rows import LinePosition
-from django_mqlite.verbs import lines
-from django_mqlite.verbs.sweeps import repair_lines
+from django_mqlite.verbs.delivery import lines
+from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 from tests.support.verbs import claim_ids, enqueue_and_claim

@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.models import SettlementReceipt
 from django_mqlite.store.postgresql.locks import LINES, lock_names
-from django_mqlite.verbs.sweeps import prune_records
+from django_mqlite.verbs.upkeep.sweeps import prune_records
 from tests.support.engines import execute
 
 pytestmark = [pytest.mark.postgresql_only("interleaves two transactions"), pytest.mark.rule("6.8")]

@@ -8,14 +8,14 @@ from django.db import connection
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store import for_connection
-from django_mqlite.store.lanes import Lane
+from django_mqlite.store.claim_ranges import Lane
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
-from django_mqlite.verbs.settle import Settlement
-from django_mqlite.verbs.sweeps import interrupt, release_worker
+from django_mqlite.verbs.delivery.settle import Settlement
+from django_mqlite.verbs.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.reaper import Reaper, run_all
-from django_mqlite.worker.registry import WorkerEntry
+from django_mqlite.worker.upkeep.reaper import Reaper, run_all
+from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.engines import execute
 from tests.support.reads import reads
 

@@ -12,7 +12,7 @@ from django_mqlite import enqueue
 from django_mqlite.models import Message
 from django_mqlite.transactions import service_connection
 from django_mqlite.utils.validation import MAX_INTEGER
-from tests.store.postgresql.exchanging import exchange, states
+from tests.store.postgresql.round_trips import exchange, states
 from tests.support.engines import Running, execute
 
 pytestmark = [

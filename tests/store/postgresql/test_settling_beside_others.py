@@ -16,8 +16,8 @@ from django_mqlite.store import for_connection
 from django_mqlite.store.postgresql.locks import UNIQUE_KEYS, lock_names
 from django_mqlite.store.rows import Finish, LinePosition, Redelivery, SettleResult
 from django_mqlite.types import Completion, Lease
-from django_mqlite.verbs.sweeps import repair_lines
-from django_mqlite.worker.reaper import IN_USE_PAUSE, Reaper
+from django_mqlite.verbs.upkeep.sweeps import repair_lines
+from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper
 from tests.support.engines import execute
 from tests.support.verbs import claim_ids, dead_letter, enqueue_and_claim, overwrite, state_of
 from tests.support.waiting import wait_until
@@ -398,7 +398,7 @@ def test_line_in_use_gets_its_head_later(line_without_head, first):
 
 
 def test_repair_goes_on_after_its_limit(groups, second, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.sweeps.LINES_PER_REPAIR", 2)
+    monkeypatch.setattr("django_mqlite.verbs.upkeep.sweeps.LINES_PER_REPAIR", 2)
     second.sql(WITHOUT_TRIGGERS)
     for group in ("a", "b", "c"):
         second.sql(ARRIVE.replace("'a'", f"'{group}'"))

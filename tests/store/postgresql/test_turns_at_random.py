@@ -8,8 +8,8 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.verbs.delivery.turns import admit_noted
 from django_mqlite.verbs.support import decorator
-from django_mqlite.verbs.turns import admit_noted
 from tests.support.engines import Running, execute
 from tests.support.verbs import activate
 

@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.turns import admit_noted
+from django_mqlite.verbs.delivery.turns import admit_noted
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 from tests.support.verbs import activate, claim_ids, claim_one

@@ -52,7 +52,7 @@ def apply_conditions() -> None:
 
 
 def set_constant(path: str, value: object) -> None:
-    """Replace a constant of the package, such as "worker.supervisor.KILL_AFTER"."""
+    """Replace a constant of the package, such as "worker.processes.supervisor.KILL_AFTER"."""
     module_name, _, name = path.rpartition(".")
     module = importlib.import_module(f"django_mqlite.{module_name}")
     assert hasattr(module, name), path

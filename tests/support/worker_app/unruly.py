@@ -16,7 +16,7 @@ from django.db import connection
 
 from django_mqlite import handler
 from django_mqlite.models import Message
-from django_mqlite.worker.watchdogs import DatabaseFiles
+from django_mqlite.worker.upkeep.watchdogs import DatabaseFiles
 
 from .conditions import CLOCK, SharedClock
 from .models import Effect, effect_of

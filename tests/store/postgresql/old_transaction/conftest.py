@@ -6,8 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.doorbell.wakeup import Wakeup
-from django_mqlite.verbs import positions, sweep_window
-from django_mqlite.worker import consumer, pending_settles, queue_choice, reaper, sweep_timer
+from django_mqlite.verbs.delivery import scan_positions as positions
+from django_mqlite.verbs.upkeep import sweep_window
+from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
+from django_mqlite.worker.upkeep import reaper, sweep_timer
 from tests.store.postgresql.old_transaction.workers import Worker
 
 TIMED = (consumer, pending_settles, positions, queue_choice, reaper, sweep_timer, sweep_window)

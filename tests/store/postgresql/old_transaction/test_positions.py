@@ -7,10 +7,10 @@ from django.db import connection
 
 from django_mqlite import Retry, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.lanes import Exchange, Lane
-from django_mqlite.verbs import positions
-from django_mqlite.verbs.positions import MAX_LANES, MAX_SECONDS, Positions
-from django_mqlite.verbs.sweeps import release_expired_leases
+from django_mqlite.store.claim_ranges import Exchange, Lane
+from django_mqlite.verbs.delivery import scan_positions as positions
+from django_mqlite.verbs.delivery.scan_positions import MAX_LANES, MAX_SECONDS, Positions
+from django_mqlite.verbs.upkeep.sweeps import release_expired_leases
 from tests.store.postgresql.old_transaction.workers import DEAD, RESCAN, pass_messages
 from tests.support.engines import execute
 from tests.support.reads import reads

@@ -6,10 +6,10 @@ from django.db import connection
 from django_mqlite import enqueue
 from django_mqlite.models import Message
 from django_mqlite.store.postgresql.sweeps import Sweeps
-from django_mqlite.verbs.sweep_window import MAX_SECONDS
-from django_mqlite.verbs.sweeps import next_event_in
-from django_mqlite.worker import reaper as reaper_module
-from django_mqlite.worker.reaper import BATCH, Reaper
+from django_mqlite.verbs.upkeep.sweep_window import MAX_SECONDS
+from django_mqlite.verbs.upkeep.sweeps import next_event_in
+from django_mqlite.worker.upkeep import reaper as reaper_module
+from django_mqlite.worker.upkeep.reaper import BATCH, Reaper
 from tests.store.postgresql.old_transaction.workers import DEAD, pass_messages
 from tests.support.engines import execute
 from tests.support.reads import reads

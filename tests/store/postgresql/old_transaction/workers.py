@@ -2,10 +2,11 @@
 
 from django.db import connection
 
-from django_mqlite.worker import consumer, reaper
+from django_mqlite.worker.claiming import consumer
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.shutdown import Shutdown
-from tests.integration.test_consumer import FakePool
+from django_mqlite.worker.upkeep import reaper
+from tests.integration.worker.claiming.test_consumer import FakePool
 from tests.support.engines import execute
 
 DEAD = 600

@@ -1,0 +1,78 @@
+"""The confirmation page of an action, and the report of its result."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from django.contrib import messages
+from django.http import HttpRequest
+from django.template.response import TemplateResponse
+from django.utils.translation import gettext
+
+from ...models import Message
+from ...types import BulkCount
+from ...verbs.support.references import format_ids
+from ..base import BaseAdmin
+from ..formatting import LazyText
+from .actions import Action
+
+
+def confirmation(
+    model_admin: BaseAdmin,
+    request: HttpRequest,
+    action: Action,
+    *,
+    question: str,
+    button: LazyText,
+    hidden: Sequence[tuple[str, object]],
+    back: str,
+    **context: Any,
+) -> TemplateResponse:
+    """Return the page whose button posts the confirmed action to the same URL."""
+    return model_admin.render(
+        request,
+        "confirm",
+        title=action.label,
+        action=action,
+        question=question,
+        button=button,
+        hidden=[("confirmed", "yes"), *hidden],
+        back=back,
+        **context,
+    )
+
+
+def is_confirmed(request: HttpRequest) -> bool:
+    return request.POST.get("confirmed") == "yes"
+
+
+def report(
+    model_admin: BaseAdmin, request: HttpRequest, action: Action, count: BulkCount, done: str
+) -> None:
+    """Show the user the text `done` if the action has changed something, or why it has not."""
+    warn_of_kept(model_admin, request, count)
+    if count:
+        model_admin.message_user(request, done, messages.SUCCESS)
+    elif not count.kept:
+        model_admin.message_user(request, action.refused, messages.ERROR)
+
+
+def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount) -> None:
+    texts = {
+        gettext("Kept because other tables refer to them: %(ids)s"): count.referenced,
+        gettext(
+            "Kept because an unfinished or newer message has their unique key: %(ids)s"
+        ): count.duplicates,
+        gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
+    }
+    for text, ids in texts.items():
+        if ids:
+            words = {"count": len(ids), "ids": format_ids(ids)}
+            model_admin.message_user(request, text % words, messages.WARNING)
+
+
+def warn_of_gone(
+    model_admin: BaseAdmin, request: HttpRequest, model: type[Message], id: int
+) -> None:
+    text = gettext("There is no %(kind)s #%(id)d any more.")
+    text %= {"kind": model._meta.verbose_name, "id": id}
+    model_admin.message_user(request, text, messages.WARNING)

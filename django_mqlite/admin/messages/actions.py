@@ -1,0 +1,356 @@
+"""The actions on messages, each with its verb, its texts and its permission.
+
+Actions that could lose data need a confirmation first.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import field
+from typing import Any
+
+from django import forms
+from django.contrib.admin.models import CHANGE, DELETION
+from django.db.models import Q
+from django.http import HttpRequest, QueryDict
+from django.utils.translation import gettext_lazy as _
+
+from ...models import DeadLetter, Message
+from ...types import UNFINISHED, BulkCount, State
+from ...utils.lazy_dataclass import dataclass
+from ...verbs.support.batches import BATCH
+from ...verbs.support.references import referenced
+from ..base import BaseAdmin
+from ..formatting import LazyText, Plural, ngettext_lazy
+
+
+class ActionForm(forms.Form):
+    """The options of an action: none, unless a subclass adds fields."""
+
+    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
+        """`queues` are the names of the queues that the user may see."""
+        super().__init__(data)
+
+
+class RedriveForm(ActionForm):
+    into = forms.ChoiceField(label=_("Into queue"), required=False)
+    rate = forms.FloatField(
+        label=_("Messages per second"),
+        required=False,
+        min_value=1 / 3600,
+        max_value=1_000_000,
+        help_text=_("Spreads the messages out. Leave empty to make all of them due immediately."),
+    )
+
+    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
+        super().__init__(data, queues=queues)
+        choices = [("", _("their own queues")), *((name, name) for name in queues)]
+        self.fields["into"].choices = choices  # type: ignore[attr-defined]
+
+
+Options = Mapping[str, Any]
+"""The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
+`delay` the seconds until the first message is due when a rate is set."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Action:
+    """An action, with its texts and its permission (a codename of the app)."""
+
+    name: str
+    permission: str
+    states: Sequence[State]
+    """The states in which the action is possible."""
+    condition: Q = field(default_factory=Q)
+    """A further condition on a message in one of the states."""
+    verb: Callable[[Sequence[Message], Options], BulkCount]
+    batch: int = BATCH
+    """Maximum messages in one transaction."""
+    label: LazyText
+    label_for_selected: LazyText
+    label_for_all: LazyText
+    question: Plural
+    confirm: LazyText
+    """The label of the button that confirms the question."""
+    confirm_single: bool = True
+    """True if the action on one message needs a confirmation; bulk actions always do."""
+    done: Plural
+    done_single: LazyText
+    refused: LazyText
+    log_flag: int = CHANGE
+    log_text: Callable[[Options], str]
+    form: type[ActionForm] = ActionForm
+    on_queue: bool = False
+    """True for an action on the messages of a queue, which a message's page does not offer."""
+
+    def is_possible(self, message: Message) -> bool:
+        """Return whether the message is in one of the states and meets the condition."""
+        return message.state in self.states and (
+            not self.condition or Message.objects.filter(self.condition, pk=message.pk).exists()
+        )
+
+    @property
+    def is_deletion(self) -> bool:
+        return self.log_flag == DELETION
+
+
+SLOW_BATCH = 100
+"""Maximum messages in one transaction of an action whose verb takes one message at a time."""
+
+
+def _ids(rows: Sequence[Message]) -> list[int]:
+    return [row.pk for row in rows]
+
+
+def _redrive(rows: Sequence[Message], options: Options) -> BulkCount:
+    return DeadLetter.objects.redrive(
+        _ids(rows),
+        into=options.get("into") or None,
+        rate=options.get("rate"),
+        delay=options.get("delay", 0),
+        force=options.get("is_single", False),
+    )
+
+
+def _redrive_log_text(options: Options) -> str:
+    into = f" into {options['into']}" if options.get("into") else ""
+    rate = f" at {options['rate']:g} per second" if options.get("rate") else ""
+    return f"Redriven{into}{rate}."
+
+
+def _cancel(rows: Sequence[Message], options: Options) -> BulkCount:
+    kept = referenced(Message.objects.connection, _ids(rows))
+    count = sum(Message.objects.cancel(id) for id in _ids(rows) if id not in kept)
+    return BulkCount(count, sorted(kept))
+
+
+def _release(rows: Sequence[Message], options: Options) -> BulkCount:
+    """Release the lease that the page showed, or the leases that the rows have."""
+    return BulkCount(
+        sum(
+            Message.objects.release(row.pk, seen=options.get("lease", row.lease_fingerprint) or "")
+            for row in rows
+        )
+    )
+
+
+REDRIVE = Action(
+    name="redrive",
+    permission="redrive_message",
+    states=(State.DEAD_LETTERED,),
+    verb=_redrive,
+    label=_("Redrive"),
+    label_for_selected=_("Redrive selected dead letters"),
+    label_for_all=_("Redrive all matching"),
+    question=ngettext_lazy(
+        "Redrive %(count)d dead letter? Its delivery count starts again at 0.",
+        "Redrive %(count)d dead letters? Their delivery counts start again at 0.",
+    ),
+    confirm=_("Redrive"),
+    confirm_single=False,
+    done=ngettext_lazy("%(count)d dead letter redriven.", "%(count)d dead letters redriven."),
+    done_single=_("%(message)s was redriven."),
+    refused=_("Nothing was redriven: the dead letters no longer exist."),
+    log_text=_redrive_log_text,
+    form=RedriveForm,
+)
+
+PURGE = Action(
+    name="purge",
+    permission="purge_message",
+    states=(State.DEAD_LETTERED,),
+    verb=lambda rows, _options: DeadLetter.objects.purge(_ids(rows)),
+    label=_("Purge"),
+    label_for_selected=_("Purge selected dead letters"),
+    label_for_all=_("Purge all matching"),
+    question=ngettext_lazy(
+        "Purge %(count)d dead letter? It is deleted permanently.",
+        "Purge %(count)d dead letters? They are deleted permanently.",
+    ),
+    confirm=_("Purge"),
+    done=ngettext_lazy("%(count)d dead letter purged.", "%(count)d dead letters purged."),
+    done_single=_("%(message)s was purged."),
+    refused=_("Nothing was purged: the dead letters no longer exist."),
+    log_flag=DELETION,
+    log_text=lambda _options: "Purged.",
+)
+
+RUN_NOW = Action(
+    name="run_now",
+    permission="change_message",
+    states=(State.SCHEDULED,),
+    verb=lambda rows, _options: BulkCount(sum(map(Message.objects.run_now, _ids(rows)))),
+    batch=SLOW_BATCH,
+    label=_("Run now"),
+    label_for_selected=_("Run selected messages now"),
+    label_for_all=_("Run all matching now"),
+    question=ngettext_lazy(
+        "Make %(count)d scheduled message due now?",
+        "Make %(count)d scheduled messages due now?",
+    ),
+    confirm=_("Run now"),
+    confirm_single=False,
+    done=ngettext_lazy("%(count)d message is due now.", "%(count)d messages are due now."),
+    done_single=_("%(message)s is due now."),
+    refused=_("Nothing was changed: no message is scheduled any more."),
+    log_text=lambda _options: "Made due now.",
+)
+
+CANCEL = Action(
+    name="cancel",
+    permission="delete_message",
+    states=(State.SCHEDULED,),
+    condition=Q(delivery_count=0, errors__isnull=True),
+    verb=_cancel,
+    batch=SLOW_BATCH,
+    label=_("Cancel message"),
+    label_for_selected=_("Cancel selected messages"),
+    label_for_all=_("Cancel all matching"),
+    question=ngettext_lazy(
+        "Cancel %(count)d scheduled message? It is deleted and never delivered.",
+        "Cancel %(count)d scheduled messages? They are deleted and never delivered.",
+    ),
+    confirm=_("Delete permanently"),
+    done=ngettext_lazy(
+        "%(count)d message cancelled and deleted.",
+        "%(count)d messages cancelled and deleted.",
+    ),
+    done_single=_("%(message)s was cancelled and deleted."),
+    refused=_(
+        "Nothing was cancelled: only scheduled messages that were never delivered can be cancelled."
+    ),
+    log_flag=DELETION,
+    log_text=lambda _options: "Cancelled.",
+)
+
+RELEASE = Action(
+    name="release",
+    permission="release_message",
+    states=(State.LOCKED,),
+    verb=_release,
+    batch=SLOW_BATCH,
+    label=_("Release lease"),
+    label_for_selected=_("Release the leases of selected messages"),
+    label_for_all=_("Release all matching"),
+    question=ngettext_lazy(
+        "Release %(count)d lease? If its worker is still processing the message, the message is "
+        "delivered again while the first delivery is running.",
+        "Release %(count)d leases? If their workers are still processing the messages, the "
+        "messages are delivered again while the first deliveries are running.",
+    ),
+    confirm=_("Release"),
+    done=ngettext_lazy("%(count)d lease released.", "%(count)d leases released."),
+    done_single=_("The lease of %(message)s was released."),
+    refused=_("Nothing was released: the leases shown on the page have already ended."),
+    log_text=lambda _options: "Lease released.",
+)
+
+ACTIVATE = Action(
+    name="activate",
+    permission="change_message",
+    states=(State.DEFERRED,),
+    verb=lambda rows, _options: BulkCount(Message.objects.activate_many(_ids(rows))),
+    label=_("Activate"),
+    label_for_selected=_("Activate selected messages"),
+    label_for_all=_("Activate all matching"),
+    question=ngettext_lazy(
+        "Activate %(count)d deferred message?", "Activate %(count)d deferred messages?"
+    ),
+    confirm=_("Activate"),
+    confirm_single=False,
+    done=ngettext_lazy("%(count)d message activated.", "%(count)d messages activated."),
+    done_single=_("%(message)s was activated."),
+    refused=_("Nothing was activated: the messages are no longer deferred."),
+    log_text=lambda _options: "Activated.",
+)
+
+DISCARD = Action(
+    name="discard",
+    permission="discard_message",
+    states=UNFINISHED,
+    verb=lambda rows, _options: BulkCount(Message.objects.discard_many(_ids(rows))),
+    label=_("Discard"),
+    label_for_selected=_("Discard selected messages"),
+    label_for_all=_("Discard all matching"),
+    question=ngettext_lazy(
+        "Discard %(count)d message? It becomes a dead letter. If a handler is running, it is "
+        "cancelled or loses its lease.",
+        "Discard %(count)d messages? They become dead letters. Handlers that are running are "
+        "cancelled or lose their leases.",
+    ),
+    confirm=_("Discard"),
+    done=ngettext_lazy("%(count)d message discarded.", "%(count)d messages discarded."),
+    done_single=_("%(message)s was discarded."),
+    refused=_("Nothing was discarded: the messages have already ended."),
+    log_text=lambda _options: "Discarded.",
+)
+
+PRUNE = Action(
+    name="prune",
+    permission="prune_message",
+    states=(State.COMPLETED,),
+    verb=lambda rows, _options: Message.objects.prune(_ids(rows)),
+    label=_("Prune"),
+    label_for_selected=_("Prune selected completed messages"),
+    label_for_all=_("Prune all completed"),
+    question=ngettext_lazy(
+        "Prune %(count)d completed message? It is deleted permanently, with its result.",
+        "Prune %(count)d completed messages? They are deleted permanently, with their results.",
+    ),
+    confirm=_("Prune"),
+    done=ngettext_lazy(
+        "%(count)d completed message pruned.", "%(count)d completed messages pruned."
+    ),
+    done_single=_("%(message)s was pruned."),
+    refused=_("Nothing was pruned: there are no such completed messages."),
+    log_flag=DELETION,
+    log_text=lambda _options: "Pruned.",
+)
+
+EMPTY = Action(
+    name="empty",
+    permission="empty_queue",
+    states=(State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED),
+    verb=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
+    label=_("Delete waiting messages"),
+    label_for_selected=_("Delete selected waiting messages"),
+    label_for_all=_("Empty queue"),
+    question=ngettext_lazy(
+        "Delete %(count)d waiting message or dead letter permanently? Locked and completed "
+        "messages are kept.",
+        "Delete %(count)d waiting messages and dead letters permanently? Locked and completed "
+        "messages are kept.",
+    ),
+    confirm=_("Delete permanently"),
+    done=ngettext_lazy("%(count)d message deleted.", "%(count)d messages deleted."),
+    done_single=_("%(message)s was deleted."),
+    refused=_("Nothing was deleted: the queue has no waiting messages and no dead letters."),
+    log_flag=DELETION,
+    log_text=lambda _options: "Deleted.",
+    on_queue=True,
+)
+
+ACTIONS: Mapping[str, Action] = {
+    action.name: action
+    for action in (
+        REDRIVE, PURGE, RUN_NOW, CANCEL, RELEASE, ACTIVATE, DISCARD, PRUNE, EMPTY,
+    )
+}  # fmt: skip
+"""The actions on messages, in the order of their buttons."""
+
+MESSAGE_ACTIONS = {name: action for name, action in ACTIONS.items() if not action.on_queue}
+"""The actions that a message's page can offer."""
+
+
+def is_permitted(
+    model_admin: BaseAdmin, request: HttpRequest, action: Action, message: Message | None = None
+) -> bool:
+    """Return whether the user may run the action, on this message if one is given."""
+    has_permission = (
+        model_admin.has_delete_permission
+        if action.is_deletion
+        else model_admin.has_change_permission
+    )
+    return (
+        model_admin.has_view_permission(request, message)
+        and model_admin.holds(request, action.permission)
+        and has_permission(request, message)
+    )

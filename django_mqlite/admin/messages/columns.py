@@ -1,0 +1,169 @@
+"""The columns of the lists of messages, which depend on the state that a list is filtered by."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from django.contrib import admin
+from django.db.models import Model, QuerySet
+from django.http import HttpRequest
+from django.utils.html import format_html
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ... import timing
+from ...conf import get_settings
+from ...formatting import format_duration, listed_state_label, short_error
+from ...models import Message
+from ...timing import epoch_ms
+from ...types import State
+from ...verbs.inspection.find import PARTS, LastErrorText
+from ..formatting import age, shortened
+from .content import content_of
+from .page import MessagePage
+from .rows import EMPTY
+
+if TYPE_CHECKING:
+
+    class ListedMessage(Message):
+        """A message with the attributes that get_page_queryset() and rows_of() add."""
+
+        head: int | None
+        last_error_text: str | None
+
+
+COLUMNS: dict[str, Sequence[str]] = {
+    "": ("listed_state", "short_subject", "group_id", "delivery_count", "enqueued"),
+    State.ACTIVE: ("short_subject", "group_id", "behind", "delivery_count", "due"),
+    State.LOCKED: ("short_subject", "worker", "held", "shown_progress", "delivery_count"),
+    State.SCHEDULED: ("short_subject", "due", "last_error", "delivery_count"),
+    State.DEFERRED: ("short_subject", "group_id", "delivery_count", "enqueued"),
+    State.COMPLETED: ("short_subject", "completed", "listed_result", "delivery_count"),
+    State.DEAD_LETTERED: ("short_subject", "error", "dead_letter_reason", "delivery_count", "died"),
+}
+"""The columns of a list after the number and the queue, by its state; "" for all states."""
+
+ERRORS = ("last_error", "error")
+CONTENT = (*ERRORS, "listed_result", "shown_progress")
+"""The columns that can quote the body."""
+
+FIELDS = {
+    "listed_state": ("state", "blocked", "delivery_count"),
+    "short_subject": ("subject",),
+    "behind": ("blocked",),
+    "enqueued": ("enqueued_at",),
+    "due": ("visible_at",),
+    "worker": ("locked_by",),
+    "held": ("locked_at", "locked_until"),
+    "shown_progress": ("progress",),
+    "last_error": ("error_class",),
+    "completed": ("finished_at",),
+    "listed_result": ("result", "content_type"),
+    "error": ("error_class", "dead_letter_description"),
+    "died": ("finished_at",),
+}
+"""The fields that a column reads, unless it is a field."""
+
+
+class MessageColumns(MessagePage):
+    """The columns of a list of messages."""
+
+    fixed_state: str = ""
+    """The state of all messages of the list, if they have the same."""
+
+    def state_of_list(self, request: HttpRequest) -> str:
+        """Return the state of the rows of the list, or "" if they may have any."""
+        state = self.fixed_state or request.GET.get("state", "")
+        state = PARTS[state].state if state in PARTS else state
+        return state if state in COLUMNS else ""
+
+    def get_list_display(self, request: HttpRequest) -> Any:
+        """Return the columns for the state; a queue that the list is filtered by is not one."""
+        queue = () if request.GET.get("queue") else ("queue",)
+        return ("id", *queue, *COLUMNS[self.state_of_list(request)])
+
+    def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
+        columns = COLUMNS[self.state_of_list(request)]
+        fields = {field for column in columns for field in FIELDS.get(column, (column,))}
+        if get_settings().admin_masked_keys and not {*columns}.isdisjoint(CONTENT):
+            fields |= {"body", "content_type"}  # for the values to mask
+        rows = self.get_queryset(request).only("id", "queue", *sorted(fields))
+        has_error = not {*columns}.isdisjoint(ERRORS)
+        return rows.annotate(last_error_text=LastErrorText()) if has_error else rows
+
+    def rows_of(self, request: HttpRequest, ids: Sequence[Any]) -> list[Model]:
+        rows: list[Any] = super().rows_of(request, ids)
+        for message in rows:
+            message.content_view = self.content_view(request, message)
+        if "behind" in COLUMNS[self.state_of_list(request)]:
+            heads = Message.objects.heads_of([row.pk for row in rows if row.blocked])
+            for message in rows:
+                message.head = heads.get(message.pk)
+        return rows
+
+    @admin.display(description=_("state"))
+    def listed_state(self, message: Message) -> str:
+        return listed_state_label(message)
+
+    @admin.display(description=_("subject"), empty_value=EMPTY)
+    def short_subject(self, message: Message) -> str | None:
+        return shortened(message.subject)
+
+    @admin.display(description=_("behind"), empty_value=EMPTY)
+    def behind(self, message: "ListedMessage") -> str | None:
+        """Return a link to the message that this one waits for."""
+        if message.head is None:
+            return None
+        return format_html('<a href="{}">#{}</a>', self.url("change", message.head), message.head)
+
+    @admin.display(description=_("enqueued"))
+    def enqueued(self, message: Message) -> str | None:
+        return age(message.enqueued_at)
+
+    @admin.display(description=_("due"))
+    def due(self, message: Message) -> str | None:
+        return age(message.visible_at)
+
+    @admin.display(description=_("worker"), empty_value=EMPTY)
+    def worker(self, message: Message) -> str | None:
+        return self.linked_worker(message) if message.locked_by else None
+
+    @admin.display(description=_("held for"))
+    def held(self, message: Message) -> str:
+        now = timing.now_ms()
+        since = epoch_ms(message.locked_at) if message.locked_at else now
+        text = format_duration(now - since)
+        if message.locked_until and epoch_ms(message.locked_until) <= now:
+            return gettext("%(time)s, expired") % {"time": text}
+        return text
+
+    @admin.display(description=_("completed"))
+    def completed(self, message: Message) -> str | None:
+        return age(message.finished_at)
+
+    @admin.display(description=_("result"), empty_value=EMPTY)
+    def listed_result(self, message: Message) -> str | None:
+        if message.result is None:
+            return None
+        text = content_of(message).result()
+        return gettext("hidden") if text is None else shortened(" ".join(text.split()))
+
+    @admin.display(description=_("died"))
+    def died(self, message: Message) -> str | None:
+        return age(message.finished_at)
+
+    @admin.display(description=_("last error"), empty_value=EMPTY)
+    def last_error(self, message: "ListedMessage") -> str | None:
+        """Return the last recorded error with its class."""
+        text = message.last_error_text
+        text = text and content_of(message).error(text)
+        return shortened(short_error(message.error_class, text))
+
+    @admin.display(description=_("error"), empty_value=EMPTY)
+    def error(self, letter: "ListedMessage") -> str | None:
+        """Return the last error with its class, and the description if it adds anything."""
+        text, description = letter.last_error_text, letter.dead_letter_description
+        if description and description in (short_error(letter.error_class, text) or ""):
+            description = None
+        description = description and content_of(letter).error(description)
+        texts = (self.last_error(letter), shortened(description))
+        return " – ".join(filter(None, texts)) or None

@@ -1,0 +1,175 @@
+"""The content of messages as a user may see it: bodies, results, progress and errors.
+
+The texts of errors and of progress belong to it because they can quote the body. Without the
+permission `view_body`, the content is hidden. MQLITE["ADMIN_MASKED_KEYS"] masks it by key, and then
+MQLITE["ADMIN_BODY"] masks or formats it. Limit keys, the unique key of a task and the errors of
+schedules also require `view_body`; either setting hides them, and the errors in explanations, from
+everyone.
+
+The ADMIN_BODY function receives indented JSON or text, and its result is escaped and truncated. A
+list calls it for each row, where reading `message.body` costs a query. A body that is not UTF-8 is
+replaced by a notice, so the function has to decode `message.body` itself. The call of a task is
+built from the masked body, and has no arguments if that is no longer JSON.
+"""
+
+import json
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
+from typing import Any, Literal
+
+from django.db.models import Model
+from django.utils.translation import gettext
+
+from ...conf import get_settings
+from ...formatting import format_progress
+from ...message import CELERY, decode
+from ...message.task_properties import CELERY_OWN
+from ...message.typed_json import plain_value
+from ...models import Message
+from ...task_facts import is_task, shown_result
+from ...utils.foreign_code import call_guarded, get_logger
+from ..formatting import readable_body, readable_json
+from .masking import KeyMask
+
+logger = get_logger("django_mqlite.admin")
+
+Part = Literal["body", "result", "progress", "error"]
+"""The part of a message that a text comes from."""
+
+CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
+"""Characters that mark a body as binary, although it is valid UTF-8."""
+
+
+def has_masks() -> bool:
+    """Return True if the settings mask the content, so that nobody may search in it or edit it."""
+    settings = get_settings()
+    return bool(settings.admin_masked_keys or settings.admin_body)
+
+
+class ContentView:
+    """The content of one message as one user may see it; the methods return None if hidden."""
+
+    def __init__(self, message: Message, *, permitted: bool) -> None:
+        self._message = message
+        self._permitted = permitted
+        self._keys = get_settings().admin_masked_keys
+
+    @property
+    def is_unmasked(self) -> bool:
+        """True if the user may see the content as it is stored."""
+        return self._permitted and not has_masks()
+
+    def body(self) -> str | None:
+        """Return the body as indented JSON, as text or, if nothing is masked, as a hex dump."""
+        if self.is_unmasked:
+            return readable_body(bytes(self._message.body), self._message.content_type)
+        return self._shown(self._masked_body, "body")
+
+    def result(self) -> str | None:
+        result = plain_value(shown_result(self._message))
+        return self._shown(lambda: readable_json(self._masked(result)), "result")
+
+    def value(self, name: str, value: Any) -> str | None:
+        """Return the value of a workflow's step like a result; its name counts as a key."""
+        named = {name: plain_value(value)}
+        return self._shown(lambda: readable_json(self._masked(named)[name]), "result")
+
+    def error(self, text: str) -> str | None:
+        """Return the text or the traceback of an error, or the description of a dead letter."""
+        return self._shown(lambda: self._masked(text), "error")
+
+    def progress(self) -> str | None:
+        """Return the progress; its percentage is shown to everyone."""
+        stored = self._message.progress
+        progress = stored if isinstance(stored, dict) else {"text": stored}
+        text = progress.get("text")
+        shown = self._shown(lambda: self._masked(str(text)), "progress") if text else None
+        return format_progress({**progress, "text": shown})
+
+    def properties(self) -> str:
+        """Return the properties, which everyone may see, masked by key."""
+        if self._message.reply_to in CELERY_OWN and not self.is_unmasked:
+            return gettext("hidden")  # those of a report quote an error
+        return _unless_too_deep(lambda: readable_json(self._masked(self._message.properties)))
+
+    def _shown(self, masked_by_key: Callable[[], str], part: Part) -> str | None:
+        if not self._permitted:
+            return None
+        text, message = _unless_too_deep(masked_by_key), self._message
+        if (formatted := get_settings().admin_body) is None:
+            return text
+        return call_guarded(
+            lambda: _checked(formatted(text, message, part)),
+            lambda error: _not_shown(error, message, part),
+        )
+
+    def _masked(self, value: Any) -> Any:
+        return self._mask.data(value) if self._keys else value
+
+    def _masked_body(self) -> str:
+        data = self._mask.body() if self._keys else self._data
+        if isinstance(data, bytes):
+            return gettext("A binary body is not shown, because it cannot be masked.")
+        return data if isinstance(data, str) else readable_json(data)
+
+    @cached_property
+    def _mask(self) -> KeyMask:
+        task = (self._message.subject or "") if is_task(self._message) else None
+        is_celery = self._message.content_type == CELERY
+        return KeyMask(self._keys, self._data, task=task, is_celery=is_celery)
+
+    @cached_property
+    def _data(self) -> Any:
+        """The body as JSON or text if it is either, whatever its content type; else its bytes."""
+        body = bytes(self._message.body)
+        data: Any = body
+        with suppress(ValueError):
+            data = decode(body, self._message.content_type)
+        if is_task(self._message):  # masks look for `args` and `kwargs`
+            data = plain_value(data)
+        if isinstance(data, bytes):
+            with suppress(ValueError):
+                text = body.decode("utf-8-sig")
+                return body if CONTROL.search(text) else _json_or_text(text)
+        return _json_or_text(data) if self._keys and isinstance(data, str) else data
+
+
+def _json_or_text(text: str) -> Any:
+    """Return the object or the array that the text is in JSON, or else the text."""
+    with suppress(ValueError):
+        if isinstance(data := json.loads(text), dict | list):
+            return data
+    return text
+
+
+def _unless_too_deep(masked: Callable[[], str]) -> str:
+    try:
+        return masked()
+    except RecursionError:
+        return gettext("Not shown: the content is nested too deeply to be masked.")
+
+
+def _checked(text: object) -> str:
+    if not isinstance(text, str):
+        raise TypeError(f"MQLITE['ADMIN_BODY'] must return a str, not {type(text).__name__}")
+    return text
+
+
+def _not_shown(error: BaseException, message: Message, part: Part) -> str:
+    # The text of the error may quote the body, so only its class is logged.
+    name = type(error).__name__
+    logger.error(
+        "MQLITE['ADMIN_BODY'] raised %s for the %s of #%s, which is not shown",
+        name,
+        part,
+        message.pk,
+    )
+    return gettext("Not shown: MQLITE['ADMIN_BODY'] raised %(error)s.") % {"error": name}
+
+
+def content_of(message: Model) -> ContentView:
+    """Return the view of the content that the admin has attached to a message it read."""
+    view: ContentView = vars(message)["content_view"]
+    return view

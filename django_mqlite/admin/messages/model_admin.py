@@ -1,0 +1,312 @@
+"""Admin of messages: the list, and a message's page with its buttons."""
+
+from collections.abc import Sequence
+from contextlib import closing
+from datetime import datetime
+from itertools import islice
+from typing import Any
+
+from django.contrib import admin, messages
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
+from django.core.exceptions import BadRequest
+from django.db.models import Model, Q, QuerySet
+from django.http import Http404, HttpRequest, HttpResponse
+from django.http.response import HttpResponseBase
+from django.shortcuts import redirect
+from django.urls import URLPattern, path, register_converter
+from django.urls.converters import IntConverter
+from django.utils.text import capfirst
+from django.utils.translation import gettext_lazy as _
+
+from ...exceptions import QueueNotFound
+from ...extensions import role_extensions
+from ...models import Message
+from ...types import Page
+from ...utils.validation import MAX_INTEGER, clamped
+from ...verbs.inspection.find import PARTS, RETRYING
+from ...verbs.support.task_names import IS_TASK, is_whole_name
+from ..base import selects_all
+from ..formatting import LazyText
+from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
+from .columns import MessageColumns
+from .content import content_of, has_masks
+from .filters import (
+    CONTAINS,
+    ContentsFilter,
+    EnqueuedSinceFilter,
+    EnqueuedUntilFilter,
+    ErrorClassFilter,
+    GroupFilter,
+    QueueFilter,
+    StateFilter,
+    TaskFilter,
+    WorkerFilter,
+    read_time,
+)
+from .forms import enqueue, may_enqueue, redrive_edited
+from .page import sequence_number
+from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
+from .single_actions import act_on_message
+
+LAST_CHARACTER = "\U0010ffff"
+
+MAX_VIEWABLE = 10_000
+"""The most messages of one action if has_view_permission() has to be called for each."""
+
+
+class SequenceNumberConverter(IntConverter):
+    """A sequence number, which can be negative if another program wrote it."""
+
+    regex = "-?[0-9]+"
+
+
+register_converter(SequenceNumberConverter, "mqlite_id")
+
+
+def _bulk_action(action: Action) -> Any:
+    def run(
+        model_admin: "BaseMessageAdmin", request: HttpRequest, queryset: QuerySet[Message]
+    ) -> HttpResponseBase | None:
+        from .bulk_actions import act_on_many  # noqa: PLC0415
+
+        if selects_all(request) and needs_task_filter(request):
+            text = _(
+                "Nothing was changed, because a search can find several tasks. Use the filter by "
+                "task."
+            )
+            model_admin.message_user(request, text, messages.WARNING)
+            return None
+        return act_on_many(model_admin, request, model_admin.viewable(request, queryset), action)
+
+    run.__name__ = action.name
+    return admin.action(run, description=action.label_for_selected)
+
+
+class BaseMessageAdmin(MessageColumns):
+    """Base of the message and dead-letter admins: the list, and the URLs of the actions."""
+
+    actions = [_bulk_action(action) for action in ACTIONS.values()]
+
+    # Enables the search; get_search_results() decides which columns are searched.
+    search_fields = ["id"]
+    search_help_text = _(
+        "Sequence number, message id, correlation id, task name or beginning of the subject"
+    )
+    list_display = ("id",)  # and the columns of get_list_display()
+    change_list_template = "admin/django_mqlite/messages.html"
+
+    def get_urls(self) -> list[URLPattern]:
+        name = f"{self.opts.app_label}_{self.opts.model_name}"
+        view = self.admin_site.admin_view
+        act, body, edit = view(self.act), view(self.body), view(self.edit)
+        extend = view(self.extension_view)
+        return [
+            *(
+                path(f"<mqlite_id:id>/{action}/", act, {"name": action}, name=f"{name}_{action}")
+                for action in MESSAGE_ACTIONS
+            ),
+            path("<mqlite_id:id>/body/", body, name=f"{name}_body"),
+            path("<mqlite_id:id>/edit/", edit, name=f"{name}_edit"),
+            path("<mqlite_id:id>/apps/<label>/<name>/", extend, name=f"{name}_extension"),
+            *super().get_urls(),
+        ]
+
+    def act(self, request: HttpRequest, id: int, name: str) -> HttpResponse:
+        """Run the action of a button."""
+        return act_on_message(self, request, id, MESSAGE_ACTIONS[name])
+
+    def edit(self, request: HttpRequest, id: int) -> HttpResponse:
+        """Redrive a dead letter with an edited body."""
+        return redrive_edited(self, request, id)
+
+    def extension_view(self, request: HttpRequest, id: int, label: str, name: str) -> HttpResponse:
+        """Pass the request to the optional app that has added a button to the page."""
+        apps = {app.label: app for app in role_extensions()}
+        if label not in apps:
+            raise Http404
+        return apps[label].admin_view(self, request, id, name)
+
+    def viewable(self, request: HttpRequest, messages: QuerySet[Message]) -> QuerySet[Message]:
+        """Leave out the messages that the project's has_view_permission() hides."""
+        if not self.checks_each_row:
+            return messages
+        rows: Any = messages.order_by("pk").defer("body", "errors", "result").iterator()
+        with closing(rows):
+            ids = (row.pk for row in rows if self.has_view_permission(request, row))
+            return messages.filter(pk__in=list(islice(ids, MAX_VIEWABLE)))
+
+    # The list
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        """Show the list, with a button for each action on all matching messages."""
+        filters = (values for name, values in request.GET.lists() if name != SEARCH_VAR)
+        if any("\0" in value for values in filters for value in values):  # PostgreSQL refuses NUL
+            raise BadRequest("A filter contains a NUL character.")
+        context = {
+            "title": capfirst(self.opts.verbose_name_plural),
+            "actions_for_all": self.offered_in_list(request),
+            "looked_for": self.looked_for(request),
+            "searches_contents": bool(request.GET.get(CONTAINS)),
+        }
+        response: Any = super().changelist_view(request, {**context, **(extra_context or {})})
+        changelist = getattr(response, "context_data", {}).get("cl")
+        if changelist is not None:
+            choices = task_choices(self, request, changelist)
+            if len(choices) == 1 and request.GET.get("task"):
+                return redirect(request.path + choices[0].query)
+            response.context_data |= {
+                "task_choices": choices,
+                "may_omit_tasks": searched_tasks_of(request).may_omit_tasks,
+                "needs_task_filter": needs_task_filter(request),
+            }
+        is_search_alone = [name for name, value in request.GET.items() if value] == [SEARCH_VAR]
+        if is_search_alone and changelist is not None and not changelist.result_list:
+            response.context_data["gone"] = self._absence_of_searched(request)
+        return response  # type: ignore[no-any-return]
+
+    def looked_for(self, request: HttpRequest) -> list[tuple[LazyText, str]]:
+        """Return label and value of the search and of each filter of the list."""
+        filters: Any = self.get_list_filter(request)
+        labels: dict[str, LazyText] = {SEARCH_VAR: _("search")}
+        labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
+        return [
+            (label, StateFilter.label_of(value) if name == "state" else value)
+            for name, label in labels.items()
+            if (value := request.GET.get(name))
+        ]
+
+    def _absence_of_searched(self, request: HttpRequest) -> str:
+        """Return what became of the message whose number is searched, if it is gone."""
+        number = sequence_number((request.GET.get(SEARCH_VAR) or "").strip().removeprefix("#"))
+        if number is None or self.get_object(request, str(clamped(number))) is not None:
+            return ""
+        return f"#{number}: {self.absence_of(request, number)}"
+
+    def offered_in_list(self, request: HttpRequest) -> list[Action]:
+        """Return the actions that are possible with the filters of the list."""
+        return [
+            action
+            for action in ACTIONS.values()
+            if self._fits_list(request, action) and is_permitted(self, request, action)
+        ]
+
+    def _fits_list(self, request: HttpRequest, action: Action) -> bool:
+        state = self.state_of_list(request)
+        if action.on_queue:
+            filters = {name for name, value in request.GET.items() if value}
+            return not state and filters - {PAGE_VAR} == {"queue"}
+        if request.GET.get("state") == RETRYING and action.condition:
+            return False  # the only condition is that the message was never delivered
+        return not state or state in action.states
+
+    def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
+        """Offer the actions of offered_in_list() and those of the project.
+
+        Django's own action would delete messages that a worker is handling.
+
+        `action_location` exists since Django 6.1.
+        """
+        location = () if action_location is None else (action_location,)
+        offered = {action.name for action in self.offered_in_list(request)}
+        return {
+            name: action
+            for name, action in super().get_actions(request, *location).items()
+            if name in offered or name not in {*ACTIONS, "delete_selected"}
+        }
+
+    def get_list_filter(self, request: HttpRequest) -> Any:
+        """Add the filter by contents for users who may see them as they are stored."""
+        filters = super().get_list_filter(request)
+        may_search = self.has_view_body_permission(request) and not has_masks()
+        return [*filters, ContentsFilter] if may_search else filters
+
+    def rows_of(self, request: HttpRequest, ids: Sequence[Any]) -> list[Model]:
+        """Leave out the results of a search in contents that the user may not see."""
+        rows = super().rows_of(request, ids)
+        if not request.GET.get(CONTAINS):
+            return rows
+        return [row for row in rows if content_of(row).is_unmasked]
+
+    def find(self, request: HttpRequest, queryset: QuerySet[Message], position: str | None) -> Page:
+        """Use Message.objects.find(), and the query set for what it has no criteria for."""
+        values = {name: request.GET.get(name) or None for name in ("queue", "group", CONTAINS)}
+        state = self.fixed_state or request.GET.get("state") or ""
+        text = (request.GET.get(SEARCH_VAR) or "").strip() or None
+        has_other_filters = any(map(request.GET.get, self.filters_of_query_set))
+        if has_other_filters and self.fixed_state and not values[CONTAINS]:
+            return super().find(request, queryset, position)
+        task = request.GET.get("task") or None
+        if task and not is_whole_name(Message.objects.connection, task):
+            return Page(ids=(), next=None)
+        is_partial = has_other_filters or self.is_restricted(request)
+        if state in PARTS and (values["group"] or text):
+            state, is_partial = PARTS[state].state, True
+        try:
+            return Message.objects.find(
+                queue=values["queue"],
+                state=state or None,
+                group=values["group"],
+                task=task,
+                text=text,
+                containing=values[CONTAINS],
+                among=queryset if is_partial else None,
+                limit=self.list_per_page,
+                after=position,
+                **self.times(request),
+            )
+        except QueueNotFound:
+            return Page(ids=(), next=None)
+
+    filters_of_query_set: tuple[str, ...] = ()
+    """The filters that find() has no criteria for."""
+
+    def times(self, request: HttpRequest) -> dict[str, datetime | None]:
+        """Return the times of enqueueing for find()."""
+        return {}
+
+    def get_search_results(
+        self, request: HttpRequest, queryset: QuerySet[Message], search_term: str
+    ) -> tuple[QuerySet[Message], bool]:
+        """Apply the search of find(), for actions on all matching messages."""
+        term = search_term.strip()
+        if not term:
+            return queryset, False
+        matches = Q(message_id=term) | Q(correlation_id=term)
+        matches |= Q(subject__in=searched_tasks_of(request).paths) & IS_TASK
+        matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)
+        digits = term.removeprefix("#")
+        if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):
+            matches |= Q(pk=int(digits)) if int(digits) <= MAX_INTEGER else Q()
+        return queryset.filter(matches), False
+
+
+class MessageAdmin(BaseMessageAdmin):
+    """All messages, newest first; the list of one queue or state is in delivery order."""
+
+    ordering = ("-id",)
+    list_filter = (
+        QueueFilter, StateFilter, TaskFilter, EnqueuedSinceFilter, EnqueuedUntilFilter,
+        GroupFilter, WorkerFilter, ErrorClassFilter,
+    )  # fmt: skip
+    filters_of_query_set = ("worker", "error_class")
+
+    def times(self, request: HttpRequest) -> dict[str, datetime | None]:
+        return {name: read_time(request.GET.get(name)) for name in ("since", "until")}
+
+    def get_urls(self) -> list[URLPattern]:
+        name = f"{self.opts.app_label}_{self.opts.model_name}_enqueue"
+        view = self.admin_site.admin_view(self.enqueue)
+        return [path("enqueue/", view, name=name), *super().get_urls()]
+
+    def enqueue(self, request: HttpRequest) -> HttpResponse:
+        """Enqueue a message that is typed into a form."""
+        return enqueue(self, request)
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        """Show the list, with a link to the form of a new message."""
+        context = {"enqueue_url": self.url("enqueue")} if may_enqueue(self, request) else {}
+        return super().changelist_view(request, {**context, **(extra_context or {})})

@@ -1,0 +1,187 @@
+"""The page of a message: its permissions, its download, and the answer for one that is gone."""
+
+from typing import Any
+
+from django.core.exceptions import PermissionDenied
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
+
+from ...extensions import extensions_of
+from ...models import Message
+from ..formatting import with_links
+from .actions import ACTIONS
+from .content import ContentView, content_of
+from .forms import EDIT_PERMISSION, may_edit
+from .rows import MessageRows
+from .single_actions import offered_actions
+
+
+class MessagePage(MessageRows):
+    """The page of one message, with its explanation and its buttons."""
+
+    change_form_template = "admin/django_mqlite/message.html"
+
+    def content_view(self, request: HttpRequest, obj: Message) -> ContentView:
+        """Return what the user may see of the message's content."""
+        return ContentView(obj, permitted=self.has_view_body_permission(request, obj))
+
+    def has_view_body_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
+        return self.holds(request, "view_body")
+
+    # A subclass restricts the actions on rows with has_change_permission(request, obj) and
+    # has_delete_permission(request, obj). Neither opens Django's own forms.
+
+    def has_change_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
+        """Return whether the user may run an action that changes messages, or this message."""
+        return self._may_act(request, obj, is_deletion=False)
+
+    def has_delete_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
+        """Return whether the user may run an action that deletes messages, or this message."""
+        return self._may_act(request, obj, is_deletion=True)
+
+    def _may_act(self, request: HttpRequest, obj: Message | None, *, is_deletion: bool) -> bool:
+        permissions = {
+            action.permission for action in ACTIONS.values() if action.is_deletion == is_deletion
+        }
+        if not is_deletion:
+            permissions.add(EDIT_PERMISSION)
+        return self.has_view_permission(request, obj) and any(
+            self.holds(request, permission) for permission in permissions
+        )
+
+    def has_view_or_change_permission(
+        self, request: HttpRequest, obj: Message | None = None
+    ) -> bool:
+        """Require the view permission; a change permission alone shows no message."""
+        return self.has_view_permission(request, obj)
+
+    def get_model_perms(self, request: HttpRequest) -> dict[str, bool]:
+        """Return the permission to view only: the site's index links to no form."""
+        no_form = dict.fromkeys(("add", "change", "delete"), False)
+        return {**no_form, "view": self.has_view_permission(request)}
+
+    def delete_view(self, request: HttpRequest, *args: Any, **options: Any) -> HttpResponse:
+        """Refuse to delete a message with Django's page: only the actions delete messages."""
+        raise PermissionDenied
+
+    def get_object(self, request: HttpRequest, object_id: str, from_field: Any = None) -> Any:
+        """Return the message, or None if there is none or the user may not view it."""
+        message = getattr(request, "mqlite_message", None)  # read by change_view()
+        if message is None:
+            message = super().get_object(request, object_id, from_field)
+        if message is None or (
+            self.has_view_permission(request) and not self.has_view_permission(request, message)
+        ):
+            return None
+        message.content_view = self.content_view(request, message)
+        return message
+
+    def change_view(
+        self,
+        request: HttpRequest,
+        object_id: str,
+        form_url: str = "",
+        extra_context: dict[str, Any] | None = None,
+    ) -> HttpResponse:
+        """Show the message, or what became of it if it is gone."""
+        if request.method == "POST":
+            raise PermissionDenied
+        number = sequence_number(object_id)
+        if number is not None and self.has_view_permission(request):
+            message = self.get_object(request, object_id)
+            if message is None:
+                return self.render_gone(request, number)
+            request.mqlite_message = message  # type: ignore[attr-defined]
+        title = gettext("View %(kind)s") % {"kind": self.opts.verbose_name}
+        extra_context = {"title": title, **(extra_context or {})}
+        return super().change_view(request, object_id, form_url, extra_context)
+
+    def render_gone(self, request: HttpRequest, number: int) -> HttpResponse:
+        """Return the page that explains why the list does not have a message of this number."""
+        return self.render(
+            request,
+            "gone",
+            title=gettext("Message #%(id)d") % {"id": number},
+            number=number,
+            text=self.absence_of(request, number),
+            status=404,
+        )
+
+    def may_view_every_row(self, request: HttpRequest) -> bool:
+        return self.has_view_permission(request) and not self.hides_rows(request)
+
+    def absence_of(self, request: HttpRequest, number: int) -> str:
+        """Return what became of a message that is not in the list, as a clause.
+
+        A user who may not view every row gets one answer for every number, which does not reveal
+        whether a message has it.
+        """
+        if not self.may_view_every_row(request):
+            return gettext("is not among the messages that you may view")
+        return Message.objects.explain(number, quote_errors=False).text
+
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
+    ) -> HttpResponse:
+        message = options["obj"]
+        explanation = Message.objects.explain(
+            message.pk, quote_errors=self._may_quote_errors(request, message)
+        )
+        named = [explanation.facts.get(fact) for fact in ("head", "longest")]
+        for fact in ("holders", "expired", "next"):
+            named += explanation.facts.get(fact, ())
+        context["explanation"] = with_links(
+            explanation.text, list(filter(None, named)), lambda id: self.url("change", id)
+        )
+        context["actions"] = offered_actions(self, request, message)
+        if may_edit(self, request, message):
+            context["edit_url"] = self.url("edit", message.pk)
+        for app in extensions_of(message):
+            context |= app.admin_panel(self, request, message)
+        response: Any = super().render_change_form(request, context, *args, **options)
+        response.context_data |= {"has_change_permission": False, "has_delete_permission": False}
+        return response  # type: ignore[no-any-return]
+
+    def _may_quote_errors(self, request: HttpRequest, message: Message) -> bool:
+        """Return whether the user may see the errors of the message and of the one it waits for."""
+        if not (content_of(message).is_unmasked and message.blocked):
+            return content_of(message).is_unmasked
+        ids = Message.objects.heads_of([message.pk]).values()
+        head = self.get_queryset(request).filter(pk__in=ids).only("queue").first()
+        return (
+            head is not None
+            and self.has_view_permission(request, head)
+            and self.has_view_body_permission(request, head)
+        )
+
+    def body(self, request: HttpRequest, id: int) -> HttpResponse:
+        """Download the body as a file that browsers do not render, masked as on the page."""
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        message = self.get_object(request, str(id))
+        if message is None:
+            raise Http404
+        if not self.has_view_body_permission(request, message):
+            raise PermissionDenied
+        return HttpResponse(
+            _downloaded(message),
+            content_type="application/octet-stream",
+            headers={
+                "Content-Disposition": f'attachment; filename="message-{id}"',
+                "X-Content-Type-Options": "nosniff",
+            },
+        )
+
+
+def sequence_number(object_id: str) -> int | None:
+    """Return the number that the text of a URL or of a search is, or None."""
+    digits = object_id.removeprefix("-")
+    return int(object_id) if digits.isascii() and digits.isdecimal() and len(digits) < 40 else None
+
+
+def _downloaded(message: Message) -> bytes:
+    """Return the bytes of the body, or the text of a masked one."""
+    content = content_of(message)
+    if content.is_unmasked:
+        return bytes(message.body)
+    return (content.body() or "").encode(errors="backslashreplace")

@@ -1,0 +1,243 @@
+"""The rows of a message's page. formatting/message_fields.py lists the fields that it shows."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from django.contrib import admin
+from django.http import HttpRequest
+from django.template.defaultfilters import filesizeformat
+from django.utils.html import format_html
+from django.utils.http import urlencode
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ... import timing
+from ...fields import EpochMillisecondsField
+from ...formatting import debounce_limit, format_duration, format_time, is_debounced, state_label
+from ...formatting.message_fields import Section, View, shown_fields
+from ...message import CELERY
+from ...message.typed_json import plain_value
+from ...models import Message, Queue
+from ...task_facts import NotATask, is_task, task_facts
+from ...timing import epoch_ms
+from ...types import State
+from ...utils.error_text import stored_failures
+from ..base import BaseAdmin
+from ..formatting import failed_deliveries, preformatted, printable, readable_json, time_with_age
+from .content import content_of
+
+EMPTY = "–"
+
+FACTS = "mqlite-facts"
+"""The class of sections with short values, which are shown in two columns if there is space."""
+
+SECTIONS = {
+    Section.FAILURES: (_("Failed deliveries"), ""),
+    Section.CONTENT: (_("Content"), ""),
+    Section.MESSAGE: (_("Message"), FACTS),
+    Section.DELIVERY: (_("Delivery"), FACTS),
+    Section.OUTCOME: (_("Outcome"), FACTS),
+}
+"""The sections of the page with their headings and CSS classes."""
+
+TASK_ROWS = ("task_call", "task_status", "task_attempts")
+
+ROWS = {
+    "group_id": "shown_group",
+    "debounce_until": "latest_due",
+    "delivery_count": "deliveries",
+    "locked_by": "lease",
+    "dead_letter_description": "shown_description",
+}
+"""The methods that show a field and are not named `shown_` and the field."""
+
+
+class MessageRows(BaseAdmin):
+    """The rows of a message's page. A field without a method here is shown as it is stored."""
+
+    def get_readonly_fields(self, request: HttpRequest, obj: Message | None = None) -> list[str]:
+        rows = map(self._row_of, shown_fields(View.PAGE))
+        return [*rows, *TASK_ROWS, *super().get_readonly_fields(request, obj)]
+
+    def get_fieldsets(self, request: HttpRequest, obj: Message | None = None) -> Any:
+        """Return the sections with the rows that have a value."""
+        fieldsets = []
+        for section, (heading, css_class) in SECTIONS.items():
+            names = shown_fields(View.PAGE, section)
+            rows = [self._row_of(name) for name in names if obj is None or _has_value(obj, name)]
+            if rows:
+                fieldsets.append((heading, {"fields": rows, "classes": [css_class]}))
+            if section is Section.FAILURES and obj is not None and _is_readable_task(obj):
+                fieldsets.append((_("Task"), {"fields": [*TASK_ROWS], "classes": [""]}))
+            elif section is Section.FAILURES and obj is not None and obj.content_type == CELERY:
+                fieldsets.append((_("Task"), {"fields": ["task_call"], "classes": [""]}))
+        return fieldsets
+
+    def _row_of(self, name: str) -> str:
+        """Return the name of the method that shows a field, or else the field's own name."""
+        method = ROWS.get(name, f"shown_{name}")
+        return method if hasattr(self, method) else name
+
+    def linked(self, text: str | None, **filters: str) -> str:
+        """Return the text as a link to the list of messages with these filters."""
+        url = f"{self.url('changelist')}?{urlencode(filters)}"
+        return format_html('<a href="{}">{}</a>', url, printable(text or ""))
+
+    @admin.display(description=_("queue"))
+    def shown_queue(self, message: Message) -> str:
+        return self.linked(message.queue, queue=message.queue)
+
+    @admin.display(description=_("state"))
+    def shown_state(self, message: Message) -> str:
+        return state_label(message.state)
+
+    @admin.display(description=_("group id"))
+    def shown_group(self, message: Message) -> str:
+        return self.linked(message.group_id, queue=message.queue, group=message.group_id or "")
+
+    @admin.display(description=_("unique key"))
+    def shown_unique_key(self, message: Message) -> str:
+        """Return the unique key; that of a task is made of its arguments."""
+        is_hidden = is_task(message) and not content_of(message).is_unmasked
+        return gettext("hidden") if is_hidden else printable(message.unique_key or "")
+
+    @admin.display(description=_("limit key"))
+    def shown_limit_key(self, message: Message) -> str:
+        """Return the limit key, which may be made of the arguments of a task."""
+        is_shown = content_of(message).is_unmasked
+        return printable(message.limit_key or "") if is_shown else gettext("hidden")
+
+    @admin.display(description=_("debounced at most until"))
+    def latest_due(self, message: Message) -> str:
+        until = debounce_limit(message)
+        return time_with_age(until) if until else gettext("unlimited")
+
+    @admin.display(description=_("correlation id"))
+    def shown_correlation_id(self, message: Message) -> str:
+        return self.linked(message.correlation_id, q=message.correlation_id or "")
+
+    @admin.display(description=_("body"))
+    def shown_body(self, message: Message) -> str:
+        text = content_of(message).body()
+        if text is None:
+            return gettext("Hidden: you do not have the permission “view_body”.")
+        return format_html(
+            '<div>{}<p><a href="{}" download>{}</a></p></div>',
+            preformatted(text),
+            self.url("body", message.pk),
+            gettext("Download the body (%(size)s)") % {"size": filesizeformat(len(message.body))},
+        )
+
+    @admin.display(description=_("properties"))
+    def shown_properties(self, message: Message) -> str:
+        return preformatted(content_of(message).properties())
+
+    @admin.display(description=_("result"))
+    def shown_result(self, message: Message) -> str:
+        text = content_of(message).result()
+        return gettext("hidden") if text is None else preformatted(text)
+
+    @admin.display(description=_("dead-letter description"))
+    def shown_description(self, message: Message) -> str:
+        text = content_of(message).error(message.dead_letter_description or "")
+        return gettext("hidden") if text is None else printable(text)
+
+    @admin.display(description=_("deliveries"))
+    def deliveries(self, message: Message) -> str:
+        """Return the delivery count and its limit, the message's own or its queue's."""
+        limit = message.max_delivery_count or (
+            Queue.objects.filter(name=message.queue)
+            .values_list("max_delivery_count", flat=True)
+            .first()
+        )
+        return gettext("%(count)s of %(limit)s") % {"count": message.delivery_count, "limit": limit}
+
+    @admin.display(description=_("lease"))
+    def lease(self, message: Message) -> str:
+        now = timing.now_ms()
+        until = epoch_ms(message.locked_until) if message.locked_until else now
+        since = epoch_ms(message.locked_at) if message.locked_at else now
+        facts = {"until": format_time(until, now=now), "held": format_duration(now - since)}
+        text = (
+            gettext("until %(until)s, held for %(held)s")
+            if until > now
+            else gettext("expired at %(until)s, waiting for the reaper")
+        )
+        return format_html("{}, {}", self.linked_worker(message), text % facts)
+
+    def linked_worker(self, message: Message) -> str:
+        """Return the worker as a link to the messages that it has under a lease."""
+        if not message.locked_by:
+            return gettext("unnamed worker")
+        return self.linked(message.locked_by, state=State.LOCKED, worker=message.locked_by)
+
+    @admin.display(description=_("progress"), empty_value=EMPTY)
+    def shown_progress(self, message: Message) -> str | None:
+        text = content_of(message).progress()
+        return printable(text) if text else None
+
+    @admin.display(description=_("failed deliveries"))
+    def shown_errors(self, message: Message) -> str:
+        return failed_deliveries(stored_failures(message.errors), content_of(message).error)
+
+    @admin.display(description=_("call"))
+    def task_call(self, message: Message) -> str:
+        """Return the task's path and its arguments, one per line."""
+        return preformatted(f"{message.subject or ''}({_arguments(content_of(message).body())})")
+
+    @admin.display(description=_("status"))
+    def task_status(self, message: Message) -> str:
+        return str(task_facts(message).status)
+
+    @admin.display(description=_("attempts"))
+    def task_attempts(self, message: Message) -> str:
+        """Return the number of attempts and their workers."""
+        workers = task_facts(message).worker_ids
+        return printable(f"{len(workers)}: {', '.join(workers)}" if workers else "0")
+
+
+def _time_row(field: EpochMillisecondsField) -> Callable[..., str]:
+    @admin.display(description=field.verbose_name)
+    def shown_time(model_admin: MessageRows, message: Message) -> str:
+        return time_with_age(getattr(message, field.name))
+
+    return shown_time
+
+
+# Every time is shown with its age.
+for _field in Message._meta.get_fields():
+    if isinstance(_field, EpochMillisecondsField):
+        setattr(MessageRows, f"shown_{_field.name}", _time_row(_field))
+
+
+def _has_value(message: Message, name: str) -> bool:
+    match name:
+        case "body" | "delivery_count":
+            return True
+        case "debounce_until":
+            return is_debounced(message)
+        case "result":
+            return message.result is not None
+        case "locked_by":  # a completed message keeps its worker, but has no lease
+            return bool(message.lock_token)
+    return bool(getattr(message, name))
+
+
+def _arguments(shown_body: str | None) -> str:
+    """Return the arguments of a task from its body as it is shown, so that the masks apply."""
+    try:
+        call = plain_value(json.loads(shown_body or ""))
+        arguments = [readable_json(value) for value in call["args"]]
+        arguments += [f"{name} = {readable_json(value)}" for name, value in call["kwargs"].items()]
+    except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
+        return "…"
+    return "".join(f"\n    {argument}," for argument in arguments) + ("\n" if arguments else "")
+
+
+def _is_readable_task(message: Message) -> bool:
+    """Return True for a message whose content is a valid task."""
+    try:
+        return is_task(message) and task_facts(message) is not None
+    except NotATask:
+        return False

@@ -1,0 +1,73 @@
+"""The tasks that a short name stands for, in the search or the filter of a list of messages."""
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
+from django.http import HttpRequest
+
+from ...models import Message
+from ...verbs.support.task_names import (
+    IS_TASK,
+    NamedTasks,
+    is_whole_name,
+    searched_tasks,
+    tasks_named,
+)
+
+if TYPE_CHECKING:
+    from .model_admin import BaseMessageAdmin
+
+
+class TaskChoice(NamedTuple):
+    """A task, and the query string of the list that is filtered by it."""
+
+    path: str
+    query: str
+
+
+def searched_tasks_of(request: HttpRequest) -> NamedTasks:
+    """Return the tasks that the request's search finds."""
+    if not hasattr(request, "mqlite_tasks"):
+        text = request.GET.get(SEARCH_VAR, "").strip()
+        vars(request)["mqlite_tasks"] = searched_tasks(Message.objects.connection, text)
+    tasks: NamedTasks = vars(request)["mqlite_tasks"]
+    return tasks
+
+
+def needs_task_filter(request: HttpRequest) -> bool:
+    """Return whether an action on all matches could affect a task that was not searched for.
+
+    A search also finds tasks of other modules and longer paths, perhaps only on a later page.
+    """
+    return bool(searched_tasks_of(request).paths) and not request.GET.get("task")
+
+
+def task_choices(
+    model_admin: "BaseMessageAdmin", request: HttpRequest, changelist: ChangeList
+) -> list[TaskChoice]:
+    """Return the tasks with the short name in the filter, or else those that the search finds.
+
+    Tasks are left out if all their messages are hidden from the user.
+    """
+    given, removed = request.GET.get("task", ""), {PAGE_VAR: None}
+    name = given.strip()
+    if name.isidentifier() and not is_whole_name(Message.objects.connection, name):
+        paths = tasks_named(Message.objects.connection, name)
+    elif name != given:  # a path that was pasted with spaces
+        paths = [name]
+    elif needs_task_filter(request):
+        paths, removed[SEARCH_VAR] = list(searched_tasks_of(request).paths), None
+    else:
+        return []
+    return [
+        TaskChoice(path, changelist.get_query_string({"task": path, **removed}))
+        for path in paths
+        if path != given and _is_visible(model_admin, request, path)
+    ]
+
+
+def _is_visible(model_admin: "BaseMessageAdmin", request: HttpRequest, path: str) -> bool:
+    if not model_admin.hides_rows(request):
+        return True
+    messages = model_admin.get_queryset(request).filter(IS_TASK, subject=path)
+    return model_admin.viewable(request, messages).exists()

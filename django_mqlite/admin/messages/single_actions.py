@@ -1,0 +1,81 @@
+"""Actions on one message: the buttons on its page."""
+
+from django.contrib import messages
+from django.core.exceptions import PermissionDenied
+from django.db import OperationalError
+from django.http import HttpRequest, HttpResponse, HttpResponseNotAllowed, HttpResponseRedirect
+from django.utils.text import get_text_list
+from django.utils.translation import gettext
+
+from ...exceptions import MqliteError
+from ...formatting import state_label
+from ...models import Message
+from ...transactions import write_transaction
+from ..base import BaseAdmin, log, nothing_changed
+from .action_feedback import confirmation, is_confirmed, report, warn_of_gone
+from .actions import MESSAGE_ACTIONS, Action, is_permitted
+
+
+def offered_actions(
+    model_admin: BaseAdmin, request: HttpRequest, message: Message
+) -> list[tuple[Action, str]]:
+    """Return the actions that are possible on the message and permitted to the user, with URLs."""
+    return [
+        (action, model_admin.url(action.name, message.pk))
+        for action in MESSAGE_ACTIONS.values()
+        if action.is_possible(message) and is_permitted(model_admin, request, action, message)
+    ]
+
+
+def act_on_message(
+    model_admin: BaseAdmin, request: HttpRequest, id: int, action: Action
+) -> HttpResponse:
+    """Ask for confirmation if necessary, or run the action, and redirect."""
+    if request.method != "POST":
+        return HttpResponseNotAllowed(["POST"])
+    if not is_permitted(model_admin, request, action):
+        raise PermissionDenied
+    message = model_admin.get_object(request, str(id))
+    if message is not None and not is_permitted(model_admin, request, action, message):
+        raise PermissionDenied
+    if message is None:
+        warn_of_gone(model_admin, request, model_admin.model, id)
+    elif message.state not in action.states:
+        text = gettext("“%(action)s” is not possible: #%(id)d is %(state)s, not %(expected)s.") % {
+            "action": action.label,
+            "id": id,
+            "state": state_label(message.state),
+            "expected": get_text_list([state_label(state) for state in action.states]),
+        }
+        model_admin.message_user(request, text, messages.ERROR)
+    elif not action.is_possible(message):
+        model_admin.message_user(request, action.refused, messages.ERROR)
+    elif action.confirm_single and not is_confirmed(request):
+        return confirmation(
+            model_admin,
+            request,
+            action,
+            question=action.question % {"count": 1},
+            button=action.confirm,
+            details=[f"{message}: {message.subject}" if message.subject else str(message)],
+            hidden=[("lease", request.POST.get("lease", ""))],
+            back=model_admin.page_or_list_url(request, id),
+        )
+    else:
+        _run_on_message(model_admin, request, message, action)
+    return HttpResponseRedirect(model_admin.page_or_list_url(request, id))
+
+
+def _run_on_message(
+    model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action
+) -> None:
+    options = {"lease": request.POST.get("lease", ""), "is_single": True}
+    try:
+        with write_transaction(Message.objects.database):
+            count = action.verb([message], options)
+            if count:
+                log(request, [message], action.log_flag, action.log_text(options))
+    except (OperationalError, MqliteError) as error:
+        model_admin.message_user(request, nothing_changed(error), messages.ERROR)
+    else:
+        report(model_admin, request, action, count, action.done_single % {"message": message})

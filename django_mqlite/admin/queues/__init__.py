@@ -1,0 +1,5 @@
+"""The pages of queues."""
+
+from .model_admin import QueueAdmin
+
+__all__ = ["QueueAdmin"]

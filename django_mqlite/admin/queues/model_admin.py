@@ -1,0 +1,292 @@
+"""Admin of queues: the overview, a queue's page, pausing and resuming."""
+
+from collections.abc import Callable
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any
+
+from django.contrib import admin, messages
+from django.contrib.admin.models import CHANGE
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
+from django.db import OperationalError
+from django.db.models import Model
+from django.forms import BaseForm
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.template.response import TemplateResponse
+from django.urls import URLPattern, path
+from django.utils.http import urlencode
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+from django.views.decorators.gzip import gzip_page
+
+from ...conf import get_settings
+from ...exceptions import MqliteError, QueueNotFound
+from ...models import DeadLetter, Message, Queue, Schedule, Subscription, Task
+from ...transactions import write_transaction
+from ...types import QueueConfig, State
+from ..base import BaseAdmin, log, nothing_changed
+from ..formatting import LazyText
+from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
+from ..messages.content import has_masks
+from ..tasks.model_admin import TaskAdmin
+from .form import QueueForm
+
+if TYPE_CHECKING:
+    from ..overview.situation import Urls
+
+DELIVERY = (
+    "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
+    "default_ttl_ms", "dead_letter_on_expire", "dedup_window_ms", "max_in_flight", "rate",
+    "max_in_flight_per_key", "rate_per_key", "fair",
+)  # fmt: skip
+RETENTION = ("retain_completed_ms", "dlq_max_age_ms", "dlq_max_count", "dlq_max_bytes")
+
+
+def _readable(column: str, *, zero: "LazyText | None" = None) -> Callable[..., str]:
+    """Return an admin display of an option; `zero` is the meaning of 0."""
+    field: Any = Queue._meta.get_field(column)
+
+    @admin.display(description=field.verbose_name)
+    def display(model_admin: BaseAdmin, queue: Queue) -> str:
+        value = getattr(queue, column)
+        if value == 0 and column.startswith("dlq_"):
+            default = _number(column, getattr(get_settings(), column))
+            return gettext("the default (%(default)s)") % {"default": default}
+        return str(zero) if value == 0 and zero is not None else _number(column, value)
+
+    return display
+
+
+def _number(column: str, value: int) -> str:
+    """Return the value of an option. Durations are in seconds, as in MQLITE["QUEUES"]."""
+    if value == -1:
+        return gettext("unbounded")
+    return f"{value / 1000:,.15g} s" if column.endswith("_ms") else f"{value:,}"
+
+
+class QueueAdmin(BaseAdmin):
+    """The overview instead of a list, and a page for each queue.
+
+    Queues declared in the settings cannot be edited: the next migrate would undo the change.
+    """
+
+    form = QueueForm
+    ordering = ("name",)
+
+    lock_duration_ms_shown = _readable("lock_duration_ms")
+    backoff_base_ms_shown = _readable("backoff_base_ms")
+    backoff_max_ms_shown = _readable("backoff_max_ms")
+    default_ttl_ms_shown = _readable("default_ttl_ms", zero=_("unlimited"))
+    dedup_window_ms_shown = _readable("dedup_window_ms", zero=_("off"))
+    retain_completed_ms_shown = _readable("retain_completed_ms", zero=_("deleted immediately"))
+    max_in_flight_shown = _readable("max_in_flight", zero=_("unlimited"))
+    max_in_flight_per_key_shown = _readable("max_in_flight_per_key", zero=_("unlimited"))
+    dlq_max_age_ms_shown = _readable("dlq_max_age_ms")
+    dlq_max_count_shown = _readable("dlq_max_count")
+    dlq_max_bytes_shown = _readable("dlq_max_bytes")
+
+    def get_urls(self) -> list[URLPattern]:
+        # Compressed, because the page of a project with many queues fetches it every few seconds.
+        tables = self.admin_site.admin_view(gzip_page(self.overview_tables))
+        return [path("overview/", tables, name="django_mqlite_queue_overview"), *super().get_urls()]
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        """Show the overview; pause or resume a queue on POST."""
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        if request.method == "POST":
+            self._pause_or_resume(request)
+            return HttpResponseRedirect(request.get_full_path())
+        context = {**self._overview(request), **(extra_context or {})}
+        title = _("Queue overview")
+        return self.render(request, "overview", title=title, is_list=True, **context)
+
+    def overview_tables(self, request: HttpRequest) -> HttpResponse:
+        """Return only the tables of the overview, which its page fetches every few seconds."""
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        context = self._overview(request)
+        request.current_app = self.admin_site.name
+        return TemplateResponse(request, "admin/django_mqlite/overview_tables.html", context)
+
+    def _overview(self, request: HttpRequest) -> dict[str, Any]:
+        from ..overview.context import Filter, overview_context  # noqa: PLC0415
+        from ..overview.situation import Situation  # noqa: PLC0415
+
+        chosen = Filter.from_query(request.GET)
+        queues = list(self.get_queryset(request))
+        visible = [queue for queue in queues if self.has_view_permission(request, queue)]
+        is_restricted = self.is_restricted(request) or len(visible) < len(queues)
+        names = {queue.name for queue in visible}
+        situation = Situation.read(names, restricted=is_restricted)
+        tasks = self.admin_of(Task)
+        jumps = tasks.status_facts(request, names) if isinstance(tasks, TaskAdmin) else []
+        return {
+            **overview_context(situation, self._urls(request), chosen, jumps),
+            "filter": chosen,
+            "query": request.GET.urlencode(),
+            "can_pause": self.has_pause_permission(request),
+            "pausable": {
+                queue.name for queue in visible if self.has_pause_permission(request, queue)
+            },
+        }
+
+    def _urls(self, request: HttpRequest) -> "Urls":
+        from ..overview.situation import Urls  # noqa: PLC0415
+
+        return Urls(
+            messages=self._url_of(request, Message, "changelist"),
+            dead_letters=self._url_of(request, DeadLetter, "changelist"),
+            subscription=self._url_of(request, Subscription, "change", "QUEUE"),
+            schedules=self._url_of(request, Schedule, "changelist"),
+            queue=self.url("change", "QUEUE"),
+        )
+
+    def _url_of(self, request: HttpRequest, model: type[Model], name: str, *arguments: str) -> str:
+        """Return the URL of another model's page, or "" if the user may not view it."""
+        other: BaseAdmin | None = self.admin_of(model)
+        return other.url(name, *arguments) if other and other.has_view_permission(request) else ""
+
+    def has_pause_permission(self, request: HttpRequest, obj: Queue | None = None) -> bool:
+        """Return whether the user may pause and resume queues, or this queue."""
+        return self.has_view_permission(request, obj) and self.holds(request, "pause_queue")
+
+    def _pause_or_resume(self, request: HttpRequest) -> None:
+        action = "pause" if "pause" in request.POST else "resume"
+        name, paused = request.POST.get(action, ""), action == "pause"
+        queue = self.get_object(request, name)
+        if not self.has_pause_permission(request, queue):
+            raise PermissionDenied
+        if queue is None:
+            text = gettext("Queue %(name)s no longer exists.") % {"name": name}
+            self.message_user(request, text, messages.WARNING)
+            return
+        try:
+            with write_transaction(Queue.objects.database):
+                changed = Queue.objects.set_paused(queue, paused)
+                if changed:
+                    log(request, [queue], CHANGE, "Paused." if paused else "Resumed.")
+        except (OperationalError, MqliteError) as error:
+            self.message_user(request, nothing_changed(error), messages.ERROR)
+            return
+        texts = {
+            (True, True): gettext("Queue %(name)s paused."),
+            (True, False): gettext("Queue %(name)s was already paused."),
+            (False, True): gettext("Queue %(name)s resumed."),
+            (False, False): gettext("Queue %(name)s was not paused."),
+        }
+        level = messages.SUCCESS if changed else messages.WARNING
+        self.message_user(request, texts[paused, changed] % {"name": queue.name}, level)
+
+    # A queue's page
+
+    change_form_template = "admin/django_mqlite/queue.html"
+
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
+    ) -> HttpResponse:
+        context |= self._facts_of(request, options["obj"])
+        return super().render_change_form(request, context, *args, **options)
+
+    def _facts_of(self, request: HttpRequest, queue: Queue) -> dict[str, Any]:
+        """Return the queue's figures and its chart, of the last hour or of the last day."""
+        from ..charts import day_chart, hour_chart  # noqa: PLC0415
+        from ..overview.queue_table import key_rows, queue_row, time_rows  # noqa: PLC0415
+        from ..overview.situation import Situation  # noqa: PLC0415
+
+        situation = Situation.read({queue.name}, restricted=False)
+        if not situation.overviews:  # the queue has just been deleted
+            return {}
+        (overview,) = situation.overviews
+        try:
+            keys = Queue.objects.busiest_keys(queue.name) if overview.stats.limits.keys else []
+        except QueueNotFound:
+            return {}
+        is_day = request.GET.get("chart") == "day"
+        return {
+            "row": queue_row(overview, situation, self._urls(request)),
+            "times": time_rows(overview),
+            "keys": key_rows(
+                overview, keys, self._urls(request), named=self._may_view_keys(request)
+            ),
+            "is_day": is_day,
+            "chart": day_chart(overview) if is_day else hour_chart(overview),
+            "can_pause": self.has_pause_permission(request, queue),
+            "deletions": self._deletions(request, queue),
+        }
+
+    def _may_view_keys(self, request: HttpRequest) -> bool:
+        """Return whether the user may see every message as it is stored, and so every key."""
+        other = self.admin_of(Message)
+        if other is None or has_masks():
+            return False
+        return bool(other.may_view_every_row(request) and other.has_view_body_permission(request))
+
+    def _deletions(self, request: HttpRequest, queue: Queue) -> list[tuple[Action, str]]:
+        """Return the actions that delete messages of the queue, with the URLs of their lists."""
+        if (messages := self.admin_of(Message)) is None:
+            return []
+        queries = (
+            (EMPTY, {"queue": queue.name}),
+            (PRUNE, {"queue": queue.name, "state": State.COMPLETED.value}),
+        )
+        return [
+            (action, f"{messages.url('changelist')}?{urlencode(query)}")
+            for action, query in queries
+            if is_permitted(messages, request, action)
+        ]
+
+    def has_change_permission(self, request: HttpRequest, obj: Queue | None = None) -> bool:
+        if not (self.has_view_permission(request, obj) and self.holds(request, "change_queue")):
+            return False
+        return obj is None or obj.name not in get_settings().queues
+
+    def get_fieldsets(
+        self, request: HttpRequest, obj: Queue | None = None
+    ) -> list[tuple[Any, Any]]:
+        can_change = self.has_change_permission(request, obj)
+        return [
+            (None, {"fields": ("name", "kind", "paused", "declared")}),
+            (_("Delivery"), {"fields": self._names(DELIVERY, editable=can_change)}),
+            (_("Retention"), {"fields": self._names(RETENTION, editable=can_change)}),
+            (_("History"), {"fields": ("created_at", "updated_at")}),
+        ]
+
+    def get_readonly_fields(self, request: HttpRequest, obj: Queue | None = None) -> list[str]:
+        names = [
+            name for _, options in self.get_fieldsets(request, obj) for name in options["fields"]
+        ]
+        is_editable = self.has_change_permission(request, obj)
+        return [name for name in names if not (is_editable and name in DELIVERY + RETENTION)]
+
+    def _names(self, columns: tuple[str, ...], *, editable: bool) -> list[str]:
+        """Return the names of the form fields, or of their read-only displays."""
+        if editable:
+            return list(columns)
+        return [f"{name}_shown" if hasattr(self, f"{name}_shown") else name for name in columns]
+
+    @admin.display(description=_("rate"))
+    def rate_shown(self, queue: Queue) -> str:
+        return str(queue.rate or _("unlimited"))
+
+    @admin.display(description=_("Rate per key"))
+    def rate_per_key_shown(self, queue: Queue) -> str:
+        return str(queue.rate_per_key or _("unlimited"))
+
+    def save_model(self, request: HttpRequest, obj: Queue, form: BaseForm, change: bool) -> None:
+        config = {field.name: getattr(obj, field.name) for field in fields(QueueConfig)}
+        Queue.objects.declare(obj.name, QueueConfig(**config))
+
+    reported_errors = (ImproperlyConfigured, MqliteError, OperationalError)
+
+    def field_of(self, error: Exception, form: BaseForm) -> str | None:
+        # The form has validated the options, except whether the ordering mode suits the messages
+        # and the options about keys.
+        return "ordering_mode" if isinstance(error, ImproperlyConfigured) else None
+
+    @admin.display(description=_("configured by"))
+    def declared(self, queue: Queue) -> str:
+        if queue.name in get_settings().queues:
+            return gettext("MQLITE['QUEUES'] in the settings: change it there and run migrate")
+        return gettext("Queue.objects.create_queue() or this page")

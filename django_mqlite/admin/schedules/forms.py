@@ -1,0 +1,265 @@
+"""The admin's forms that add, change and delete schedules of tasks marked as schedulable."""
+
+import json
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+
+from django import forms
+from django.contrib import messages
+from django.contrib.admin.models import ADDITION, CHANGE, DELETION
+from django.contrib.admin.utils import unquote
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ...exceptions import MqliteError
+from ...handlers import get_known_tasks
+from ...handlers.discovery import broken_modules
+from ...message import TASK
+from ...models import Message, Schedule
+from ...schedules import CATCH_UP, OVERLAP
+from ...transactions import write_transaction
+from ...types import ScheduleStatus
+from ...verbs.schedules.control import RUNTIME_KEY
+from ..base import BaseAdmin, log, nothing_changed
+from ..messages.content import ContentView, has_masks
+from ..messages.forms import REFUSALS, StrictDecoder
+
+JSON_WIDGET = forms.Textarea(attrs={"rows": 3, "class": "mqlite-body", "spellcheck": "false"})
+
+
+def _choices(values: Iterable[str]) -> list[tuple[str, str]]:
+    return [(value, value) for value in values]
+
+
+class ScheduleForm(forms.Form):
+    """The task of a schedule, its arguments and its timing. The verbs validate the values."""
+
+    name = forms.CharField(label=_("Name"))
+    task = forms.ChoiceField(label=_("Task"))
+    args = forms.JSONField(
+        label=_("Positional arguments"),
+        required=False,
+        decoder=StrictDecoder,
+        widget=JSON_WIDGET,
+        help_text=_("A JSON array, such as [42]."),
+    )
+    kwargs = forms.JSONField(
+        label=_("Keyword arguments"),
+        required=False,
+        decoder=StrictDecoder,
+        widget=JSON_WIDGET,
+        help_text=_('A JSON object, such as {"days": 7}.'),
+    )
+    cron = forms.CharField(
+        label=_("Cron expression"),
+        required=False,
+        help_text=_('For example, "0 3 * * mon" for Mondays at 03:00.'),
+    )
+    timezone = forms.CharField(
+        label=_("Time zone"),
+        required=False,
+        help_text=_('For example, "Europe/Berlin". Leave empty for the time zone of the project.'),
+    )
+    every = forms.CharField(
+        label=_("Period"),
+        required=False,
+        help_text=_('Instead of a cron expression, such as "90s" or "1h30m".'),
+    )
+    catch_up = forms.ChoiceField(
+        label=_("Missed ticks"),
+        choices=_choices(CATCH_UP),
+        help_text=_("Which ticks to enqueue after worker downtime."),
+    )
+    overlap = forms.ChoiceField(
+        label=_("Overlap"),
+        choices=_choices(OVERLAP),
+        help_text=_('"skip" drops a tick while the previous run is unfinished.'),
+    )
+
+    def __init__(self, *args: Any, tasks: Iterable[str], **options: Any) -> None:
+        super().__init__(*args, **options)
+        task_field: Any = self.fields["task"]
+        task_field.choices = _choices(sorted(tasks))
+
+    def clean(self) -> dict[str, Any]:
+        values = super().clean() or self.cleaned_data
+        if bool(values.get("cron")) == bool(values.get("every")):
+            self.add_error("cron", gettext("Enter either a cron expression or a period."))
+        elif values.get("every"):
+            values["timezone"] = ""
+        return values
+
+    def options(self) -> dict[str, Any]:
+        """Return the options for the verbs, with None for empty fields."""
+        values = {name: value for name, value in self.cleaned_data.items() if name != "name"}
+        return {name: None if value == "" else value for name, value in values.items()}
+
+
+def is_for_one_of(status: ScheduleStatus, tasks: set[str]) -> bool:
+    """Return whether the schedule was created at run time for one of these tasks."""
+    return "task" in (status.options or {}) and status.target in tasks
+
+
+def has_lost_its_task(status: ScheduleStatus) -> bool:
+    """Return whether the schedule was created at run time for a task that has been removed."""
+    path = (status.options or {}).get("task")
+    if not isinstance(path, str) or path in get_known_tasks():
+        return False
+    return path.rpartition(".")[0] not in broken_modules()
+
+
+def shown_arguments(status: ScheduleStatus, *, permitted: bool) -> str:
+    """Return the stored arguments or data as the body of a tick is shown; '' if there are none."""
+    options = status.options or {}
+    if options.get("args") or options.get("kwargs"):
+        call = {"args": options.get("args", []), "kwargs": options.get("kwargs", {})}
+        message = Message(content_type=TASK, subject=status.target, body=json.dumps(call).encode())
+    elif "data" in options:
+        body = json.dumps(options["data"]).encode()
+        message = Message(content_type="application/json", body=body)
+    else:
+        return ""
+    text = ContentView(message, permitted=permitted).body()
+    return gettext("hidden") if text is None else " ".join(text.split())
+
+
+class ScheduleFormsAdmin(BaseAdmin):
+    """The pages that add, change and delete a schedule."""
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return self.has_view_permission(request) and self.holds(request, "add_schedule")
+
+    def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+        return self.has_view_permission(request, obj) and self.holds(request, "change_schedule")
+
+    def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+        return self.has_view_permission(request, obj) and self.holds(request, "delete_schedule")
+
+    def is_visible(self, request: HttpRequest, key: str) -> bool:
+        """Return whether the user may view the schedule, which may not have a record yet."""
+        if not self.has_view_permission(request, Schedule(key=key)):
+            return False
+        return not self.is_restricted(request) or self.get_queryset(request).filter(pk=key).exists()
+
+    def schedulable_tasks(self, request: HttpRequest) -> set[str]:
+        """Return the paths of the tasks that allow schedules, except those of hidden queues."""
+        queues = self.queue_names(request)
+        tasks = get_known_tasks().values()
+        return {task.path for task in tasks if task.schedulable and task.queue in queues}
+
+    def add_view(self, request: HttpRequest, *args: Any, **options: Any) -> HttpResponse:
+        """Show the form for a new schedule, or create the schedule."""
+        if not self.has_add_permission(request):
+            raise PermissionDenied
+        try:
+            tasks = self.schedulable_tasks(request)
+        except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
+            return self._to_list(request, str(error), messages.ERROR)
+        if not tasks:
+            text = gettext("No task allows schedules: add @task_options(schedulable=True) to one.")
+            return self._to_list(request, text, messages.WARNING)
+        form = ScheduleForm(request.POST if request.method == "POST" else None, tasks=tasks)
+        if form.is_valid() and self._saved(form, lambda: self._create(request, form)):
+            return self._to_list(request, gettext("Schedule %(name)s added.") % form.cleaned_data)
+        note = gettext("The schedule starts with its next tick.")
+        return self._form_page(request, form, gettext("Add a schedule"), note, gettext("Save"))
+
+    def _create(self, request: HttpRequest, form: ScheduleForm) -> None:
+        status = Schedule.objects.create_schedule(form.cleaned_data["name"], **form.options())
+        row = Schedule(key=RUNTIME_KEY + status.name)
+        if not self.is_visible(request, row.pk):
+            raise ValueError(gettext("A schedule with this name would be hidden from you."))
+        log(request, [row], ADDITION, f"Added: {status.target}, {status.definition}.")
+
+    def change_view(
+        self, request: HttpRequest, object_id: str, *args: Any, **options: Any
+    ) -> HttpResponse:
+        """Show the form of a schedule, or change it; redirect to the list if it has no form."""
+        row = Schedule(key=unquote(object_id))
+        status = self._editable(request, row)
+        if status is None:
+            return HttpResponseRedirect(self.url("changelist"))
+        initial = {"catch_up": CATCH_UP[0], "overlap": OVERLAP[0], **(status.options or {})}
+        if "every" in initial:
+            initial["every"] = str(initial["every"])
+        data = request.POST if request.method == "POST" else None
+        form = ScheduleForm(data, initial=initial, tasks=self.schedulable_tasks(request))
+        del form.fields["name"]
+        note = gettext("After a change of its timing, the schedule waits for its next tick.")
+        may_view_bodies = self.holds(request, "view_body")
+        if has_masks() or not may_view_bodies:
+            # Another task could reveal the arguments.
+            del form.fields["args"], form.fields["kwargs"], form.fields["task"]
+            call = f"{status.target} {shown_arguments(status, permitted=may_view_bodies)}".strip()
+            text = gettext("The task and its arguments cannot be changed here: %(call)s")
+            note = f"{note} {text % {'call': call}}"
+        if form.is_valid() and self._saved(form, lambda: self._change(request, row, form)):
+            return self._to_list(request, gettext("Schedule %(name)s changed.") % {"name": row})
+        title = gettext("Change schedule %(name)s") % {"name": row}
+        return self._form_page(request, form, title, note, gettext("Save"))
+
+    def _change(self, request: HttpRequest, row: Schedule, form: ScheduleForm) -> None:
+        status = Schedule.objects.change_schedule(str(row), **form.options())
+        fields = ", ".join(form.changed_data) or "nothing"
+        log(request, [row], CHANGE, f"Changed {fields}: {status.target}, {status.definition}.")
+
+    def delete_view(
+        self, request: HttpRequest, object_id: str, *args: Any, **options: Any
+    ) -> HttpResponse:
+        """Ask for confirmation, or delete the schedule."""
+        row = Schedule(key=unquote(object_id))
+        if self._editable(request, row, to_delete=True) is None:
+            return HttpResponseRedirect(self.url("changelist"))
+        form = forms.Form(request.POST if request.method == "POST" else None)
+        if form.is_valid() and self._saved(form, lambda: self._delete(request, row)):
+            return self._to_list(request, gettext("Schedule %(name)s deleted.") % {"name": row})
+        title = gettext("Delete schedule %(name)s") % {"name": row}
+        note = gettext("Messages that the schedule has enqueued are not deleted.")
+        return self._form_page(request, form, title, note, gettext("Delete"))
+
+    def _delete(self, request: HttpRequest, row: Schedule) -> None:
+        if not Schedule.objects.delete_schedule(str(row)):
+            raise ValueError(gettext("The schedule no longer exists."))
+        log(request, [row], DELETION, "Deleted.")
+
+    def _editable(
+        self, request: HttpRequest, row: Schedule, *, to_delete: bool = False
+    ) -> ScheduleStatus | None:
+        """Return the status if the user may edit the schedule; otherwise refuse a POST."""
+        is_permitted = self.has_delete_permission if to_delete else self.has_change_permission
+        with suppress(MqliteError, ImproperlyConfigured, ValueError):
+            is_created = row.pk == f"{RUNTIME_KEY}{row}"
+            if is_created and is_permitted(request, row) and self.is_visible(request, row.pk):
+                status = Schedule.objects.status(str(row))
+                tasks = self.schedulable_tasks(request)
+                if is_for_one_of(status, tasks) or (to_delete and has_lost_its_task(status)):
+                    return status
+        if request.method == "POST" or not self.has_view_permission(request):
+            raise PermissionDenied
+        return None
+
+    def _saved(self, form: forms.Form, save: Callable[[], None]) -> bool:
+        """Save and log in one transaction; add a refusal to the errors of the form."""
+        try:
+            with write_transaction(Schedule.objects.database):
+                save()
+        except (ImproperlyConfigured, *REFUSALS) as error:
+            form.add_error(None, nothing_changed(error))
+        return not form.errors
+
+    def _form_page(
+        self, request: HttpRequest, form: forms.Form, title: str, note: str, button: str
+    ) -> HttpResponse:
+        back = self.url("changelist")
+        return self.render(
+            request, "form", title=title, form=form, note=note, button=button, back=back
+        )
+
+    def _to_list(
+        self, request: HttpRequest, text: str, level: int = messages.SUCCESS
+    ) -> HttpResponse:
+        self.message_user(request, text, level)
+        return HttpResponseRedirect(self.url("changelist"))

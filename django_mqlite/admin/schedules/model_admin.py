@@ -1,0 +1,196 @@
+"""Admin of recurring schedules: next and last runs, pausing, resuming and running now."""
+
+from itertools import islice
+from typing import Any
+
+from django.contrib import messages
+from django.contrib.admin.models import CHANGE
+from django.contrib.admin.utils import quote
+from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied
+from django.db.models import QuerySet
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.http import urlencode
+from django.utils.text import Truncator
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ...exceptions import MqliteError
+from ...formatting import state_label
+from ...handlers.periodic import all_schedules
+from ...models import Schedule
+from ...transactions import write_transaction
+from ...types import Explanation, ScheduleStatus
+from ...verbs.schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
+from ..base import log, nothing_changed
+from ..formatting import printable
+from ..messages.content import has_masks
+from ..messages.forms import REFUSALS
+from .forms import ScheduleFormsAdmin, has_lost_its_task, is_for_one_of, shown_arguments
+
+MAX_ARGUMENTS = 200
+"""The most characters of a schedule's arguments in the list."""
+
+
+class ScheduleAdmin(ScheduleFormsAdmin):
+    """The declared schedules and those created at run time, instead of a list of their rows.
+
+    The key of a row is `schedule:NAME` or `runtime-schedule:NAME`, and `str(row)` is the name.
+    """
+
+    def get_queryset(self, request: HttpRequest) -> QuerySet[Schedule]:
+        """Exclude the rows of the same table that are not records of schedules."""
+        return super().get_queryset(request).filter(SCHEDULE_ROWS)
+
+    def every_row(self) -> QuerySet[Schedule]:
+        return Schedule.objects.filter(SCHEDULE_ROWS)
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        """Show a page of schedules; run an action on POST."""
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        if request.method == "POST":
+            self._act(request)
+            return HttpResponseRedirect(self._page_url(request, request.GET.get("after", "")))
+        context = {
+            **self._schedules(request),
+            "search": request.GET.get("q", ""),
+            "add_url": self.url("add") if self.has_add_permission(request) else None,
+            "can_pause": self.holds(request, "pause_schedule"),
+            "can_run": self.holds(request, "run_schedule"),
+            "can_view_messages": self.holds(request, "view_message"),
+        }
+        title = _("Recurring schedules")
+        context |= extra_context or {}
+        return self.render(request, "schedules", title=title, is_list=True, **context)
+
+    def _page_url(self, request: HttpRequest, after: str) -> str:
+        values = {"q": request.GET.get("q", ""), "after": after}
+        query = urlencode({name: value for name, value in values.items() if value})
+        return self.url("changelist") + (f"?{query}" if query else "")
+
+    def _schedules(self, request: HttpRequest) -> dict[str, Any]:
+        from ...verbs.schedules.statuses import statuses_of  # noqa: PLC0415
+
+        try:
+            names = self._names(request)
+            page = names[: self.list_per_page]
+            statuses = statuses_of(Schedule.objects.connection, page)
+            tasks = self.schedulable_tasks(request) if any(s.options for s in statuses) else set()
+            rows = [self._row(request, status, tasks) for status in statuses]
+        except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
+            return {"rows": [], "error": str(error)}
+        return {
+            "rows": rows,
+            "has_links": any(row["change_url"] or row["delete_url"] for row in rows),
+            "pages": {
+                "first_page_url": self._page_url(request, "") if request.GET.get("after") else None,
+                "next_page_url": self._page_url(request, page[-1]) if names != page else None,
+            },
+        }
+
+    def _names(self, request: HttpRequest) -> list[str]:
+        """Return the visible names of the page, and the first one of the next page."""
+        from ...verbs.schedules.statuses import schedule_names  # noqa: PLC0415
+
+        search, after = request.GET.get("q", "").strip(), request.GET.get("after", "")
+        rows = self.get_queryset(request).using(Schedule.objects.connection.alias)
+        try:
+            names = schedule_names(rows, search=search, after=after)
+        except ValueError as error:
+            raise BadRequest("invalid search") from error
+        declared = all_schedules()
+        visible = (
+            name
+            for name in names
+            if (
+                self.is_visible(request, f"schedule:{name}")
+                if name in declared
+                else self.has_view_permission(request, Schedule(key=RUNTIME_KEY + name))
+            )
+        )
+        return list(islice(visible, self.list_per_page + 1))
+
+    def _row(self, request: HttpRequest, status: ScheduleStatus, tasks: set[str]) -> dict[str, Any]:
+        may_view_bodies = self.holds(request, "view_body")
+        outcome, text = status.last_outcome, status.explanation.text
+        if (error := status.explanation.facts["error"]) and (has_masks() or not may_view_bodies):
+            text = text.replace(error, gettext("hidden"))  # it can quote the arguments
+        row = Schedule(key=RUNTIME_KEY + status.name)
+        is_editable = is_for_one_of(status, tasks)
+        may_change = is_editable and self.has_change_permission(request, row)
+        is_deletable = is_editable or has_lost_its_task(status)
+        may_delete = is_deletable and self.has_delete_permission(request, row)
+        arguments = shown_arguments(status, permitted=may_view_bodies)
+        return {
+            "status": status,
+            "target": printable(status.target),
+            "arguments": Truncator(arguments).chars(MAX_ARGUMENTS),
+            "explanation": printable(text),
+            "last_state": _became(outcome) if outcome else "",
+            "exists": bool(outcome and outcome.facts["state"]),
+            "history_url": self.url("history", quote(row.pk)) if status.options else None,
+            "change_url": self.url("change", quote(row.pk)) if may_change else None,
+            "delete_url": self.url("delete", quote(row.pk)) if may_delete else None,
+        }
+
+    def _act(self, request: HttpRequest) -> None:
+        name, action = request.POST.get("schedule", ""), request.POST.get("action", "")
+        if action not in ACTIONS:
+            raise BadRequest("invalid action")
+        permission, act = ACTIONS[action]
+        if not self.holds(request, permission):
+            raise PermissionDenied
+        try:
+            key = record_key(name)
+            if not self.is_visible(request, key):
+                raise PermissionDenied
+            with write_transaction(Schedule.objects.database):
+                done, refused, entry = act(name)
+                if done:
+                    log(request, [Schedule(key=key)], CHANGE, entry)
+        except (ImproperlyConfigured, *REFUSALS) as error:
+            self.message_user(request, nothing_changed(error), messages.ERROR)
+            return
+        text = (done or refused) % {"name": name}
+        self.message_user(request, text, messages.SUCCESS if done else messages.WARNING)
+
+
+Done = tuple[str, str, str]
+"""The text of a success or '', the text of a refusal, and the entry of the admin log."""
+
+
+def _pause(name: str) -> Done:
+    done = Schedule.objects.pause(name)
+    text = gettext("Schedule %(name)s paused.") if done else ""
+    return text, gettext("Schedule %(name)s was already paused."), "Paused."
+
+
+def _resume(name: str) -> Done:
+    done = Schedule.objects.resume(name)
+    text = gettext("Schedule %(name)s resumed.") if done else ""
+    return text, gettext("Schedule %(name)s was not paused."), "Resumed."
+
+
+def _run(name: str) -> Done:
+    message = Schedule.objects.run_now(name)
+    refused = gettext("Schedule %(name)s not run: its previous message is unfinished.")
+    if message is None:
+        return "", refused, ""
+    text = gettext("Message #%(id)d enqueued for schedule %%(name)s.") % {"id": message.pk}
+    return text, refused, f"Run now as message #{message.pk}."
+
+
+ACTIONS = {
+    "pause": ("pause_schedule", _pause),
+    "resume": ("pause_schedule", _resume),
+    "run": ("run_schedule", _run),
+}
+"""The actions, each with the permission that it needs."""
+
+
+def _became(outcome: Explanation) -> str:
+    """Return the state of the last message, or what became of it if it no longer exists."""
+    state = outcome.facts["state"]
+    return state_label(state) if state else printable(outcome.text)

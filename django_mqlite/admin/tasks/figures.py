@@ -1,0 +1,139 @@
+"""The figures, charts and jumps of a task, as text and HTML."""
+
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import Any
+
+from django.utils.timezone import localtime
+from django.utils.translation import gettext, ngettext
+
+from ... import timing
+from ...formatting import format_precise_duration, format_share
+from ...timing import EPOCH, moment
+from ...types import DeliveryTimes, PeriodTally
+from ...verbs.statistics.task_counts import HOUR, Period, Window
+from ...verbs.statistics.task_jumps import Jump
+from ...verbs.statistics.task_stats import TaskStats
+from ..charts import Bar, chart, duration_chart, grouped, small_chart, sparkline
+from ..formatting import age, printable
+from ..overview.situation import ALARM, PLAIN, QUIET, Fact
+
+MAX_NAMED = 3
+"""The most tasks that the status line names."""
+
+
+def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
+    """Return the figures of a task's runs in a window."""
+    total, failure = task.counts.total(window, now=now), task.counts.last_failure
+    trend = task.counts.trend(window, now=now) if total.runs else []
+    module, dot, function = printable(task.name).rpartition(".")
+    rate, run = total.failure_rate, total.run
+    # The figure of a whole day may not show a recent jump.
+    halfway = {jump.kind: (jump.before + jump.after) / 2 for jump in task.jumps}
+    is_failing = rate and rate > halfway.get("failure_rate", inf)
+    is_slow = run and run.median_ms > halfway.get("run_time", inf)
+    return {
+        "name": printable(task.name),
+        "module": module + dot,
+        "function": function,
+        "queues": printable(", ".join(task.queues)),
+        "jumps": list(map(_jump_text, task.jumps)),
+        "dated_jumps": list(map(_jump_with_time, task.jumps)),
+        "runs": total.runs and grouped(total.runs),
+        "last_run": age(moment(task.last_run_ms)),
+        "failed": total.failed and grouped(total.failed),
+        "failure_rate": "" if rate is None else format_share(rate),
+        "failure_level": ALARM if is_failing else PLAIN if rate else QUIET,
+        "run": _percentiles(run),
+        "run_level": ALARM if is_slow else PLAIN,
+        "wait": _percentiles(total.wait),
+        "last_failure": failure and age(moment(failure.ended_at)),
+        "runs_trend": trend and sparkline(_tallies(trend)),
+        "time_trend": trend and _time_trend(trend),
+    }
+
+
+def _percentiles(times: DeliveryTimes | None) -> dict[str, str] | None:
+    if times is None:
+        return None
+    return {
+        "median": format_precise_duration(times.median_ms),
+        "p95": format_precise_duration(times.p95_ms),
+    }
+
+
+def _tallies(trend: Sequence[Period]) -> list[PeriodTally]:
+    return [
+        PeriodTally(began_ms=period.began_ms, completed=period.completed, failed=period.failed)
+        for period in trend
+    ]
+
+
+def _time_trend(trend: Sequence[Period]) -> str:
+    medians = [times.median_ms if (times := period.run) else None for period in trend]
+    measured = [ms for ms in medians if ms is not None] or [0]
+    title = gettext("Median run time: first %(first)s, last %(last)s") % {
+        "first": format_precise_duration(measured[0]),
+        "last": format_precise_duration(measured[-1]),
+    }
+    return small_chart([(0 if ms is None else max(1, ms), 0) for ms in medians], title)
+
+
+def charts_of(task: TaskStats, window: Window, *, now: int) -> dict[str, str]:
+    """Return the charts of the runs and of their durations; none without a run in the window."""
+    trend = task.counts.trend(window, now=now)
+    if not any(period.runs for period in trend):
+        return {}
+    unit = gettext("Runs per 5 minutes") if window == HOUR else gettext("Runs per hour")
+    ticks = 10 if window == HOUR else 180
+    return {
+        "runs": chart(_tallies(trend), unit=unit, tick_minutes=ticks),
+        "times": duration_chart(
+            list(map(_time_bar, trend)), unit=gettext("Run time"), tick_minutes=ticks
+        ),
+    }
+
+
+def _time_bar(period: Period) -> Bar:
+    if (times := period.run) is None:
+        return Bar(period.began_ms, 0, 0, "–")
+    text = gettext("median %(median)s, 95th percentile %(p95)s") % _percentiles(times)
+    median = max(1, times.median_ms)
+    return Bar(period.began_ms, median, max(0, times.p95_ms - median), text)
+
+
+def _jump_text(jump: Jump) -> str:
+    if jump.kind == "run_time":
+        return gettext("median run time rose from %(before)s to %(after)s") % jump.figures
+    return gettext("failure rate rose from %(before)s to %(after)s") % jump.figures
+
+
+def _jump_with_time(jump: Jump) -> str:
+    at = localtime(moment(jump.since_ms) or EPOCH)
+    return gettext("%(jump)s at about %(time)s") % {"jump": _jump_text(jump), "time": f"{at:%H:%M}"}
+
+
+def jump_facts(
+    tasks: Sequence[TaskStats], url_of: Callable[[str], str], all_url: str
+) -> list[Fact]:
+    """Return a part of the status line for each of the first tasks, and one for all of them."""
+    this_hour = HOUR.since(timing.now_ms())
+    facts = [
+        Fact(
+            f"{printable(task.name)}: {', '.join(map(_jump_text, task.jumps))}",
+            ALARM,
+            url_of(task.name) + ("?period=hour" if task.jumps[0].since_ms > this_hour else ""),
+        )
+        for task in tasks[:MAX_NAMED]
+    ]
+    return facts + (unnamed_jump_facts(len(tasks), all_url) if len(tasks) > MAX_NAMED else [])
+
+
+def unnamed_jump_facts(count: int, url: str = "") -> list[Fact]:
+    """Return the part of the status line that counts the tasks with a jump, if there are any."""
+    text = ngettext(
+        "%(count)s task is slower or fails more often",
+        "%(count)s tasks are slower or fail more often",
+        count,
+    )
+    return [Fact(text % {"count": grouped(count)}, ALARM, url)] if count else []

@@ -1,0 +1,187 @@
+"""The form that runs a task, with a field for each parameter of its function."""
+
+from collections.abc import Mapping
+from inspect import Parameter
+from typing import TYPE_CHECKING, Any, cast
+
+from django import forms
+from django.contrib import messages
+from django.contrib.admin.models import ADDITION, CHANGE, LogEntry
+from django.contrib.auth import get_user_model
+from django.contrib.contenttypes.models import ContentType
+from django.core.exceptions import ValidationError
+from django.db import router, transaction
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.crypto import get_random_string, salted_hmac
+from django.utils.decorators import method_decorator
+from django.utils.translation import gettext
+from django.views.decorators.debug import sensitive_post_parameters
+
+from ...handlers.known_tasks import KnownTask
+from ...models import Message
+from ...transactions import write_transaction
+from ...utils.foreign_code import safe_repr
+from ..base import log
+from ..messages.forms import REFUSALS, check_visible, report_enqueued
+from .form_fields import argument_field, shown_default
+
+if TYPE_CHECKING:
+    from .model_admin import TaskAdmin
+
+POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
+
+
+class RunForm(forms.Form):
+    """The arguments of one call. The cleaned data are `args` and `kwargs`."""
+
+    prefix = "argument"  # a parameter may have any name
+
+    def __init__(self, data: Any, *, task: KnownTask) -> None:
+        super().__init__(data)
+        self.parameters = task.signature.parameters
+        for name, parameter in self.parameters.items():
+            self.fields[name] = argument_field(task, parameter)
+
+    def clean(self) -> dict[str, Any]:
+        """Pass arguments by name where the signature allows it, and leave out the defaults."""
+        if self.errors:
+            return {}
+        values = {
+            name: self.cleaned_data[name] if self._is_filled(name) else None
+            for name, parameter in self.parameters.items()
+            if self._is_filled(name) or self._is_needed(parameter)
+        }
+        more_args = self._variadic(values, Parameter.VAR_POSITIONAL, list)
+        more_kwargs = self._variadic(values, Parameter.VAR_KEYWORD, dict)
+        args = [self._positional(values, p) for p in self._by_position(values, bool(more_args))]
+        return {"args": [*args, *more_args], "kwargs": {**values, **more_kwargs}}
+
+    def _is_filled(self, name: str) -> bool:
+        text = self[name].data or ""
+        return bool(text.strip() if getattr(self.fields[name], "strip", True) else text)
+
+    @staticmethod
+    def _is_needed(parameter: Parameter) -> bool:
+        return parameter.default is parameter.empty and parameter.kind in (*POSITIONAL, *NAMED)
+
+    def _variadic(self, values: dict[str, Any], kind: object, container: type) -> Any:
+        """Remove the value of *args or of **kwargs from `values`, and return it."""
+        name = next((name for name in values if self.parameters[name].kind == kind), None)
+        if name is None:
+            return container()
+        value = values.pop(name)
+        if not isinstance(value, container):
+            raise ValidationError({name: self.fields[name].help_text})
+        for key in value if isinstance(value, dict) else ():
+            if key in self.parameters and self.parameters[key].kind in NAMED:
+                text = gettext("%(name)s has its own field.") % {"name": key}
+                raise ValidationError({name: text})
+        return value
+
+    def _by_position(self, values: Mapping[str, Any], has_more: bool) -> list[Parameter]:
+        """Return the parameters up to the last one that cannot be passed by name."""
+        parameters = [p for p in self.parameters.values() if p.kind in POSITIONAL]
+        while parameters and not has_more:
+            last = parameters[-1]
+            if last.kind == last.POSITIONAL_ONLY and last.name in values:
+                break
+            parameters.pop()
+        return parameters
+
+    def _positional(self, values: dict[str, Any], parameter: Parameter) -> Any:
+        """Remove the value from `values` and return it, or else the default.
+
+        A default is stored only if it is not masked and JSON does not change it.
+        """
+        name, default = parameter.name, parameter.default
+        if name in values:
+            return values.pop(name)
+        is_simple = default is None or type(default) in (bool, int, float, str)
+        if is_simple and shown_default(name, default) == safe_repr(default):
+            return default
+        text = gettext("Fill in this field, because a later positional argument has a value.")
+        raise ValidationError({name: text})
+
+
+@method_decorator(sensitive_post_parameters())
+def run_view(model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask) -> HttpResponse:
+    """Show the form of a task that the user may run, or enqueue the call."""
+    form = RunForm(request.POST if request.method == "POST" else None, task=task)
+    if form.is_valid():
+        try:
+            id = _run(model_admin, request, task, form.cleaned_data)
+        except REFUSALS as error:
+            form.add_error(None, ValidationError(str(error)))
+        else:
+            return HttpResponseRedirect(_next_url(model_admin, request, task, id))
+    note = gettext("The task is enqueued in queue %(queue)s. An empty field uses the default.")
+    return model_admin.render(
+        request,
+        "form",
+        form=form,
+        title=gettext("Run %(task)s") % {"task": task.path},
+        note=note % {"queue": task.queue},
+        button=gettext("Run"),
+        back=model_admin.task_url(task.path),
+    )
+
+
+def _run(
+    model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask, call: Mapping[str, Any]
+) -> int:
+    """Enqueue and log the call, unless it repeats one; return the id of its message.
+
+    Raises ValueError and stores nothing if the message would be hidden from the user.
+    """
+    enqueue = task.prepare(call["args"], call["kwargs"], {})
+    logged = f"Ran {task.path} (form {_fingerprint(request)})."
+    database = Message.objects.database
+    with write_transaction(database), transaction.atomic(router.db_for_write(LogEntry)):
+        if (id := _logged_message(request, logged)) is not None:
+            text = gettext("This form was already submitted, so the task was enqueued only once.")
+            model_admin.message_user(request, text, messages.WARNING)
+            return id
+        message = enqueue(database, {})
+        if other := model_admin.admin_of(Message):
+            check_visible(other, request, [message])
+        if message.replaced or not message.duplicate:
+            log(request, [message], CHANGE if message.replaced else ADDITION, logged)
+            log(request, [model_admin.row(task.path)], CHANGE, f"Ran as #{message.pk}.")
+    report_enqueued(model_admin, request, message)
+    return int(message.pk)
+
+
+def _fingerprint(request: HttpRequest) -> str:
+    """Return a text that is the same only if one form is submitted twice with the same values.
+
+    Django masks the CSRF token differently on each page. The text does not reveal the values.
+    """
+    has_token = "csrfmiddlewaretoken" in request.POST
+    submitted = request.POST.urlencode() if has_token else get_random_string(32)
+    return salted_hmac("django_mqlite.admin.run", submitted, algorithm="sha256").hexdigest()[:12]
+
+
+def _logged_message(request: HttpRequest, text: str) -> int | None:
+    """Return the message of the user's log entry with this text, or None.
+
+    The lock on the user makes a second request wait until the first has committed its entry.
+    """
+    database, user = router.db_for_write(LogEntry), cast("int", request.user.pk)
+    users = get_user_model()._base_manager.using(database)  # noqa: SLF001 - documented
+    list(users.select_for_update().filter(pk=user).values("pk"))
+    entries = LogEntry.objects.using(database).filter(
+        user=user,
+        content_type=ContentType.objects.get_for_model(Message),
+        change_message=text,
+    )
+    id = entries.values_list("object_id", flat=True).first()
+    return None if id is None else int(id)
+
+
+def _next_url(model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask, id: int) -> str:
+    """Return the URL of the message's page if the user may view it, or else of the task's."""
+    other = model_admin.admin_of(Message)
+    if other and other.has_view_permission(request) and other.get_object(request, str(id)):
+        return str(other.url("change", id))
+    return model_admin.task_url(task.path)

@@ -1,0 +1,169 @@
+"""The form field for a parameter of a task, chosen by its type hint."""
+
+import inspect
+import json
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from inspect import Parameter
+from types import NoneType, SimpleNamespace, UnionType
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from uuid import UUID
+
+from django import forms
+from django.core.exceptions import ValidationError
+from django.db.models import Model
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ...conf import get_settings
+from ...handlers.known_tasks import KnownTask
+from ...utils.foreign_code import call_guarded, safe_repr
+from ..formatting import LazyText
+from ..messages.forms import StrictDecoder
+from ..messages.masking import KeyMask
+
+
+class JSONArgument(forms.CharField):
+    """Any JSON value. Django's JSONField would take `null`, `[]` and `{}` for an empty field."""
+
+    widget = forms.Textarea(attrs={"rows": 2, "spellcheck": "false"})
+
+    def clean(self, value: Any) -> Any:
+        text = super().clean(value)
+        try:
+            return json.loads(text, cls=StrictDecoder) if text else None
+        except ValueError as error:
+            text = gettext("This is not valid JSON (text needs double quotes): %(error)s")
+            text %= {"error": error}
+            raise ValidationError(text) from error
+
+
+class CollectionArgument(JSONArgument):
+    """A JSON array that becomes a set or a tuple."""
+
+    def __init__(self, collection: Callable[[Any], Any]) -> None:
+        super().__init__(help_text=_("A JSON array, such as [42]."))
+        self.collection = collection
+
+    def clean(self, value: Any) -> Any:
+        if (items := super().clean(value)) is None:
+            return None
+        if isinstance(items, list):
+            with suppress(TypeError):  # an item of a set is a list or a dict
+                return self.collection(items)
+        raise ValidationError(self.help_text)
+
+
+class ChoiceArgument(forms.ChoiceField):
+    """One of several values of any type, by their labels."""
+
+    def __init__(self, values: Mapping[str, Any]) -> None:
+        super().__init__(choices=[("", "---------"), *((label, label) for label in values)])
+        self.values = values
+
+    def clean(self, value: Any) -> Any:
+        return self.values.get(super().clean(value))
+
+
+def _input(kind: str) -> forms.TextInput:
+    return forms.TextInput(attrs={"type": kind})
+
+
+PLAIN_FIELDS: Mapping[Any, Callable[[], forms.Field]] = {
+    bool: partial(ChoiceArgument, {"True": True, "False": False}),
+    int: forms.IntegerField,
+    float: forms.FloatField,
+    str: partial(forms.CharField, strip=False),
+}
+
+TYPED_FIELDS: Mapping[Any, Callable[[], forms.Field]] = {
+    date: partial(forms.DateField, widget=_input("date")),
+    datetime: partial(forms.DateTimeField, widget=_input("datetime-local")),
+    time: partial(forms.TimeField, widget=_input("time")),
+    timedelta: partial(
+        forms.DurationField, help_text=_("Seconds, or a duration such as 2 12:30:00.")
+    ),
+    Decimal: forms.DecimalField,
+    UUID: forms.UUIDField,
+}
+"""The fields of the types that need TYPED_ARGUMENTS."""
+
+JSON_HELP = _('JSON, such as 17, "text" or [1, 2].')
+VARIADIC_HELP: Mapping[Any, tuple[str, LazyText]] = {
+    Parameter.VAR_POSITIONAL: ("*", _("Further positional arguments, as a JSON array.")),
+    Parameter.VAR_KEYWORD: ("**", _("Further keyword arguments, as a JSON object.")),
+}
+
+
+def argument_field(task: KnownTask, parameter: Parameter) -> forms.Field:
+    """Return the field of a parameter. Without a default, only `X | None` may be left empty."""
+    if parameter.kind in VARIADIC_HELP:
+        stars, text = VARIADIC_HELP[parameter.kind]
+        return JSONArgument(label=stars + parameter.name, required=False, help_text=text)
+    hint, is_optional = _without_none(_hint(task, parameter))
+    field = _field_of_type(hint, typed=task.typed_arguments) or JSONArgument(help_text=JSON_HELP)
+    field.label = parameter.name
+    field.required = parameter.default is parameter.empty and not is_optional
+    field.widget.attrs["autocomplete"] = "off"
+    if not field.required:
+        default = None if parameter.default is parameter.empty else parameter.default
+        text = gettext("Default: %(value)s") % {"value": shown_default(parameter.name, default)}
+        field.help_text = f"{field.help_text} {text}".strip()
+    return field
+
+
+def shown_default(name: str, default: object) -> str:
+    """Return the default as Python code, masked by MQLITE["ADMIN_MASKED_KEYS"]."""
+    if not (keys := get_settings().admin_masked_keys):
+        return safe_repr(default)
+    mask = KeyMask(keys, None, task=None)
+    # The second mask is for values that are not JSON, such as a dataclass.
+    return call_guarded(
+        lambda: mask.text(safe_repr(mask.data({name: default})[name])), lambda error: "…"
+    )
+
+
+def _hint(task: KnownTask, parameter: Parameter) -> Any:
+    """Return the evaluated hint, or Any if it needs a name that only type checkers import."""
+    alone = SimpleNamespace(__annotations__={"hint": parameter.annotation})
+    names = getattr(inspect.unwrap(task.function), "__globals__", {})
+    return call_guarded(lambda: get_type_hints(alone, names)["hint"], lambda error: Any)
+
+
+def _without_none(hint: Any) -> tuple[Any, bool]:
+    """Return X and True for `X | None`. A union of several other types is Any."""
+    if get_origin(hint) not in (Union, UnionType):
+        return hint, False
+    others = [member for member in get_args(hint) if member is not NoneType]
+    return others[0] if len(others) == 1 else Any, NoneType in get_args(hint)
+
+
+def _field_of_type(hint: Any, *, typed: bool) -> forms.Field | None:
+    if get_origin(hint) is Literal:
+        return ChoiceArgument({repr(value): value for value in get_args(hint)})
+    hint = getattr(hint, "__supertype__", hint)  # of a NewType
+    if typed and (collection := get_origin(hint) or hint) in (set, frozenset, tuple):
+        return CollectionArgument(collection)
+    if not isinstance(hint, type):
+        return None
+    if make := PLAIN_FIELDS.get(hint) or (TYPED_FIELDS.get(hint) if typed else None):
+        return make()
+    if typed and issubclass(hint, Enum):
+        return ChoiceArgument({member.name: member for member in hint})
+    is_model = issubclass(hint, Model) and hint is not Model and not hint._meta.abstract
+    return _key_field(hint) if typed and is_model else None
+
+
+def _key_field(model: type[Model]) -> forms.Field:
+    """Return a field for a primary key, because a list of the rows could be endless."""
+    words = {"model": model._meta.label}
+    return forms.ModelChoiceField(
+        model._default_manager.all(),  # noqa: SLF001 - documented
+        widget=forms.TextInput,
+        help_text=gettext("The primary key of a row of %(model)s.") % words,
+        error_messages={"invalid_choice": gettext("%(model)s has no row with this key.") % words},
+    )

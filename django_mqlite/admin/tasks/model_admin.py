@@ -1,0 +1,221 @@
+"""Admin of tasks: the runs, failures and times of each task function."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from django.contrib.admin.utils import quote, unquote
+from django.core.exceptions import PermissionDenied
+from django.http import Http404, HttpRequest, HttpResponse
+from django.urls import URLPattern, path
+from django.utils.http import urlencode
+from django.utils.translation import gettext_lazy as _
+
+from ... import timing
+from ...handlers.known_tasks import KnownTask
+from ...models import DeadLetter, Message, Queue, Task
+from ..base import BaseAdmin
+from ..formatting import printable
+from ..permissions import RestrictedAdmin
+
+if TYPE_CHECKING:
+    from ...verbs.statistics.task_counts import Window
+    from ...verbs.statistics.task_stats import TaskStats
+    from ..overview.situation import Fact
+
+KEY_PREFIX = "task:"
+
+
+class TaskAdmin(BaseAdmin):
+    """The tasks that workers have run or that the project's code defines.
+
+    The figures include only the queues that the user may view. To hide tasks, override
+    has_view_permission(request, obj), where `str(obj)` is the task's path. Restricting
+    get_queryset() works too, but also hides every task that has not run yet.
+    """
+
+    def get_urls(self) -> list[URLPattern]:
+        """Return only these pages: a task is not a row that Django's other views could read."""
+        views: dict[str, tuple[str, Callable[..., HttpResponse]]] = {
+            "changelist": ("", self.changelist_view),
+            "change": ("<path:object_id>/change/", self.change_view),
+            "run": ("<path:object_id>/run/", self.run_view),
+        }
+        return [
+            path(route, self.admin_site.admin_view(view), name=f"django_mqlite_task_{name}")
+            for name, (route, view) in views.items()
+        ]
+
+    def has_run_permission(self, request: HttpRequest, obj: Task | None = None) -> bool:
+        """Return whether the user may enqueue the task, with arguments of their choice."""
+        return self.holds(request, "run_task")
+
+    def row(self, path: str) -> Task:
+        """Return the object that stands for a task in permission checks and in the admin log."""
+        return Task(key=f"{KEY_PREFIX}{path}")
+
+    def task_url(self, path: str, name: str = "change") -> str:
+        """Return the URL of a task's page, or of another view of the task."""
+        return self.url(name, quote(path))
+
+    def _run_url(
+        self, request: HttpRequest, task: KnownTask | None, queues: Collection[str]
+    ) -> str:
+        """Return the URL of a task's form, or "" if the user may not run it from this process."""
+        if task is None or task.queue not in queues:
+            return ""
+        may_run = self.has_run_permission(request, self.row(task.path))
+        return self.task_url(task.path, "run") if may_run else ""
+
+    def _visible_tasks(
+        self,
+        request: HttpRequest,
+        queues: Collection[str],
+        *,
+        known: Iterable[KnownTask] = (),
+        only: str | None = None,
+    ) -> "list[TaskStats]":
+        """Return the tasks that the user may view, with their runs in these queues."""
+        from ...verbs.statistics.task_stats import task_stats  # noqa: PLC0415
+
+        keys = None
+        if self.is_restricted(request):
+            keys = set(self.get_queryset(request).values_list("key", flat=True))
+        shown_queues = {*queues} if self._may_hide_tasks(request) else {*queues, ""}
+
+        def includes(task: str, queue: str) -> bool:
+            return (
+                only in (None, task)
+                and queue in shown_queues
+                and (keys is None or f"{KEY_PREFIX}{task} {queue}" in keys)
+                and (not self.checks_each_row or self.has_view_permission(request, self.row(task)))
+            )
+
+        return task_stats(Queue.objects.database, known=known, includes=includes)
+
+    def _may_hide_tasks(self, request: HttpRequest) -> bool:
+        """Return whether the runs that are not counted by name may include hidden ones."""
+        queues = self.admin_of(Queue) or self
+        if not isinstance(queues, RestrictedAdmin):
+            return True
+        return queues.hides_rows(request) or self.hides_rows(request)
+
+    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> "list[Fact]":
+        """Return the jumps of tasks in these queues, for the overview's status line."""
+        from .figures import jump_facts, unnamed_jump_facts  # noqa: PLC0415
+
+        tasks = [task for task in self._visible_tasks(request, queues) if task.jumps]
+        if not self.has_view_permission(request):
+            return unnamed_jump_facts(len(tasks))
+        return jump_facts(tasks, self.task_url, self.url("changelist"))
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        """Show every task, those with a jump first."""
+        from ...verbs.statistics.task_counts import HOUR  # noqa: PLC0415
+        from ...verbs.statistics.task_stats import defined_tasks  # noqa: PLC0415
+        from .figures import figures_of  # noqa: PLC0415
+        from .runs import error_classes  # noqa: PLC0415
+
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        known, queues = defined_tasks(), self.queue_names(request)
+        word, window = request.GET.get("q", "").strip(), _window(request)
+        tasks = self._visible_tasks(request, queues, known=known.values())
+        matches = [task for task in tasks if word.casefold() in task.name.casefold()]
+        shown = matches if request.GET.get("all") else matches[: self.list_per_page]
+        errors = error_classes(request, self._viewable_admin(request, Message), shown)
+        query, now = "?period=hour" if window == HOUR else "", timing.now_ms()
+        rows = [
+            {
+                **figures_of(task, window, now=now),
+                "url": self.task_url(task.name) + query,
+                "error_class": errors.get(task.name),
+                "run_url": self._run_url(request, known.get(task.name), queues),
+            }
+            for task in shown
+        ]
+        context: dict[str, Any] = {
+            "rows": rows,
+            "more": len(matches) - len(shown),
+            "has_tasks": bool(tasks),
+            "can_run": any(row["run_url"] for row in rows),
+            "word": printable(word),
+            "is_hour": window == HOUR,
+            **(extra_context or {}),
+        }
+        return self.render(request, "tasks", title=_("Tasks"), is_list=True, **context)
+
+    def change_view(
+        self,
+        request: HttpRequest,
+        object_id: str,
+        form_url: str = "",
+        extra_context: dict[str, Any] | None = None,
+    ) -> HttpResponse:
+        """Show one task. The admin log links here with the prefix of its key."""
+        from ...verbs.statistics.task_counts import HOUR  # noqa: PLC0415
+        from ...verbs.statistics.task_stats import defined_tasks  # noqa: PLC0415
+        from .figures import charts_of, figures_of  # noqa: PLC0415
+        from .runs import runs_of  # noqa: PLC0415
+
+        known, queues = defined_tasks(), self.queue_names(request)
+        name = unquote(object_id).removeprefix(KEY_PREFIX)
+        task = self._task_or_404(request, name, known, queues)
+        window, now = _window(request), timing.now_ms()
+        context = {
+            "task": figures_of(task, window, now=now),
+            "original": self.row(printable(name)),  # django-unfold shows this instead of the title
+            "charts": charts_of(task, window, now=now),
+            **runs_of(request, self._viewable_admin(request, Message), task),
+            "run_url": self._run_url(request, known.get(name), queues),
+            "messages_url": self._list_url(request, Message, name),
+            "dead_letters_url": self._list_url(request, DeadLetter, name),
+            "is_hour": window == HOUR,
+            **(extra_context or {}),
+        }
+        return self.render(request, "task", title=printable(name), **context)
+
+    def run_view(self, request: HttpRequest, object_id: str) -> HttpResponse:
+        """Show the form that enqueues a task. Its name is looked up, never imported."""
+        from ...verbs.statistics.task_stats import defined_tasks  # noqa: PLC0415
+        from .form import run_view  # noqa: PLC0415
+
+        if not self.has_run_permission(request):
+            raise PermissionDenied
+        known, queues, name = defined_tasks(), self.queue_names(request), unquote(object_id)
+        self._task_or_404(request, name, known, queues)
+        if name not in known:
+            raise Http404("The task modules of this process do not define this task.")
+        if not self._run_url(request, known[name], queues):
+            raise PermissionDenied
+        return run_view(self, request, known[name])
+
+    def _task_or_404(
+        self,
+        request: HttpRequest,
+        name: str,
+        known: Mapping[str, KnownTask],
+        queues: Collection[str],
+    ) -> "TaskStats":
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        tasks = self._visible_tasks(request, queues, known=known.values(), only=name)
+        if not tasks:
+            raise Http404("There is no such task among those that you may view.")
+        return tasks[0]
+
+    def _viewable_admin(self, request: HttpRequest, model: type[Message]) -> Any:
+        """Return the site's admin of a model, or None if the user may not view its pages."""
+        other = self.admin_of(model)
+        return other if other and other.has_view_permission(request) else None
+
+    def _list_url(self, request: HttpRequest, model: type[Message], task: str) -> str:
+        other = self._viewable_admin(request, model)
+        return f"{other.url('changelist')}?{urlencode({'task': task})}" if other else ""
+
+
+def _window(request: HttpRequest) -> "Window":
+    from ...verbs.statistics.task_counts import DAY, HOUR  # noqa: PLC0415
+
+    return HOUR if request.GET.get("period") == "hour" else DAY

@@ -1,0 +1,75 @@
+"""A worker's cycle in one round trip, with the functions of migration 0005."""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+
+from ...limits import QueueLimits
+from ...types import Completion, Lease
+from ..claim_ranges import Declined, Demand, Exchange, Lane
+from ..common import round_trip as common
+from ..rows import MessageRow, in_claim_order
+from ..statement import Statement
+from .base import MESSAGE_COLUMNS, PostgreSQL
+
+REPORT = MessageRow._fields.index("errors")
+
+
+class Exchanges(PostgreSQL, common.Exchanges):
+    COMPLETE_AND_CLAIM = Statement(f"""
+        SELECT {MESSAGE_COLUMNS} FROM mqlite_complete_and_claim(
+            NULL::mqlite_messages, %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s,
+            %(secret)s, %(worker)s, 0, %(clock)s, %(lock_wait)s, %(send_wait)s)
+    """)
+
+    def complete_and_claim(
+        self,
+        completions: Mapping[Lease, Completion],
+        demand: Demand,
+        *,
+        clock: int | None = None,
+        timeouts: tuple[float, float] | None = None,
+    ) -> Exchange | Declined:
+        leases = {
+            lease.id: (lease.lock_token, completion.retain_ms, completion.result, lease.queue)
+            for lease, completion in completions.items()
+        }
+        places = {queue: place for place, queue in enumerate(demand.shares, start=1)}
+        names = list(dict.fromkeys(lane.queue for lane in demand.lanes))
+        lanes = [(*lane, places.get(lane.queue) or places[None]) for lane in demand.lanes]
+        rows = self.COMPLETE_AND_CLAIM.all(
+            self.connection,
+            ids=_array(str(lease.id) for lease in completions),
+            leases=json.dumps(leases),
+            names=_array(map(_quoted, names)),
+            lanes=json.dumps(lanes),
+            rooms=_array(map(str, demand.shares.values())),
+            total=demand.limit,
+            secret=demand.secret,
+            worker=demand.worker,
+            clock=None if clock is None else str(clock),
+            lock_wait=timeouts and f"{timeouts[0]}s",
+            send_wait=timeouts and f"{timeouts[1]}s",
+        )
+        report = json.loads(rows.pop()[REPORT])
+        if "unlimited" in report:
+            return Declined(set(names).difference(report["unlimited"]))
+        claimed = in_claim_order(rows)
+        if len(names) > 1:
+            claimed.sort(key=lambda row: names.index(row.queue))
+        emptied = [demand.lanes[place] for place in report["emptied"]]
+        return Exchange(claimed, report["now"], report["read"], emptied, report["newest"])
+
+    CLAIMABLE = Statement("SELECT claimable, is_limited FROM mqlite_claimable(%(lanes)s, %(now)s)")
+
+    def claimable_queues(self, lanes: Sequence[Lane], *, now: int) -> dict[str, QueueLimits]:
+        rows = self.CLAIMABLE.all(self.connection, lanes=json.dumps(lanes), now=now)
+        return self.store.claim.with_limits(rows, now=now)
+
+
+def _array(elements: Iterable[str]) -> str:
+    """Return the literal of an array; psycopg is slow at adapting a list."""
+    return f"{{{','.join(elements)}}}"
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'

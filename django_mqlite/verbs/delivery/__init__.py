@@ -1,0 +1,1 @@
+"""Claim messages, keep their leases, and settle them."""

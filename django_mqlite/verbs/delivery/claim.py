@@ -1,0 +1,300 @@
+"""Claim messages under a lease or delete them, also in the transaction that settles others."""
+
+import secrets
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ... import timing
+from ...doorbell import ring_after_commit
+from ...exceptions import TransactionRefused
+from ...limits import QueueLimits
+from ...store import for_connection
+from ...store.claim_ranges import Demand, Lane
+from ...store.statement import NotUtf8
+from ...timing import Duration
+from ...transactions import in_callers_transaction, write_transaction
+from ...types import Lease, Rejection
+from ...utils.validation import checked_integer, checked_text, optional_text
+from ..support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
+from ..support.decorator import async_twin, verb
+from ..support.message_ids import sequence_numbers
+from .claim_rows import (
+    MAX_BYTES,
+    Claim,
+    Claimed,
+    claim_deferred_rows,
+    claim_rows,
+    delete_rows,
+    most_per_statement,
+)
+from .round_trip import claim_from_positions, complete_and_claim
+from .scan_positions import Positions
+from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+Shares = Mapping[str | None, int]
+"""The most messages to claim from each of these queues; None stands for all others together."""
+
+
+def _demand(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> Demand:
+    limit = min(claim.limit, most_per_statement(claim.max_bytes))
+    return Demand(lanes, limit, shares, claim.secret or secrets.token_hex(16), claim.worker)
+
+
+def _claim_in_order(
+    connection: BaseDatabaseWrapper,
+    queues: Sequence[str],
+    claim: Claim,
+    shares: Shares,
+    positions: Positions,
+    *,
+    now: int,
+) -> Iterator[Claimed]:
+    """Claim from each queue in turn, up to its share and the rest of the limit."""
+    total, left = claim.limit, dict(shares)
+    for queue in queues:
+        share = queue if queue in left else None
+        uses_lanes = for_connection(connection).exchanges and queue not in positions.declined
+        if uses_lanes:  # otherwise later queues would get the rest of the limit out of turn
+            total = min(total, most_per_statement(claim.max_bytes))
+        if (limit := min(total, left[share])) <= 0:
+            continue
+        part, rows = claim._replace(limit=limit), None
+        if uses_lanes:
+            demand = _demand(positions.lanes([queue]), part, {None: limit})
+            rows = claim_from_positions(connection, demand, positions)
+        claimed = claim_rows(connection, queue, part, now=now) if rows is None else Claimed(rows)
+        total -= len(claimed.rows)
+        left[share] -= len(claimed.rows)
+        yield claimed
+
+
+UNREADABLE = Rejection(
+    reason="Unreadable",
+    description="properties is not a JSON object, errors is not a JSON array, "
+    "or a text value is not UTF-8",
+)
+
+
+def _is_unreadable(message: "Message") -> bool:
+    if NotUtf8.was_read and NotUtf8 in map(type, vars(message).values()):
+        return True
+    properties, errors = message.properties, message.errors
+    return not (
+        (properties is None or isinstance(properties, dict))
+        and (errors is None or isinstance(errors, list))
+    )
+
+
+class ClaimVerbs(SettleVerbs[MessageT]):
+    """Claim messages under a lease, or delete them as they are claimed."""
+
+    @verb(retries=True)
+    def claim(
+        self,
+        queue: str,
+        *,
+        limit: int = 1,
+        lock_duration: Duration | None = None,
+        worker: str | None = None,
+        attempt_id: str | None = None,
+        max_bytes: int = MAX_BYTES,
+    ) -> list[MessageT]:
+        """Claim up to `limit` messages of `queue` under a lease, in claim order; [] for none.
+
+        Each claim counts a delivery. The lease lasts `lock_duration` (timedelta or seconds), by
+        default the queue's; settle each message before it ends, or renew it. `worker` is a name
+        for display. The message that brings the bodies over `max_bytes`, by default 64 MiB, is
+        the last one.
+
+        Calling it twice claims different messages, unless `attempt_id` is given: for 30 minutes the
+        same attempt gets the same messages and tokens again while their leases are held, and
+        no delivery is counted. Use this if the response to a claim may be lost.
+
+        Raises QueueNotFound, and TransactionRefused inside the caller's `atomic()`.
+        """
+        queue = checked_text(queue, "queue")
+        claim = Claim(
+            limit=checked_integer(limit, "limit"),
+            worker=optional_text(worker, "worker"),
+            lock_ms=lock_ms(lock_duration),
+            attempt_id=optional_text(attempt_id, "attempt_id"),
+            max_bytes=checked_integer(max_bytes, "max_bytes"),
+        )
+        while True:
+            with self._claiming() as (connection, now):
+                claimed = claim_rows(connection, queue, claim, now=now)
+            messages = self._readable(connection, claimed)
+            if messages or not (claimed.rows or claimed.is_cut_short):
+                return messages
+
+    aclaim = async_twin(claim)
+
+    @verb
+    def claim_deferred(
+        self,
+        queue: str,
+        ids: Iterable[int | str],
+        *,
+        lock_duration: Duration | None = None,
+        worker: str | None = None,
+    ) -> list[MessageT]:
+        """Claim the deferred messages with these ids from `queue`, under a lease.
+
+        Each claim counts a delivery. Raises QueueNotFound, and TransactionRefused inside the
+        caller's `atomic()`.
+        """
+        queue = checked_text(queue, "queue")
+        return self._claim_deferred(
+            queue,
+            # Here, because a retry would find an iterator empty.
+            sequence_numbers(self.connection, ids, ["deferred"], queue),
+            Claim(worker=optional_text(worker, "worker"), lock_ms=lock_ms(lock_duration)),
+        )
+
+    aclaim_deferred = async_twin(claim_deferred)
+
+    @verb(retries=True)
+    def _claim_deferred(self, queue: str, ids: Sequence[int], claim: Claim) -> list[MessageT]:
+        with self._claiming() as (connection, now):
+            claimed = claim_deferred_rows(connection, queue, ids, claim, now=now)
+        return self._readable(connection, claimed)
+
+    @verb(retries=True, deletes=True)
+    def claim_and_delete(
+        self,
+        queue: str,
+        *,
+        limit: int = 1,
+        attempt_id: str | None = None,
+        max_bytes: int = MAX_BYTES,
+    ) -> list[MessageT]:
+        """Claim up to `limit` messages of `queue` and delete them: there is nothing to settle.
+
+        Each message is delivered at most once: it is lost if the caller fails to handle it. Its
+        `locked_at` and `locked_until` are the times that a lease would have had. In the caller's
+        transaction, the messages are deleted when it commits. Several messages of a group can be
+        returned, in their order. `max_bytes` is as in claim(). Raises QueueNotFound.
+
+        If `attempt_id` is given, the messages are stored for 30 minutes, and the same attempt gets
+        them again. Use this if the response may be lost.
+        """
+        queue = checked_text(queue, "queue")
+        claim = Claim(
+            limit=checked_integer(limit, "limit"),
+            attempt_id=optional_text(attempt_id, "attempt_id"),
+            max_bytes=checked_integer(max_bytes, "max_bytes"),
+        )
+        while True:
+            with write_transaction(self.database) as (connection, now):
+                claimed = delete_rows(connection, queue, claim, now=now)
+            if claimed.rows or not claimed.is_cut_short:
+                return from_claimed_rows(self.model, self.database, claimed.rows)
+
+    aclaim_and_delete = async_twin(claim_and_delete)
+
+    def claimable(self) -> set[str]:
+        """Return the names of queues that have claimable messages, without the write lock.
+
+        A queue that has reached a limit has none.
+        """
+        return {queue for queue, limits in self.claimable_limits().items() if limits.room > 0}
+
+    def claimable_limits(self, lanes: Sequence[Lane] | None = None) -> dict[str, QueueLimits]:
+        """Return the queues whose messages could be claimed but for their limits. Reads only.
+
+        If `lanes` are given, a database server reads only those ranges.
+        """
+        store = self._store
+        if lanes is None or store.exchanges is None:
+            return store.claim.claimable_queues(now=timing.now_ms())
+        return store.exchanges.claimable_queues(lanes, now=timing.now_ms())
+
+    @verb(deletes=True)
+    def settle_and_claim(
+        self,
+        settlements: Sequence[Settlement],
+        queues: Iterable[str],
+        *,
+        limit: int,
+        worker: str,
+        secret: str | None = None,
+        shares: Shares | None = None,
+        positions: Positions | None = None,
+    ) -> tuple[Sequence[bool | None], list[MessageT]]:
+        """Settle deliveries and claim up to `limit` messages, in one transaction.
+
+        Claims from the queues in the given order; the lock tokens begin with `secret`. Returns for
+        each settlement whether its lease was still held, and the claimed messages. None means that
+        a long transaction holds the message's group: the lease was renewed, so try again later.
+        `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
+        On a database server, a call may claim no more than most_per_statement() messages.
+
+        A limited queue is passed over while another transaction holds its row. Waiting for it would
+        stop the other queues, and deadlock with a worker that claims in another order.
+        """
+        claim = Claim(limit=limit, worker=worker, secret=secret, wait=False)
+        return self._settle_and_claim(
+            settlements, list(queues), claim, shares or {None: limit}, positions or Positions()
+        )
+
+    @verb(retries=True)
+    def _settle_and_claim(
+        self,
+        settlements: Sequence[Settlement],
+        queues: Sequence[str],
+        claim: Claim,
+        shares: Shares,
+        positions: Positions,
+    ) -> tuple[Sequence[bool | None], list[MessageT]]:
+        connection = self.connection
+        if for_connection(connection).exchanges and positions.declined.isdisjoint(queues):
+            demand = _demand(positions.lanes(queues), claim, shares)
+            if (rows := complete_and_claim(connection, settlements, demand, positions)) is not None:
+                return [True] * len(settlements), self._readable(connection, Claimed(rows))
+        with restoring_states(settlements), write_transaction(self.database) as (_, now):
+            held = settle_or_postpone(connection, settlements, now=now)
+            claims = list(_claim_in_order(connection, queues, claim, shares, positions, now=now))
+        return held, self._readable(connection, *claims)
+
+    def of_leases(self, leases: Sequence[Lease]) -> list[MessageT]:
+        """Return the messages that still have these leases, as their claim returned them."""
+        rows = self._store.claim.claimed_rows(leases)
+        return self._readable(self.connection, Claimed(rows, in_flight_limited=True))
+
+    def _readable(self, connection: BaseDatabaseWrapper, *claims: Claimed) -> list[MessageT]:
+        """Return the claimed messages, and dead-letter those that another program has damaged.
+
+        A handler must not receive text where it expects `properties`, and one damaged row must not
+        block the other messages.
+        """
+        messages = [
+            message for claimed in claims for message in self._instances(connection.alias, claimed)
+        ]
+        unreadable = [m for m in messages if _is_unreadable(m)]
+        if not unreadable:
+            return messages
+        for message in unreadable:
+            self.settle(message, UNREADABLE)
+        # The messages behind them can be claimed at once.
+        ring_after_commit(connection)
+        return [message for message in messages if message not in unreadable]
+
+    def _instances(self, using: str, claimed: Claimed) -> list[MessageT]:
+        messages = from_worker_rows(self.model, using, claimed.rows)
+        if claimed.in_flight_limited:
+            for message in messages:
+                message.delivery.in_flight_limited = True
+        return messages
+
+    @contextmanager
+    def _claiming(self) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+        if in_callers_transaction(self.database):
+            raise TransactionRefused
+        with write_transaction(self.database) as (connection, now):
+            yield connection, now

@@ -1,0 +1,204 @@
+"""The work of one claim in its transaction: the limits of the queue, attempts and sizes."""
+
+import secrets
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...conf import get_settings
+from ...exceptions import QueueNotFound
+from ...limits import NO_LIMIT
+from ...store import for_connection
+from ...store.rows import MessageRow
+from .turns import TakeChosen, TurnTaker
+
+MAX_BYTES = 64 * 1024 * 1024
+"""The default size of the bodies of a claim, because other writers wait while it reads them."""
+
+
+class Claim(NamedTuple):
+    """The parameters of a claim. `lock_ms` None means the queue's lock duration.
+
+    `secret` begins the lock tokens, and is random by default. After `max_bytes` of bodies, no more
+    messages are claimed. Without `wait`, nothing is claimed from a queue whose limits another
+    transaction is using.
+    """
+
+    limit: int = 1
+    worker: str | None = None
+    lock_ms: int | None = None
+    secret: str | None = None
+    attempt_id: str | None = None
+    max_bytes: int = MAX_BYTES
+    wait: bool = True
+
+
+Take = Callable[..., list[MessageRow]]
+"""A function that claims at most `limit` messages in one statement."""
+
+
+class Taking(NamedTuple):
+    """The statements of one kind of claim: for a queue's next messages, and for chosen ones.
+
+    `deferred` has the ids of claim_deferred().
+    """
+
+    next: Take
+    chosen: TakeChosen
+    deferred: Sequence[int] | None = None
+
+
+class Claimed(NamedTuple):
+    """Claimed rows. `in_flight_limited`: they count towards a limit on leases.
+
+    `room` is the number of messages that the limits of the queue leave after them. `is_cut_short`:
+    the transaction has done enough work, but another one may claim more.
+    """
+
+    rows: list[MessageRow]
+    in_flight_limited: bool = False
+    room: int = NO_LIMIT
+    is_cut_short: bool = False
+
+
+def claim_within_limits(
+    connection: BaseDatabaseWrapper,
+    queue: str,
+    taking: Taking,
+    *,
+    limit: int,
+    now: int,
+    wait: bool = True,
+) -> Claimed:
+    """Claim at most `limit` messages, or fewer if the limits of the queue leave less.
+
+    Each message takes a token of the queue's rate. On their own, the store's claims return nothing
+    from a queue with limits. Raises QueueNotFound.
+    """
+    rows = taking.next(limit=limit, within_limits=False)
+    if rows:
+        return Claimed(rows=rows)
+    store = for_connection(connection)
+    limits = store.limits.limits_for_claim(queue, now=now, wait=wait)
+    if limits is None:
+        raise QueueNotFound(queue, store.queues.queue_names())
+    limit, keys, is_cut_short = min(limit, limits.room), limits.keys, False
+    if limit > 0 and keys is not None:
+        turns = TurnTaker(connection, queue, keys, now=limits.at)
+        if taking.deferred is None:
+            rows, is_cut_short = turns.take_next(taking.chosen, limit), turns.is_cut_short
+        else:
+            rows = turns.take_deferred(taking.chosen, taking.deferred, limit)
+    elif limit > 0 and limits.is_set:
+        rows = taking.next(limit=limit, within_limits=True, now=limits.at)
+    bucket = limits.bucket
+    if bucket is not None and (rows or bucket.is_restarted):
+        store.limits.write_bucket(queue, bucket.take(len(rows)))
+    return Claimed(
+        rows=rows,
+        in_flight_limited=limits.max_in_flight > 0 or bool(keys and keys.max_in_flight),
+        room=limits.room - len(rows),
+        is_cut_short=is_cut_short,
+    )
+
+
+def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
+    """Claim messages of the queue, or return those that the same attempt has claimed before.
+
+    Raises QueueNotFound if there is no such queue.
+    """
+    store, lease = for_connection(connection), _lease_values(claim)
+    taking = Taking(
+        partial(store.claim.claim, queue, now=now, **lease),
+        partial(store.turns.lock_chosen, queue, **lease),
+    )
+    return _once_per_attempt(connection, queue, claim, taking, now=now)
+
+
+def claim_deferred_rows(
+    connection: BaseDatabaseWrapper, queue: str, ids: Sequence[int], claim: Claim, *, now: int
+) -> Claimed:
+    """Claim those of the messages that are deferred in the queue. Raises QueueNotFound."""
+    store, lease = for_connection(connection), _lease_values(claim)
+    taking = Taking(
+        partial(store.claim.claim_deferred, queue, ids, now=now, **lease),
+        partial(store.turns.lock_chosen, queue, **lease),
+        deferred=ids,
+    )
+    return claim_within_limits(connection, queue, taking, limit=len(ids), now=now)
+
+
+def _lease_values(claim: Claim) -> dict[str, Any]:
+    return {
+        "secret": claim.secret or secrets.token_hex(16),
+        "worker": claim.worker,
+        "lock_duration": claim.lock_ms,
+    }
+
+
+def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
+    """Claim and delete messages of the queue, or return those that the same attempt deleted.
+
+    The next message of a line can be claimed when the one before it is deleted. With lines in the
+    queue, messages are therefore taken one by one. Raises QueueNotFound.
+    """
+    store = for_connection(connection)
+    taking = Taking(
+        partial(store.claim.claim_and_delete, queue, now=now),
+        partial(store.turns.delete_chosen, queue),
+    )
+    step = 1 if store.claim.has_lines(queue) else claim.limit
+    return _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
+
+
+def _once_per_attempt(
+    connection: BaseDatabaseWrapper,
+    queue: str,
+    claim: Claim,
+    taking: Taking,
+    *,
+    now: int,
+    step: int | None = None,
+) -> Claimed:
+    store = for_connection(connection)
+    if claim.attempt_id is not None:
+        replayed = store.claim.replay_attempt(queue, claim.attempt_id, now=now)
+        if replayed is not None:
+            return Claimed(rows=replayed)
+    take = partial(claim_within_limits, connection, queue, taking, now=now, wait=claim.wait)
+    claimed = _take_within(claim, take, step or claim.limit)
+    if claimed.rows and claim.attempt_id is not None:
+        store.claim.remember_attempt(queue, claim.attempt_id, claimed.rows, now=now)
+    return claimed
+
+
+def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claimed:
+    """Claim until there are `limit` messages, `max_bytes` of bodies, or no more messages.
+
+    A statement claims at most `step` messages, and no more than may fit into `max_bytes`. The room
+    of the first one is that of all: a message that is deleted takes no lease from it.
+    """
+    if claim.limit <= min(step, most_per_statement(claim.max_bytes)):
+        return take(limit=claim.limit)
+    rows: list[MessageRow] = []
+    size = 0
+    room = NO_LIMIT
+    in_flight_limited = False
+    while min(claim.limit - len(rows), room) > 0 and size <= claim.max_bytes:
+        fitting = most_per_statement(claim.max_bytes - size)
+        limit = min(claim.limit - len(rows), step, room, fitting)
+        batch = take(limit=limit)
+        in_flight_limited = in_flight_limited or batch.in_flight_limited
+        room = min(room - len(batch.rows), batch.room)
+        rows += batch.rows
+        size += sum(len(row.body) for row in batch.rows)
+        if len(batch.rows) < limit:
+            return batch._replace(rows=rows, in_flight_limited=in_flight_limited)
+    return Claimed(rows=rows, in_flight_limited=in_flight_limited)
+
+
+def most_per_statement(max_bytes: int = MAX_BYTES) -> int:
+    """Return the largest claim in which only the last message can exceed `max_bytes` in total."""
+    return max_bytes // get_settings().max_body_bytes + 1

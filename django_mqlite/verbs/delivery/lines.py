@@ -1,0 +1,39 @@
+"""End the head of a line in the caller's transaction without waiting for the line."""
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from django.db import OperationalError
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...doorbell import ring_after_commit
+from ...store import for_connection
+from ...store.rows import LinePosition
+from ...transactions import after_commit, is_lock_timeout, short_lock_waits, write_transaction
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+
+def end_without_waiting(connection: BaseDatabaseWrapper, message: "Message", *, now: int) -> None:
+    """Prepare the completion or rejection of the message, so that it does not wait for its line.
+
+    The caller may hold a row of the project that the holder of the line waits for, which would be
+    a deadlock. If the line is in use, the next message becomes its head after the commit.
+    """
+    if message.line is None:
+        return
+    line = LinePosition(message.queue, message.line)
+    if not for_connection(connection).lines.lock_or_pass_line(line, message.id, now=now):
+        after_commit(connection.alias, partial(_promote_first, connection.alias, line))
+
+
+def _promote_first(using: str, line: LinePosition) -> None:
+    """Give the line a head, or leave that to the reaper if a long transaction holds the line."""
+    try:
+        with short_lock_waits(using), write_transaction(using) as (connection, _):
+            if for_connection(connection).lines.promote_first(line, wait=True):
+                ring_after_commit(connection)
+    except OperationalError as error:
+        if not is_lock_timeout(error):
+            raise

@@ -1,0 +1,86 @@
+"""Complete and claim in one round trip, on a database server."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ... import timing
+from ...store import for_connection
+from ...store.claim_ranges import Declined, Demand, Exchange
+from ...store.rows import MessageRow
+from ...transactions import one_statement, service_timeouts
+from ...types import Completion, Lease, State
+from .progress import has_unwritten
+from .scan_positions import Positions
+from .settle import Settlement, report_completed, restoring_states, ring_for_settled
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+
+def complete_and_claim(
+    connection: BaseDatabaseWrapper,
+    settlements: Sequence[Settlement],
+    demand: Demand,
+    positions: Positions,
+) -> list[MessageRow] | None:
+    """Complete the deliveries and claim, in a statement that commits; return the claimed rows.
+
+    Returns None and changes nothing if the general statements are needed.
+    """
+    exchanges = for_connection(connection).exchanges
+    completions = _plain_completions(settlements)
+    if exchanges is None or completions is None or not connection.get_autocommit():
+        return None
+    messages = [settlement.message for settlement in settlements]
+    states = [message.state for message in messages]
+    timeouts = service_timeouts(connection)
+    with restoring_states(settlements), one_statement(connection) as (_, now):
+        _set_states(messages, [State.COMPLETED] * len(messages))  # or the renewer sees a lost lease
+        sent_at = timing.machine_ms()
+        result = exchanges.complete_and_claim(
+            completions, demand, clock=now or None, timeouts=timeouts
+        )
+        if isinstance(result, Declined):
+            _set_states(messages, states)
+            positions.declined |= result.queues
+            return None
+    if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
+        own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
+    positions.advance(result)
+    ring_for_settled(connection, settlements)
+    report_completed(connection, messages, now=result.now)
+    return result.rows
+
+
+def claim_from_positions(
+    connection: BaseDatabaseWrapper, demand: Demand, positions: Positions
+) -> list[MessageRow] | None:
+    """Claim in the open transaction; return None if the general statements are needed."""
+    exchanges = for_connection(connection).exchanges
+    result = exchanges and exchanges.complete_and_claim({}, demand)
+    if not isinstance(result, Exchange):
+        positions.declined.update(lane.queue for lane in demand.lanes)
+        return None
+    positions.advance(result)
+    return result.rows
+
+
+def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Completion] | None:
+    """Return the completions by lease, or None if a delivery needs any other write."""
+    completions = {}
+    for settlement in settlements:
+        message, outcome = settlement.message, settlement.outcome
+        lease = message.lease
+        if lease is None or lease in completions or not isinstance(outcome, Completion):
+            return None
+        if message.delivery.newest_progress and has_unwritten(message):
+            return None
+        completions[lease] = outcome
+    return completions
+
+
+def _set_states(messages: Sequence["Message"], states: Sequence[str]) -> None:
+    for message, state in zip(messages, states, strict=True):
+        message.state = state

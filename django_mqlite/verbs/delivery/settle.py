@@ -1,0 +1,373 @@
+"""Settle deliveries: complete, abandon, reject and defer."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import datetime
+from functools import partial
+from random import random
+from typing import TYPE_CHECKING, Any, cast
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ... import signals
+from ...delivery import Delivery
+from ...doorbell import ring_after_commit, ring_results_after_commit
+from ...exceptions import Retry
+from ...message import TASK
+from ...signals import send_after_commit
+from ...store import for_connection
+from ...store.rows import SettleResult
+from ...timing import epoch_ms, moment
+from ...transactions import after_commit, would_hold_rows, write_transaction
+from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
+from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error
+from ...utils.lazy_dataclass import dataclass
+from ..support.base import MessageT, get_model
+from ..support.decorator import async_twin, verb
+from .leases import LeaseVerbs, refuse_iterator, renew_free
+from .lines import end_without_waiting
+from .progress import keep_newest_progress
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+
+@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+class Settlement:
+    """A delivery and its outcome."""
+
+    message: "Message"
+    outcome: Outcome
+    error: BaseException | str | None = None
+    details: ErrorDetails | None = None
+    """The error as text, computed outside a transaction, because `__str__` is foreign code."""
+    skips_row_in_use: bool = False
+    """True once a wait for a lock was in vain. The check would cost every settle a statement."""
+    ended_ms: int | None = None
+    """The time at which the handler ended, if a worker ran one."""
+
+    @property
+    def counts(self) -> bool:
+        """False for a delivery that its handler asked not to count."""
+        return not isinstance(self.outcome, Abandonment) or self.outcome.counts
+
+    def __post_init__(self) -> None:
+        if self.details is None and self.error is not None:
+            self.details = describe_error(self.error)
+
+
+@dataclass(slots=True, kw_only=True)
+class LeasedMessage:
+    """A stand-in for a message of which the caller has only the lease, with what a settle uses."""
+
+    lease: Lease
+    delivery: Delivery
+    line: str | None = None
+    message_id: str | None = None
+    subject: str | None = None
+    content_type: str | None = None
+    delivery_count: int = 0
+    locked_by: str | None = None
+    locked_at: datetime | None = None
+    finished_at: datetime | None = None
+    state: str = State.LOCKED
+
+    @property
+    def id(self) -> int:
+        return self.lease.id
+
+    @property
+    def queue(self) -> str:
+        return self.lease.queue
+
+
+def _leased_messages(connection: BaseDatabaseWrapper, leases: Sequence[Lease]) -> list["Message"]:
+    """Return the messages of the leases; of a lease that was settled or lost, only the lease."""
+    rows = for_connection(connection).leases.held(leases)
+    messages = []
+    for lease in leases:
+        message = LeasedMessage(lease=lease, delivery=Delivery())
+        if lease in rows:
+            row = rows[lease]
+            message.line, message.locked_by = row.line, row.locked_by
+            message.delivery.in_flight_limited = bool(row.in_flight_limited)
+            message.message_id, message.subject = row.message_id, row.subject
+            message.content_type, message.delivery_count = row.content_type, row.delivery_count
+            message.locked_at = moment(row.locked_at)
+        messages.append(message)
+    return cast("list[Message]", messages)
+
+
+def settle(
+    connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], *, now: int
+) -> list[bool]:
+    """Settle each delivery by its outcome; return for each whether its lease was still held.
+
+    The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
+    settle that succeeded returns True and sends no signal.
+    """
+    leases, completions = [], {}
+    for settlement in settlements:
+        leases.append(lease := settlement.message.lease)
+        if lease is not None and isinstance(settlement.outcome, Completion):
+            completions[lease] = settlement
+    if len(settlements) > max(1, len(completions)):  # several statements follow
+        # In one order, so that two such batches cannot deadlock.
+        for_connection(connection).settle.lock_messages([s.message.id for s in settlements])
+    completed = _complete(connection, completions, now=now) if completions else {}
+    if len(completed) == len(settlements):
+        held = [True] * len(settlements)
+    else:
+        held = [
+            lease in completed
+            if isinstance(settlement.outcome, Completion)
+            else lease is not None and _settle_one(connection, settlement, lease, now=now)
+            for settlement, lease in zip(settlements, leases, strict=True)
+        ]
+    ring_for_settled(connection, settlements)
+    return held
+
+
+def ring_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Settlement]) -> None:
+    """Wake the processes that may be waiting for these deliveries to end."""
+    has_task = False
+    for settlement in settlements:
+        message = settlement.message
+        # Another message may be claimable now.
+        if message.line is not None or message.delivery.in_flight_limited:
+            ring_after_commit(connection)  # waiting for a result uses both doorbells
+            return
+        has_task = has_task or message.content_type == TASK
+    if has_task:
+        ring_results_after_commit(connection)
+
+
+POSTPONED_LEASE_MS = 5_000
+"""The minimum lease of a postponed settle, so that it lasts until the next attempt."""
+
+
+def settle_or_postpone(
+    connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], *, now: int
+) -> Sequence[bool | None]:
+    """Settle as settle() does, but do not wait for a long transaction that holds a line or a row.
+
+    Returns None for the messages of such a line or row, and renews their leases instead.
+    """
+    store = for_connection(connection)
+    in_lines = [s.message.id for s in settlements if s.message.line is not None]
+    in_use = store.lines.lines_in_use(in_lines) if in_lines else set()
+    checked = _leases(s for s in settlements if s.skips_row_in_use and s.message.id not in in_use)
+    if checked:
+        held_rows = store.leases.leases_in_use(checked, to_delete=True)
+        in_use |= {lease.id for lease in held_rows}
+    if not in_use:
+        return settle(connection, settlements, now=now)
+    leases = _leases(s for s in settlements if s.message.id in in_use)
+    renew_free(connection, leases, now=now, lock_duration=None, at_least=POSTPONED_LEASE_MS)
+    held = iter(settle(connection, [s for s in settlements if s.message.id not in in_use], now=now))
+    return [None if s.message.id in in_use else next(held) for s in settlements]
+
+
+def _leases(settlements: Iterable[Settlement]) -> list[Lease]:
+    return [lease for settlement in settlements if (lease := settlement.message.lease)]
+
+
+def _complete(
+    connection: BaseDatabaseWrapper, settlements: Mapping[Lease, Settlement], *, now: int
+) -> dict[Lease, SettleResult]:
+    completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
+    results = for_connection(connection).settle.complete(completions, now=now)
+    new = [
+        settlements[lease].message
+        for lease, result in results.items()
+        if not result.repeated or _is_unreported(settlements[lease].message)
+    ]
+    report_completed(connection, new, now=now)
+    return results
+
+
+def _is_unreported(message: "Message") -> bool:
+    """Return whether a worker repeats a completion because the reply to the first one was lost."""
+    return message.delivery.is_in_worker and message.state == State.LOCKED
+
+
+def report_completed(
+    connection: BaseDatabaseWrapper, messages: Iterable["Message"], *, now: int
+) -> None:
+    """Update the instances of completed messages, and send their signals after the commit."""
+    using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
+    has_listeners = bool(signals.message_completed.receivers)
+    by_callback: dict[Callable[[Sequence[Message]], object], list[Message]] = {}
+    for message in messages:
+        message.state, message.finished_at = state, finished_at
+        if message.delivery.newest_progress:
+            keep_newest_progress(connection, message, now=now)
+        if has_listeners:
+            send_after_commit(
+                using,
+                signals.message_completed,
+                message,
+                sender=_sender(message),
+                worker=message.locked_by,
+            )
+        if message.delivery.on_completed is not None:
+            if has_listeners:  # the signals of one message stay together
+                after_commit(using, partial(message.delivery.on_completed, [message]))
+            else:
+                by_callback.setdefault(message.delivery.on_completed, []).append(message)
+    for callback, completed in by_callback.items():
+        after_commit(using, partial(callback, completed))
+
+
+def _settle_one(
+    connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
+) -> bool:
+    result = _settle_in_store(connection, settlement, lease, now=now)
+    if result is None or result.repeated:
+        return result is not None
+    message = settlement.message
+    message.state = result.state
+    keep_newest_progress(connection, message, now=now)
+    send = partial(
+        send_after_commit,
+        connection.alias,
+        message=message,
+        sender=_sender(message),
+        worker=message.locked_by,
+    )
+    if result.state == State.DEFERRED:
+        send(signal=signals.message_deferred)
+    elif result.state == State.DEAD_LETTERED:
+        send(
+            signal=signals.message_dead_lettered,
+            content_type=message.content_type,
+            reason=result.dead_letter_reason,
+            description=_description(settlement),
+            exception=settlement.error if is_error(settlement.error) else None,
+        )
+    else:
+        send(
+            signal=signals.message_abandoned,
+            visible_at=moment(result.visible_at),
+            error=_description(settlement),
+            requested=_is_requested(settlement.error),
+        )
+        ring_after_commit(connection)
+    return True
+
+
+def _sender(message: object) -> type[Any]:
+    return get_model("Message") if isinstance(message, LeasedMessage) else type(message)
+
+
+def _is_requested(error: object) -> bool:
+    """Return whether the handler asked for the retry, instead of failing."""
+    return error is None or issubclass(type(error), Retry)
+
+
+def _settle_in_store(
+    connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
+) -> SettleResult | None:
+    error = _error_document(settlement, now)
+    store = for_connection(connection)
+    match settlement.outcome:
+        case Abandonment(delay_ms=int(delay), counts=False):
+            return store.settle.retry_uncounted(lease, now=now, delay=delay, error=error)
+        case Abandonment(delay_ms=delay):
+            return store.settle.abandon(lease, now=now, delay=delay, chance=random(), error=error)
+        case Rejection(reason=reason, description=description):
+            return store.settle.reject(
+                lease,
+                now=now,
+                reason=reason,
+                description=description,
+                error=error,
+            )
+        case Deferral():
+            return store.settle.defer(lease, now=now)
+        case Completion():
+            raise AssertionError("completions are settled as a batch")
+
+
+def _error_document(settlement: Settlement, now: int) -> str | None:
+    if settlement.details is None:
+        return None
+    message = settlement.message
+    return details_json(
+        settlement.details,
+        delivery=message.delivery_count,
+        worker=message.locked_by,
+        started_at=epoch_ms(message.locked_at) if message.locked_at else 0,
+        failed_at=now,
+    )
+
+
+def _description(settlement: Settlement) -> str:
+    if isinstance(settlement.outcome, Rejection):
+        return settlement.outcome.description
+    return (settlement.details.short if settlement.details else "") or "no reason given"
+
+
+class SettleVerbs(LeaseVerbs[MessageT]):
+    """Settle deliveries: complete, abandon, reject and defer."""
+
+    @verb(retries=True, deletes=True)
+    def settle(
+        self, message: "Message", outcome: Outcome, *, error: BaseException | str | None = None
+    ) -> bool:
+        """Settle the message's lease by `outcome`; return False and write nothing if it is lost."""
+        settlement = Settlement(message=message, outcome=outcome, error=error)
+        may_hold_rows = would_hold_rows(self.database)
+        with restoring_states([settlement]), write_transaction(self.database) as (connection, now):
+            if may_hold_rows and isinstance(outcome, Completion | Rejection):
+                end_without_waiting(connection, message, now=now)
+            return settle(connection, [settlement], now=now)[0]
+
+    def settle_leases(self, leases: Sequence[Lease], outcome: Outcome) -> list[bool]:
+        """Settle leases without their messages; return for each whether it was still held.
+
+        Repeating the call within 30 minutes returns True again and changes nothing.
+        """
+        return self.settle_each([(lease, outcome, None) for lease in leases])
+
+    @verb(retries=True, deletes=True)
+    def settle_each(self, deliveries: Sequence[tuple[Lease, Outcome, str | None]]) -> list[bool]:
+        """Settle each lease by its own outcome, with an error to record; all in one transaction.
+
+        Returns the same as settle_leases().
+        """
+        refuse_iterator(deliveries, "deliveries")
+        with write_transaction(self.database) as (connection, now):
+            messages = _leased_messages(connection, [lease for lease, _, _ in deliveries])
+            settlements = [
+                Settlement(message=message, outcome=outcome, error=error)
+                for message, (_, outcome, error) in zip(messages, deliveries, strict=True)
+            ]
+            return settle(connection, settlements, now=now)
+
+    @verb(retries=True, deletes=True)
+    def complete_many(self, messages: Sequence["Message"]) -> list[bool]:
+        """Complete the messages in one commit; return for each whether its lease was still held.
+
+        Repeating the call within 30 minutes returns True again and changes nothing. Raises
+        ValueError for messages of another database.
+        """
+        self._check_messages(messages)
+        completion = Completion()
+        settlements = [Settlement(message, completion) for message in messages]
+        with restoring_states(settlements), write_transaction(self.database) as (connection, now):
+            return settle(connection, settlements, now=now)
+
+    acomplete_many = async_twin(complete_many)
+
+
+@contextmanager
+def restoring_states(settlements: Sequence[Settlement]) -> Iterator[None]:
+    """Restore the states of the instances if the transaction does not commit."""
+    states = [(settlement.message, settlement.message.state) for settlement in settlements]
+    try:
+        yield
+    except BaseException:
+        for message, state in states:
+            message.state = state
+        raise

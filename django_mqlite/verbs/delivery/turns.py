@@ -1,0 +1,163 @@
+"""Claim from a queue that is fair or has limits per key. store/common/turns.py has the design."""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from itertools import takewhile
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ... import timing
+from ...doorbell import ring_after_commit
+from ...limits import Bucket, KeyLimits
+from ...store import for_connection
+from ...store.rows import Candidate, MessageRow, in_claim_order
+from ...transactions import write_transaction
+
+MAX_EMPTY_ROUNDS = 10
+"""A claim ends after this many rounds that only admit or reschedule, so that others can write."""
+
+TakeChosen = Callable[..., list[MessageRow]]
+"""A function that locks or deletes the messages with the given ids, at the time `now`."""
+
+
+class TurnTaker:
+    """The claims of one transaction, which holds the limits of the queue at the time `now`."""
+
+    def __init__(
+        self, connection: BaseDatabaseWrapper, queue: str, limits: KeyLimits, *, now: int
+    ) -> None:
+        self.is_cut_short = False
+        """True if another transaction may find the messages that take_next() has not reached."""
+        self._connection = connection
+        self._store = for_connection(connection)
+        self._queue = queue
+        self._limits = limits
+        self._now = now
+        self._skipped: set[int] = set()
+        """The ids that could not be taken: the queue is paused, or their group is in use."""
+
+    def take_next(self, take: TakeChosen, limit: int) -> list[MessageRow]:
+        """Take up to `limit` messages in the order of their turns.
+
+        Each round takes admitted messages of one priority, which admits their successors.
+        """
+        from ...store.common.turns import NOTES_PER_PASS  # noqa: PLC0415
+
+        rows: list[MessageRow] = []
+        per_key, empty_rounds, may_adopt = 1, 0, True
+        while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:
+            may_adopt = may_adopt and self._store.turns.adopt(self._queue)
+            spare = len(self._skipped) + 2**empty_rounds - 1
+            notes, admitted = self._store.turns.next_turns(
+                self._queue, now=self._now, limit=left + spare, per_key=per_key
+            )
+            if notes >= NOTES_PER_PASS:  # the remaining notes may admit a higher priority
+                empty_rounds += 1
+                continue
+            candidates = [message for message in admitted if message.id not in self._skipped]
+            if not candidates:
+                return rows
+            taken, refused = self._take_allowed(take, _of_first_priority(candidates), left)
+            if refused:
+                self._withdraw(refused)
+            rows += taken
+            empty_rounds += not taken
+            per_key = max(1, (limit - len(rows)) // len(candidates))  # few keys need few rounds
+        self._store.turns.admit(self._queue)
+        self.is_cut_short = len(rows) < limit and not self._skipped
+        return rows
+
+    def take_deferred(self, take: TakeChosen, ids: Sequence[int], limit: int) -> list[MessageRow]:
+        """Take up to `limit` of the deferred messages, as far as the limits of their keys allow."""
+        candidates = self._store.turns.deferred_candidates(self._queue, ids, now=self._now)
+        return in_claim_order(self._take_allowed(take, candidates, limit)[0])
+
+    def _take_allowed(
+        self, take: TakeChosen, candidates: Sequence[Candidate], limit: int
+    ) -> tuple[list[MessageRow], dict[int, int]]:
+        """Return the rows taken, and for each refused id the time of its token, or 0."""
+        keys = {c.limit_key for c in candidates if c.limit_key is not None}
+        turns, rate = self._store.turns, self._limits.rate
+        buckets = turns.buckets(self._queue, keys, rate, self._now) if rate and keys else {}
+        chosen, refused = choose(candidates, self._limits, buckets, limit)
+        rows = take(chosen, now=self._now) if chosen else []
+        if buckets:
+            used = Counter(row.limit_key for row in rows)
+            charged = {key: bucket.take(used[key]) for key, bucket in buckets.items()}
+            turns.write_buckets(self._queue, charged)
+        by_id = {row.id: row for row in rows}
+        self._skipped.update(id for id in chosen if id not in by_id)
+        return [by_id[id] for id in chosen if id in by_id], refused
+
+    def _withdraw(self, times: dict[int, int]) -> None:
+        self._store.turns.withdraw(times)
+        if any(times.values()):
+            ring_after_commit(self._connection)  # a reaper has to activate them
+
+
+def _of_first_priority(candidates: Sequence[Candidate]) -> list[Candidate]:
+    return list(takewhile(lambda other: other.priority == candidates[0].priority, candidates))
+
+
+def choose(
+    candidates: Sequence[Candidate], limits: KeyLimits, buckets: dict[str, Bucket], limit: int
+) -> tuple[list[int], dict[int, int]]:
+    """Return the first `limit` ids that their keys allow, and the ids that were passed over.
+
+    Each of those has the time of its key's next token, or 0 if the key has no free lease.
+    """
+    chosen: list[int] = []
+    refused: dict[int, int] = {}
+    used: Counter[str | None] = Counter()
+    for id, _, key, in_flight in candidates:
+        if len(chosen) == limit:
+            break
+        if key is not None and 0 < limits.max_in_flight <= in_flight + used[key]:
+            refused[id] = 0
+        elif key in buckets and buckets[key].tokens <= used[key]:
+            refused[id] = buckets[key].take(used[key]).next_token_at or 0
+        else:
+            chosen.append(id)
+            used[key] += 1
+    return chosen, refused
+
+
+def queues_waiting_for_keys(using: str) -> list[str]:
+    """Return the queues in which a message may be waiting for a slot or a token. Reads only."""
+    return for_connection(connections[using]).turns.waiting_queues(now=timing.now_ms())
+
+
+def recall(using: str, id: int) -> bool:
+    """Make a scheduled message due, with the first turn; return False for any other message."""
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        if is_recalled := store.activate.run_now(id, now=now):
+            store.turns.put_first(id)
+            ring_after_commit(connection)
+    return is_recalled
+
+
+def admit_noted(using: str, *, limit: int) -> int:
+    """Handle at most `limit` notes, which pile up in a queue that nobody claims from."""
+    turns = for_connection(connections[using]).turns
+    _adopt_hidden(using, limit=limit)
+    count = 0
+    for queue in turns.noted_queues():
+        if count < limit:
+            with write_transaction(using):
+                count += turns.admit(queue, limit=limit - count)
+    return count
+
+
+def _adopt_hidden(using: str, *, limit: int) -> None:
+    """Adopt messages without a turn that a backlog behind a key's limit hides from the claims."""
+    turns, now = for_connection(connections[using]).turns, timing.now_ms()
+    for queue in turns.waiting_queues(now=now):
+        if turns.may_have_turn(queue, now=now):
+            continue
+        if ids := turns.without_turn(queue, limit=limit):
+            with write_transaction(using) as (connection, _):
+                for id in sorted(ids):
+                    turns.adopt_one(id)
+                ring_after_commit(connection)

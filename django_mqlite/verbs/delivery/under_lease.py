@@ -1,0 +1,213 @@
+"""Run the package's queries for a delivery, in the thread of its handler.
+
+In a worker, a slow or absent database must not fail a delivery. These queries therefore have the
+timeouts of a service, and are repeated until the database is back. The project's code is never
+repeated.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from threading import get_ident
+from typing import TYPE_CHECKING, TypeVar
+
+from django.db import Error, InterfaceError, OperationalError, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...exceptions import LockLost
+from ...store import for_connection
+from ...transactions import close_broken_connection, write_transaction
+from ...transactions.django_internals import check_before_next_query
+from ...transactions.outages import LOCK_TIMEOUT, is_outage, limited_end, limited_waits
+from ...types import Completion, Rejection, State
+from ...utils.foreign_code import get_logger
+from ..support.decorator import verb
+from .lines import end_without_waiting
+from .progress import set_progress
+from .settle import Settlement, restoring_states, settle
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+logger = get_logger("django_mqlite.worker")
+
+T = TypeVar("T")
+V = TypeVar("V")
+
+FIRST_PAUSE, MAX_PAUSE = 0.01, 1.0
+"""Seconds between two attempts."""
+
+
+def retrying(
+    message: "Message",
+    query: Callable[[], T],
+    *,
+    find: Callable[[], T | None] | None = None,
+    lock_timeout: float | None = LOCK_TIMEOUT,
+) -> T:
+    """Return the result of a read or a fenced write. In a worker, repeat it during an outage.
+
+    An attempt whose reply was lost may have committed. If repeating it would be wrong, pass `find`,
+    which returns the result of such an attempt, or None. Nothing is repeated inside a transaction,
+    or in a thread that the handler has started, because the handler may hold the awaited lock.
+    """
+    delivery, using = message.delivery, str(message._state.db)
+    if get_ident() != (delivery.thread or delivery.sync_thread):
+        return query()
+    with delivery.querying():
+        if not delivery.is_in_worker or _is_in_transaction(using):
+            result = query()
+        elif connections[using].vendor == "sqlite":
+            result = _repeat(message, query, find)
+        else:
+            with _borrowing(connections[using]), limited_waits(using, lock_timeout=lock_timeout):
+                result = _repeat(message, query, find)
+    delivery.raise_interruption()  # a loop of such queries offers no other safe moment
+    return result
+
+
+@contextmanager
+def _borrowing(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Keep the project's next query from failing on a connection that the block has left idle."""
+    is_from_pool = connection.connection is None and connection.settings_dict["OPTIONS"].get("pool")
+    check_before_next_query(connection, check=False)
+    try:
+        yield
+    finally:
+        check_before_next_query(connection)
+        if is_from_pool and not connection.in_atomic_block:
+            connection.close()
+
+
+def _is_in_transaction(using: str) -> bool:
+    connection = connections[using]
+    is_manual = connection.connection is not None and not connection.autocommit
+    return connection.in_atomic_block or is_manual
+
+
+def _repeat(message: "Message", query: Callable[[], T], find: Callable[[], T | None] | None) -> T:
+    pause = 0.0
+    while True:
+        try:
+            earlier = _find_committed(message, find) if find and pause else None
+            return query() if earlier is None else earlier
+        except Error as error:
+            if not is_outage(str(message._state.db), error):
+                raise
+            if pause == FIRST_PAUSE:  # a single failure is usually a stale connection
+                cause = str(error).partition("\n")[0]
+                logger.warning("message %s is waiting for the database: %s", message, cause)
+        pause = min(2 * pause, MAX_PAUSE) or FIRST_PAUSE
+        time.sleep(pause)
+
+
+def _find_committed(message: "Message", find: Callable[[], T | None]) -> T | None:
+    """Lock the message first, because the server may still be running the earlier attempt."""
+    with write_transaction(str(message._state.db)) as (connection, _):
+        for_connection(connection).settle.lock_messages([message.pk])
+        return find()
+
+
+def report_progress(message: "Message", fraction: float, text: str) -> bool:
+    """Store the progress; return False if the lease is lost.
+
+    If that fails in a worker, the handler goes on, and the renewer writes it later.
+    """
+    using = str(message._state.db)
+
+    def write() -> bool:
+        try:
+            return set_progress(using, message, fraction, text)
+        except (InterfaceError, OperationalError):
+            if not message.delivery.is_in_worker or _is_in_transaction(using):
+                raise
+            close_broken_connection(using)
+            return True
+
+    return retrying(message, write)
+
+
+def holds_lease(message: "Message") -> bool:
+    """Query whether the message still has the lease that this instance was claimed under."""
+    store = for_connection(connections[str(message._state.db)])
+    return store.leases.held_token(message.pk) == message.claimed_token
+
+
+def run_atomically(
+    message: "Message",
+    function: Callable[[], V],
+    record: Callable[[V, int], T],
+    *,
+    find: Callable[[], T | None],
+) -> T:
+    """Call the project's function, then `record` with its value and the time, in one transaction.
+
+    The start of the transaction is retried. If the reply to its commit is lost, `find` determines
+    the result, as in retrying().
+    """
+    using, hooks_started = str(message._state.db), list[bool]()
+    with ExitStack() as block:
+        retrying(message, lambda: block.enter_context(write_transaction(using)), lock_timeout=None)
+        transaction.on_commit(partial(hooks_started.append, True), using=using)
+        committing = ExitStack()
+        transaction.on_commit(committing.close, using=using)  # later hooks are the project's code
+        value = function()
+        with committing:
+            committing.enter_context(message.delivery.querying())
+            result = record(value, committing.enter_context(limited_end(using)))
+            try:
+                block.close()
+            except Error as error:
+                if hooks_started or _is_in_transaction(using) or not is_outage(using, error):
+                    raise
+                if retrying(message, partial(_find_committed, message, find)) is None:
+                    raise
+    return result
+
+
+def settle_in_transaction(settlement: Settlement, *, now: int) -> None:
+    """Settle the delivery in the open transaction, without waiting for its line.
+
+    Raises LockLost.
+    """
+    message = settlement.message
+    connection = connections[str(message._state.db)]
+    if connection.vendor == "postgresql" and isinstance(settlement.outcome, Completion | Rejection):
+        end_without_waiting(connection, message, now=now)
+    if not settle(connection, [settlement], now=now)[0]:
+        raise LockLost(message.queue, message.pk, "complete")
+
+
+def commit(settlement: Settlement, write: Callable[[int], object]) -> None:
+    """Commit `write` exactly once. It receives the time, and must call settle_in_transaction().
+
+    Raises LockLost, and the errors of `write`.
+    """
+    message = settlement.message
+    using = str(message._state.db)
+    attempt = partial(_commit, using, settlement, write)
+    retrying(message, attempt, find=partial(find_settled, settlement))
+
+
+@verb(retries=True)
+def _commit(using: str, settlement: Settlement, write: Callable[[int], object]) -> bool:
+    is_outermost = not _is_in_transaction(using)
+    with restoring_states([settlement]), write_transaction(using) as (_, now):
+        write(now)
+    if is_outermost:
+        settlement.message.delivery.mark_settled()
+    return True
+
+
+def find_settled(settlement: Settlement) -> bool | None:
+    """Return True if an earlier attempt has settled the delivery. Raises LockLost."""
+    message = settlement.message
+    if holds_lease(message):
+        return None
+    message.state = State.LOCKED  # so that its signals are sent
+    with write_transaction(str(message._state.db)) as (connection, now):
+        if not settle(connection, [settlement], now=now)[0]:  # succeeds only with a receipt
+            raise LockLost(message.queue, message.pk, "complete")
+    message.delivery.mark_settled()
+    return True

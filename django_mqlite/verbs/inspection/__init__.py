@@ -1,0 +1,1 @@
+"""Find messages, explain their states, and wait for them. Reads only."""

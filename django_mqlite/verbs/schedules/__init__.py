@@ -1,0 +1,1 @@
+"""Recurring schedules and their ticks."""

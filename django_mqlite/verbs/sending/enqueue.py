@@ -1,0 +1,244 @@
+"""Enqueue and publish messages."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from secrets import token_hex
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...conf import get_settings
+from ...doorbell import ring_after_commit
+from ...exceptions import DuplicateConflict, TopicNotFound
+from ...handlers.middleware import with_middleware_properties
+from ...message import Draft, MessageOptions, new_message
+from ...store import for_connection
+from ...store.rows import MessageRow, Route, Stored
+from ...tracing import current_trace, with_trace
+from ...transactions import write_lock, write_transaction
+from ...types import NewMessage
+from ...utils.foreign_code import safe_repr
+from ...utils.validation import checked_text, suggestion
+from ..support.base import MessageT, Verbs, duplicate_of, from_rows, from_stored
+from ..support.decorator import async_twin, verb
+from .enqueue_rows import (
+    Duplicate,
+    store_copy,
+    store_copy_or_conflict,
+    store_in_one_statement,
+    store_many,
+    store_unless_duplicate,
+)
+from .match_counts import count_publishes
+
+if TYPE_CHECKING:
+    from .routing import Publication
+
+T = TypeVar("T")
+
+OPTIONS = frozenset(MessageOptions.__annotations__)
+
+
+class EnqueueVerbs(Verbs[MessageT]):
+    """Enqueue and publish messages."""
+
+    _runs_middleware = True
+    """False in the copy that without_middleware() returns."""
+
+    @verb(sends=True)
+    def enqueue(self, queue: str, data: Any, **options: Unpack[MessageOptions]) -> MessageT:
+        """Store a message in `queue`, in the caller's transaction if there is one.
+
+        `data` is bytes, stored as they are, str, stored as UTF-8 text, or any other value, stored
+        as strict JSON. Options: `delay` or `visible_at` to schedule the message, `ttl`, `priority`,
+        `group_id`, `max_delivery_count`, `message_id`, `unique_key`, `debounce`, `debounce_max`,
+        `limit_key`, `correlation_id`, `reply_to`, `subject`, `content_type` and `properties`.
+        Durations are timedeltas or seconds. Returns the stored message with its `id`.
+
+        Calling it twice stores two messages, unless the queue has a deduplication window or an
+        unfinished message has the `unique_key`: then the second call stores nothing and returns
+        the first message with `duplicate` set to True. With `debounce`, it replaces the contents of
+        the first message until that is due.
+
+        Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, LimitKeyRefused,
+        DuplicateConflict, or a ValueError or TypeError that names the argument, each before
+        anything is written.
+        """
+        new = _new_message(queue, data, options, current_trace(), self._runs_middleware)
+        return self._store_one(new)
+
+    aenqueue = async_twin(enqueue)
+
+    @verb(retries=True)
+    def _store_one(self, new: NewMessage) -> MessageT:
+        """Store a message that is already encoded, because encoding may consume an iterator."""
+        stored: Stored | Duplicate | None
+        is_one_statement = new.unique_key is None and new.limit_key is None
+        begin = write_lock if is_one_statement else write_transaction
+        with begin(self.database) as (connection, now):
+            stored = store_in_one_statement(connection, new, now=now)
+        if stored is None:
+            with write_transaction(self.database) as (connection, now):
+                stored = store_unless_duplicate(connection, new, now=now)
+        if not isinstance(stored, Stored) or stored.is_awaited:
+            ring_after_commit(connection)
+        return instance_of(self.model, connection.alias, new, stored)
+
+    @verb(sends=True)
+    def enqueue_many(
+        self, queue: str, items: Iterable[Any], **common: Unpack[MessageOptions]
+    ) -> list[MessageT | DuplicateConflict]:
+        """Store many messages in `queue` atomically, with ascending ids.
+
+        Each item is the data of a message, or a Draft whose options override `common`. With a
+        deduplication window, a key that was used with different data does not stop the others: the
+        result contains a DuplicateConflict in its place. Raises the errors of enqueue().
+        """
+        queue = checked_text(queue, "queue")
+        new_messages = new_messages_of(queue, items, common, middleware=self._runs_middleware)
+        stored = self._store_many(queue, new_messages)
+        ring_after_commit(self.connection)
+        using = self.database
+        return [
+            self._instance_or_conflict(using, new, result)
+            for new, result in zip(new_messages, stored, strict=True)
+        ]
+
+    aenqueue_many = async_twin(enqueue_many)
+
+    @verb(sends=True)
+    def publish(self, topic: str, data: Any, **options: Unpack[MessageOptions]) -> list[MessageT]:
+        """Copy a message atomically to each subscription of `topic` whose filter matches.
+
+        The copies share their `message_id`, which is generated if you pass none, and each has its
+        own `id`. Returns [] if no filter matches. A filter that fails is logged and does not match.
+        Raises TopicNotFound, ValueError if a filter takes too long, and the errors of enqueue().
+        """
+        from .routing import Publication  # noqa: PLC0415
+
+        topic = checked_text(topic, "topic")
+        if options.get("message_id") is None:
+            options["message_id"] = token_hex(16)
+        message = _new_message(topic, data, options, current_trace(), self._runs_middleware)
+        (copies,) = self._store_copies(topic, [message], Publication([message]), store_copy)
+        ring_after_commit(self.connection)
+        return [instance_of(self.model, self.database, new, result) for new, result in copies]
+
+    apublish = async_twin(publish)
+
+    @verb(sends=True)
+    def publish_many(
+        self, topic: str, items: Iterable[Any], **common: Unpack[MessageOptions]
+    ) -> list[list[MessageT | DuplicateConflict]]:
+        """Publish many messages to `topic` atomically; return the copies of each.
+
+        The items are those of enqueue_many(). Copies are sorted by the name of their queue. They
+        have a `message_id` only if you pass one, so a queue with a deduplication window recognizes
+        equal data. A copy whose key was used with different data is not stored: the result contains
+        a DuplicateConflict in its place. Raises the errors of publish().
+        """
+        from .routing import Publication  # noqa: PLC0415
+
+        topic = checked_text(topic, "topic")
+        messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
+        publication = items if isinstance(items, Publication) else Publication(messages)
+        copies = self._store_copies(topic, messages, publication, store_copy_or_conflict)
+        ring_after_commit(self.connection)
+        using = self.database
+        return [[self._instance_or_conflict(using, *copy) for copy in batch] for batch in copies]
+
+    apublish_many = async_twin(publish_many)
+
+    @verb(retries=True)
+    def _store_many(
+        self, queue: str, messages: Sequence[NewMessage]
+    ) -> list[Stored | Duplicate | DuplicateConflict]:
+        with write_transaction(self.database) as (connection, now):
+            return store_many(connection, queue, messages, now=now)
+
+    @verb(retries=True)
+    def _store_copies(
+        self,
+        topic: str,
+        messages: Sequence[NewMessage],
+        publication: "Publication",
+        store: Callable[[Any, NewMessage, int], T],
+    ) -> list[list[tuple[NewMessage, T]]]:
+        """Store the copies of each message in one transaction; return them with their results.
+
+        Filters run between two transactions, so other writers do not wait for them. Nothing is read
+        before the first: on SQLite, a caller's transaction that has read cannot wait for the lock.
+        """
+        while True:
+            with write_transaction(self.database) as (connection, now):
+                routes = _routes(connection, topic)
+                if not (lacking := publication.lacking(routes)):
+                    queues = publication.queues(routes)
+                    count_publishes(connection, routes, queues, now=now)
+                    copies = (
+                        [message._replace(queue=name) for name in names]
+                        for message, names in zip(messages, queues, strict=True)
+                    )
+                    return [[(new, store(connection, new, now)) for new in b] for b in copies]
+            publication.evaluate(lacking, messages, now)
+
+    def _instance_or_conflict(
+        self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
+    ) -> MessageT | DuplicateConflict:
+        if isinstance(stored, DuplicateConflict):
+            return stored
+        return instance_of(self.model, using, new, stored)
+
+
+def instance_of(
+    model: type[MessageT], using: str, new: NewMessage, stored: Stored | Duplicate
+) -> MessageT:
+    """Return the instance of a message that was just stored, or of the one that it duplicates."""
+    if isinstance(stored, int):
+        return duplicate_of(model, using, stored, new)
+    if isinstance(stored, MessageRow):
+        (message,) = from_rows(model, using, [stored])
+        message.duplicate, message.replaced = True, new.debounce_max_ms > 0
+        return message
+    return from_stored(model, using, new, stored)
+
+
+def new_messages_of(
+    queue: str, items: Iterable[Any], common: MessageOptions, *, middleware: bool = False
+) -> list[NewMessage]:
+    """Validate the items of enqueue_many() or publish_many(); return their messages."""
+    if isinstance(items, str | bytes | Mapping) or not isinstance(items, Iterable):
+        raise TypeError(f"items must be a sequence of messages, not {safe_repr(items)}")
+    trace = current_trace()
+    return [
+        _new_message(queue, item.data, {**common, **item.options}, trace, middleware)
+        if isinstance(item, Draft)
+        else _new_message(queue, item, common, trace, middleware)
+        for item in items
+    ]
+
+
+def _new_message(
+    queue: str, data: Any, options: MessageOptions, trace: Mapping[str, str], middleware: bool
+) -> NewMessage:
+    settings = get_settings()
+    if type(data) is NewMessage:  # a task, which its backend has validated
+        message = data
+    else:
+        for name in options:
+            if name not in OPTIONS:
+                raise TypeError(f"a message has no option {name!r}{suggestion(name, OPTIONS)}")
+        message = new_message(
+            queue, data, max_body_bytes=settings.max_body_bytes, encoder=settings.encoder, **options
+        )
+    if settings.middleware and middleware:
+        message = with_middleware_properties(message)
+    return with_trace(message, trace) if trace else message
+
+
+def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
+    from .routing import routes_of  # noqa: PLC0415
+
+    routes = routes_of(connection, topic)
+    if not routes:
+        raise TopicNotFound(topic, for_connection(connection).topics.topic_names())
+    return routes

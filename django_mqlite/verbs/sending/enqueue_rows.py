@@ -1,0 +1,256 @@
+"""The work of an enqueue in its transaction: duplicates, unique keys and debouncing."""
+
+import json
+from collections.abc import Iterator, Sequence
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...exceptions import DuplicateConflict
+from ...message import LAST_VISIBLE_AT, TASK
+from ...message.task_properties import ROLE, split_models
+from ...store import for_connection
+from ...store.rows import MessageRow, Stored
+from ...types import NewMessage, State
+from ..upkeep.sweeps import end_expired
+
+CHUNK_ROWS = 1_000
+CHUNK_BYTES = 16 * 1024 * 1024
+"""The limits of one statement, because the driver copies the BLOB that it binds."""
+
+Duplicate = int | MessageRow
+"""The id of the original in the deduplication window, or the message that has the unique key."""
+
+Enqueued = Stored | Duplicate
+
+MAX_ADMITTED = 10_000
+"""Maximum messages that a bulk enqueue admits under its write lock. Claims admit the rest."""
+
+
+def store_in_one_statement(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | None:
+    """Store the message, or return None if it may be a duplicate: use store_unless_duplicate().
+
+    Raises QueueNotFound, GroupRequired, PriorityRefused or LimitKeyRefused.
+    """
+    store = for_connection(connection)
+    needs_holder = message.debounce_max_ms or _key_without_models(message)
+    stored = None if needs_holder else store.enqueue.enqueue(message, now=now)
+    if stored is None:
+        store.enqueue.check_rules(message.queue, [message])
+    elif message.limit_key is not None:
+        store.turns.admit_own(message.queue)
+    return stored
+
+
+def store_unless_duplicate(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | Duplicate:
+    """Store the message, or return what it duplicates: the queue's window is checked first.
+
+    Requires a write transaction, so that no other writer can come between check and insert. Raises
+    DuplicateConflict.
+    """
+    if message.debounce_max_ms:
+        return _store_debounced(connection, message, now=now)
+    store = for_connection(connection)
+    original = store.duplicates.original_of(message, now=now)
+    if original is not None:
+        return original
+    for holder in _holders(connection, [message], now=now).values():
+        return holder
+    stored = _store_checked(connection, message, now=now)
+    store.duplicates.remember_key(message, stored.id, now=now)
+    if message.limit_key is not None:
+        store.turns.admit_own(message.queue)
+    return stored
+
+
+def _store_checked(connection: BaseDatabaseWrapper, message: NewMessage, *, now: int) -> Stored:
+    """Store a message that is known not to be a duplicate."""
+    store = for_connection(connection)
+    stored = store.enqueue.enqueue(message, now=now, deduplicated=True)
+    if stored is None:  # the queue ignores limit keys, or has changed since it was checked
+        store.enqueue.check_rules(message.queue, [message])
+        stored = store.enqueue.enqueue_with_unused_key(message, now=now)
+    if stored is None:
+        raise AssertionError(f"queue {message.queue!r} rejected a message without a reason")
+    return stored
+
+
+def _store_debounced(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | Duplicate:
+    """Replace or store a debounced message.
+
+    The window applies only to a message id. For equal data, it would drop the last of A, B, A.
+    """
+    if message.message_id is None:
+        return _replace_or_store(connection, message, now=now)
+    duplicates = for_connection(connection).duplicates
+    if (original := duplicates.original_of(message, now=now)) is not None:
+        return original
+    stored = _replace_or_store(connection, message, now=now)
+    duplicates.remember_key(message, stored.id, now=now)
+    return stored
+
+
+def _replace_or_store(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | MessageRow:
+    """Replace the holder of the unique key, or take the key from it and store a new message.
+
+    A holder that is due may already have been read.
+    """
+    debounce = for_connection(connection).debounce
+    holders = _holders(connection, [message], now=now)
+    debounce.lock_line(message)
+    for holder in holders.values():
+        if _may_replace(holder, message) and (
+            replaced := debounce.replace(holder, message, now=now)
+        ):
+            return replaced
+        debounce.free_key(holder.id)
+    if replaced := debounce.replace_blocked(message, now=now):
+        return replaced
+    stored = _store_checked(connection, message, now=now)
+    debounce.begin(stored.id, until=min(now + message.debounce_max_ms, LAST_VISIBLE_AT))
+    if ROLE in json.loads(message.properties or "{}"):
+        return stored  # a workflow must finish what it has begun, and may wait without end
+    return debounce.join_series(stored, message, now=now)
+
+
+def _may_replace(holder: MessageRow, message: NewMessage) -> bool:
+    """Return False for another group or task: a result must not report another task's outcome."""
+    if holder.group_id != message.group_id:
+        return False
+    if TASK not in (holder.content_type, message.content_type):
+        return True
+    return (holder.content_type, holder.subject) == (message.content_type, message.subject)
+
+
+def store_many(
+    connection: BaseDatabaseWrapper, queue: str, messages: Sequence[NewMessage], *, now: int
+) -> list[Stored | Duplicate | DuplicateConflict]:
+    """Store messages in order; with a window, a conflict is returned in place of its message.
+
+    Requires a write transaction. Raises the errors of check_rules() before anything is written.
+    """
+    store = for_connection(connection)
+    rules = store.enqueue.check_rules(queue, messages)
+    stored: list[Stored | Duplicate | DuplicateConflict] = []
+    for chunk in _chunks(messages):
+        if not (rules.has_window or any(message.debounce_max_ms for message in chunk)):
+            stored += _store_chunk(connection, chunk, now=now)
+        elif rules.has_window and (rows := store.enqueue.enqueue_many_if_new(chunk, now=now)):
+            stored += rows
+        else:
+            stored += [_store_or_conflict(connection, message, now=now) for message in chunk]
+            continue
+        if rules.takes_turns and len(stored) <= MAX_ADMITTED:
+            store.turns.admit_own(queue)
+    return stored
+
+
+def _store_chunk(
+    connection: BaseDatabaseWrapper, chunk: Sequence[NewMessage], *, now: int
+) -> Sequence[Stored | Duplicate]:
+    """Store messages of one queue in one statement: the first message of each unused unique key."""
+    if all(message.unique_key is None for message in chunk):
+        return _store_new(connection, chunk, now=now)
+    holders = _holders(connection, chunk, now=now)
+    first_index = {m.unique_key: index for index, m in reversed(list(enumerate(chunk)))}
+    new_indexes = [
+        index
+        for index, m in enumerate(chunk)
+        if m.unique_key is None
+        or (m.unique_key not in holders and first_index[m.unique_key] == index)
+    ]
+    rows = _store_new(connection, [chunk[index] for index in new_indexes], now=now)
+    stored = dict(zip(new_indexes, rows, strict=True))
+    if len(stored) < len(chunk):
+        holders |= _holders(connection, chunk, now=now)  # an earlier one may have ended since
+    return [stored.get(index) or holders[str(m.unique_key)] for index, m in enumerate(chunk)]
+
+
+def _store_new(
+    connection: BaseDatabaseWrapper, messages: Sequence[NewMessage], *, now: int
+) -> list[Stored]:
+    return for_connection(connection).enqueue.enqueue_many(messages, now=now) if messages else []
+
+
+def _holders(
+    connection: BaseDatabaseWrapper, messages: Sequence[NewMessage], *, now: int
+) -> dict[str, MessageRow]:
+    """Return the unfinished messages that have the unique keys of these new ones, by key.
+
+    A holder whose TTL has expired would never run, so it is ended.
+    """
+    keys = {message.unique_key for message in messages if message.unique_key is not None}
+    if not keys:
+        return {}
+    queue = messages[0].queue
+    keys.update(filter(None, map(_key_without_models, messages)))
+    rows = for_connection(connection).duplicates.holders(queue, sorted(keys))
+    expired = [row.id for row in rows if 0 < row.expires_at <= now and row.state != State.LOCKED]
+    if expired:
+        end_expired(connection.alias, queue, expired)
+    by_key = {str(row.unique_key): row for row in rows if row.id not in expired}
+    return {str(m.unique_key): holder for m in messages if (holder := _holder_of(m, by_key))}
+
+
+def _key_without_models(message: NewMessage) -> str | None:
+    """Return the unique key that version 0.2.0 gave the call, if it was a different one."""
+    if message.unique_key is None or message.content_type != TASK:
+        return None
+    key, labels = split_models(message.unique_key)
+    return key if labels else None
+
+
+def _holder_of(message: NewMessage, by_key: dict[str, MessageRow]) -> MessageRow | None:
+    """Return the message with the key, or a call of version 0.2.0 that refers to its models."""
+    if message.unique_key is None:
+        return None
+    key, labels = split_models(message.unique_key)
+    older = by_key.get(key)
+    if older and not all(f'"{label}"'.encode() in bytes(older.body) for label in labels):
+        older = None
+    return by_key.get(message.unique_key, older)
+
+
+def _store_or_conflict(
+    connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
+) -> Stored | Duplicate | DuplicateConflict:
+    try:
+        return store_unless_duplicate(connection, message, now=now)
+    except DuplicateConflict as conflict:
+        return conflict
+
+
+def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
+    chunk: list[NewMessage] = []
+    size = 0
+    for message in messages:
+        if chunk and (len(chunk) == CHUNK_ROWS or size + len(message.body) > CHUNK_BYTES):
+            yield chunk
+            chunk, size = [], 0
+        chunk.append(message)
+        size += len(message.body)
+    if chunk:
+        yield chunk
+
+
+def store_copy(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | Duplicate:
+    """Store the copy of a published message, or return what it duplicates."""
+    stored = store_in_one_statement(connection, new, now=now)
+    return store_unless_duplicate(connection, new, now=now) if stored is None else stored
+
+
+def store_copy_or_conflict(
+    connection: BaseDatabaseWrapper, new: NewMessage, now: int
+) -> Stored | Duplicate | DuplicateConflict:
+    """Call store_copy(), but return a conflict instead of raising it."""
+    try:
+        return store_copy(connection, new, now)
+    except DuplicateConflict as conflict:
+        return conflict

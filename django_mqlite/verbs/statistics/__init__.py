@@ -1,0 +1,1 @@
+"""The register of workers, and the counts of deliveries and tasks."""

@@ -1,0 +1,50 @@
+"""The slots that registered workers have for one queue, and the leases that occupy them."""
+
+from collections.abc import Iterable, Sequence
+
+from ...types import WorkerRecord
+from .workers import HeldLease, busy_slots, held_leases
+
+
+def slots_for(queue: str, serving: Iterable[WorkerRecord]) -> int:
+    """Return how many messages of the queue the workers that serve it can handle at once."""
+    return sum(
+        worker.queue_slots.get(queue, worker.slots - sum(worker.queue_slots.values()))
+        for worker in serving
+    )
+
+
+def _competes(queue: str, held: HeldLease, worker: WorkerRecord) -> bool:
+    """Return True if the worker's lease occupies a slot that the queue could use."""
+    other = held.lease.queue
+    return other == queue or not (queue in worker.queue_slots or other in worker.queue_slots)
+
+
+def leases_in_slots(using: str, queue: str, serving: Sequence[WorkerRecord]) -> list[HeldLease]:
+    """Return the live leases that occupy the queue's slots in these workers. Reads only."""
+    workers = {worker.worker: worker for worker in serving}
+    leases = held_leases(using, list(workers))
+    return [held for held in leases if _competes(queue, held, workers[held.worker])]
+
+
+class BusySlots:
+    """The occupied slots of workers, read once for all queues.
+
+    Single leases are read only for workers whose queues have their own slots.
+    """
+
+    def __init__(self, using: str, workers: Sequence[WorkerRecord]) -> None:
+        divided = [worker.worker for worker in workers if worker.queue_slots]
+        undivided = [worker.worker for worker in workers if not worker.queue_slots]
+        self._counts = busy_slots(using, undivided)
+        self._leases: dict[str, list[HeldLease]] = {}
+        for held in held_leases(using, divided) if divided else ():
+            self._leases.setdefault(held.worker, []).append(held)
+
+    def of(self, queue: str, serving: Iterable[WorkerRecord]) -> int:
+        """Return how many of the queue's slots in these workers are occupied."""
+        return sum(
+            self._counts.get(worker.worker, 0)
+            + sum(_competes(queue, held, worker) for held in self._leases.get(worker.worker, ()))
+            for worker in serving
+        )

@@ -1,0 +1,250 @@
+"""The counts of a task's runs: how they add up, how they age, and their form in JSON.
+
+A run is one attempt. Older periods are merged into longer ones, so the counts have a bounded size:
+about 50 periods, and LAST_RUNS runs.
+"""
+
+import json
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from itertools import accumulate, zip_longest
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from ...types import DeliveryTimes
+from ...utils.lazy_dataclass import dataclass
+from .delivery_stats import OUTCOMES, DurationTotals, middle_of_class
+
+LAST_RUNS = 20
+
+CLASSES = 128
+"""The number of classes of duration. The last one begins at about five weeks."""
+
+Histogram = Sequence[int]
+"""The number of durations in each class; see duration_class()."""
+
+
+class Window(NamedTuple):
+    """A time span that ends now: the length of its periods, and their number."""
+
+    period_ms: int
+    periods: int
+
+    def start_of(self, ms: int) -> int:
+        """Return the start of the period that contains a time."""
+        return ms - ms % self.period_ms
+
+    def since(self, now: int) -> int:
+        """Return the start of the oldest period."""
+        return self.start_of(now) - (self.periods - 1) * self.period_ms
+
+
+HOUR, DAY = Window(300_000, 12), Window(3_600_000, 24)
+WINDOWS = {"hour": HOUR, "day": DAY}
+KEPT = (Window(5_000, 9), Window(60_000, 6), HOUR, DAY)
+"""Recent periods are short, so that a jump shows quickly."""
+
+
+class Run(NamedTuple):
+    """An attempt that has ended. `id` is its message's sequence number."""
+
+    ended_at: int
+    id: int
+    outcome: str
+    waited_ms: int
+    ran_ms: int
+
+
+class Period(NamedTuple):
+    """The runs that ended in the period that began at `began_ms`, without deferrals."""
+
+    began_ms: int
+    completed: int = 0
+    failed: int = 0
+    wait_classes: Histogram = ()
+    run_classes: Histogram = ()
+
+    @property
+    def runs(self) -> int:
+        return self.completed + self.failed
+
+    @property
+    def failure_rate(self) -> float | None:
+        """The share of the runs that failed, from 0 to 1; None without a run."""
+        return self.failed / self.runs if self.runs else None
+
+    @property
+    def wait(self) -> DeliveryTimes | None:
+        return _times(self.wait_classes)
+
+    @property
+    def run(self) -> DeliveryTimes | None:
+        return _times(self.run_classes)
+
+
+def _times(classes: Histogram) -> DeliveryTimes | None:
+    passed = list(accumulate(classes))
+    if not (passed and passed[-1]):
+        return None
+    median, p95 = (bisect_left(passed, math.ceil(passed[-1] * part)) for part in (0.5, 0.95))
+    return DeliveryTimes(median_ms=middle_of_class(median), p95_ms=middle_of_class(p95))
+
+
+def sum_of(periods: Sequence[Period], began_ms: int = 0) -> Period:
+    """Return the runs of these periods as one period that began at `began_ms`."""
+    if len(periods) < 2:
+        return Period(began_ms, *periods[0][1:]) if periods else Period(began_ms)
+    _starts, completed, failed, waits, runs = zip(*periods, strict=True)
+    return Period(began_ms, sum(completed), sum(failed), _added(waits), _added(runs))
+
+
+def _added(lists: Iterable[Sequence[int]]) -> list[int]:
+    return list(map(sum, zip_longest(*lists, fillvalue=0)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskCounts:
+    """The periods of the last day, oldest first; the last runs, newest first; and the totals.
+
+    The totals never decrease, as monitoring requires. `outcomes` has a number for each of OUTCOMES.
+    """
+
+    periods: Sequence[Period] = ()
+    last_runs: Sequence[Run] = ()
+    last_failure: Run | None = None
+    outcomes: Sequence[int] = (0,) * len(OUTCOMES)
+    wait_classes: Histogram = ()
+    run_classes: Histogram = ()
+    wait_ms: int = 0
+    run_ms: int = 0
+
+    @property
+    def wait_totals(self) -> DurationTotals:
+        return DurationTotals(sum_ms=self.wait_ms, classes=dict(enumerate(self.wait_classes)))
+
+    @property
+    def run_totals(self) -> DurationTotals:
+        return DurationTotals(sum_ms=self.run_ms, classes=dict(enumerate(self.run_classes)))
+
+    def total(self, window: Window, *, now: int) -> Period:
+        """Return the runs of a window as one period."""
+        since = window.since(now)
+        return sum_of([period for period in self.periods if period.began_ms >= since], since)
+
+    def trend(self, window: Window, *, now: int) -> list[Period]:
+        """Return every period of a window, the current one last."""
+        parts = defaultdict(list)
+        for period in self.periods:
+            parts[window.start_of(period.began_ms)].append(period)
+        starts = range(window.since(now), now + 1, window.period_ms)
+        return [sum_of(parts[start], start) for start in starts]
+
+
+def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
+    """Return the sum of the counts, with the periods of the last day."""
+    since = DAY.since(now)
+    periods = [p for counts in all_counts for p in counts.periods if p.began_ms >= since]
+    runs = sorted((run for counts in all_counts for run in counts.last_runs), reverse=True)
+    return TaskCounts(
+        periods=_grouped(periods, lambda ms: min(ms, now)),  # a clock may have been set back
+        last_runs=runs[:LAST_RUNS],
+        last_failure=max(filter(None, map(attrgetter("last_failure"), all_counts)), default=None),
+        outcomes=_added([(0,) * len(OUTCOMES), *(counts.outcomes for counts in all_counts)]),
+        wait_classes=_added(counts.wait_classes for counts in all_counts),
+        run_classes=_added(counts.run_classes for counts in all_counts),
+        wait_ms=sum(counts.wait_ms for counts in all_counts),
+        run_ms=sum(counts.run_ms for counts in all_counts),
+    )
+
+
+def aged(counts: TaskCounts, *, jumps_at: Sequence[int], now: int) -> TaskCounts:
+    """Merge the periods of merged() into those of the shortest window that has them.
+
+    No period spans a jump: the runs after it could outnumber those before it, and hide it.
+    """
+    windows = [(window.since(now), window) for window in KEPT]
+
+    def start_of(ms: int) -> int:
+        start = next(window.start_of(ms) for since, window in windows if ms >= since)
+        return max([start, *(at for at in jumps_at if at <= ms)])
+
+    return replace(counts, periods=_grouped(counts.periods, start_of))
+
+
+def _grouped(periods: Iterable[Period], start_of: Callable[[int], int]) -> list[Period]:
+    parts = defaultdict(list)
+    for period in periods:
+        parts[start_of(period.began_ms)].append(period)
+    return [sum_of(parts[start], start) for start in sorted(parts)]
+
+
+def to_json(counts: TaskCounts) -> str:
+    """Return the counts as they are stored."""
+    document = {
+        "periods": [
+            [period[:3], _packed(period.wait_classes), _packed(period.run_classes)]
+            for period in counts.periods
+        ],
+        "last_runs": list(map(_packed_run, counts.last_runs)),
+        "last_failure": counts.last_failure and _packed_run(counts.last_failure),
+        "outcomes": counts.outcomes,
+        "classes": [_packed(counts.wait_classes), _packed(counts.run_classes)],
+        "ms": [counts.wait_ms, counts.run_ms],
+    }
+    return json.dumps(document, separators=(",", ":"))
+
+
+def from_json(text: str | None) -> TaskCounts:
+    """Return the stored counts; none if another program has damaged them."""
+    try:
+        document = json.loads(text or "{}")
+        wait_classes, run_classes = map(_unpacked, map(_numbers, document["classes"]))
+        wait_ms, run_ms = _numbers(document["ms"])
+        return TaskCounts(
+            periods=list(map(_unpacked_period, document["periods"])),
+            last_runs=list(map(_unpacked_run, document["last_runs"])),
+            last_failure=_unpacked_run(run) if (run := document["last_failure"]) else None,
+            outcomes=_numbers(document["outcomes"]),
+            wait_classes=wait_classes,
+            run_classes=run_classes,
+            wait_ms=wait_ms,
+            run_ms=run_ms,
+        )
+    except (LookupError, RecursionError, TypeError, ValueError):
+        return TaskCounts()
+
+
+def _packed(classes: Histogram) -> list[int]:
+    """Return the first class that is not empty, followed by the numbers from there."""
+    first = classes.index(next(filter(None, classes))) if any(classes) else 0
+    return [first, *classes[first:]]
+
+
+def _unpacked(packed: list[int]) -> Histogram:
+    return ([0] * min(packed[0], CLASSES) + packed[1:])[:CLASSES]
+
+
+def _unpacked_period(packed: Any) -> Period:
+    (began_ms, completed, failed), waits, runs = packed
+    _numbers([began_ms, completed, failed, *waits, *runs])
+    return Period(began_ms, completed, failed, _unpacked(waits), _unpacked(runs))
+
+
+def _packed_run(run: Run) -> list[int]:
+    return [run.ended_at, run.id, OUTCOMES.index(run.outcome), run.waited_ms, run.ran_ms]
+
+
+def _unpacked_run(packed: Any) -> Run:
+    ended_at, id, outcome, waited_ms, ran_ms = _numbers(packed)
+    return Run(ended_at, id, OUTCOMES[outcome], waited_ms, ran_ms)
+
+
+def _numbers(values: list[int]) -> list[int]:
+    """Return the values; raise TypeError or ValueError unless they are natural numbers."""
+    total = sum(values)
+    if not (isinstance(total, int) and min(values) >= 0 and total < 2**63):
+        raise ValueError("not a list of natural numbers")
+    return values

@@ -1,0 +1,1 @@
+"""Sweeps, retention, and maintenance of the database."""

@@ -1,0 +1,53 @@
+"""The range of times that a reaper reads while PostgreSQL cannot remove dead rows.
+
+An old transaction keeps the index entry of every lease that has ended since it began, and the
+search for the next expiry reads them all. A reaper whose search is slow therefore reads only the
+times around the present. A late commit can leave an earlier event, so it regularly repeats
+the full search.
+"""
+
+import time
+from typing import TYPE_CHECKING
+
+from ... import timing
+
+if TYPE_CHECKING:
+    from ...store.common import Store
+
+SLOW_MS = 10
+"""The duration of a full search on the server at which the reaper narrows its searches."""
+
+SEARCHES_APART = 20
+"""The time until the next full search, as a multiple of the last one's duration."""
+
+MAX_SECONDS = 60.0
+
+MARGIN_MS = 250
+"""Milliseconds that a narrow search extends into the past and the future."""
+
+
+class SweepWindow:
+    """The state of one reaper's searches. They cover all times as long as they are fast."""
+
+    def __init__(self) -> None:
+        self.since = 0
+        """The time before which nothing was due at the last search; 0 while searches are fast."""
+        self._narrow_until = 0.0
+
+    def next_events(self, store: "Store") -> tuple[int | None, int | None]:
+        """Return the time at which to sweep or search again, and that of the next tick."""
+        now = timing.now_ms()
+        if time.monotonic() < self._narrow_until:
+            until = now + MARGIN_MS
+            events = store.sweeps.next_events(now=now, since=self.since, until=until)
+            sweep_at: int | None = until if events.sweep_at is None else events.sweep_at
+        else:
+            events = store.sweeps.next_events(now=now)
+            sweep_at = events.sweep_at
+            if events.took_ms < SLOW_MS:
+                self.since = 0
+                return sweep_at, events.tick_at
+            seconds = min(events.took_ms * SEARCHES_APART / 1000, MAX_SECONDS)
+            self._narrow_until = time.monotonic() + seconds
+        self.since = (now if sweep_at is None else min(now, sweep_at)) - MARGIN_MS
+        return sweep_at, events.tick_at

@@ -1,0 +1,253 @@
+"""The sweeps of the reaper; each call handles one bounded batch in one transaction."""
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from django.db import connections
+
+from ... import timing
+from ...doorbell import ring_after_commit
+from ...signals import send_dead_letter_after_commit, send_released_after_commit
+from ...store import for_connection
+from ...store.rows import LateLease, LinePosition, Released
+from ...transactions import write_transaction
+from ...types import Lease
+from ...utils.foreign_code import get_logger
+from ..support.base import get_model
+from ..support.batches import Change
+from ..support.decorator import verb
+from ..support.references import format_ids, referenced
+from .sweep_window import SweepWindow
+
+if TYPE_CHECKING:
+    from ...store.common import Store
+    from .retention import Retention
+
+logger = get_logger("django_mqlite")
+
+
+Keep = Callable[[list[LateLease]], list[LateLease]]
+"""A function that chooses the workers' expired leases that must not be released yet."""
+
+
+def release_expired_leases(
+    using: str, *, limit: int, since: int = 0, keep: Keep | None = None
+) -> int:
+    """End at most `limit` expired leases; requeue or dead-letter their messages."""
+    with write_transaction(using) as (connection, now):
+        leases = for_connection(connection).leases
+        kept = keep(leases.late_leases(now=now, since=since)) if keep else []
+        ids = [late.lease.id for late in kept]
+        released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
+        _send_released(using, released, now=now, reason="its lease expired")
+    return len(released)
+
+
+def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
+    """End at most `limit` leases of a dead worker before they expire."""
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
+        _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")
+    return len(released)
+
+
+INTERRUPT_PAUSES = (0, 0.01, 0.04, 0.2)
+"""Seconds before each attempt of interrupt(). A renewal, for example, holds a row for a moment."""
+
+
+def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
+    """End leases because their worker has to stop; return the ids of the released messages.
+
+    The deliveries are not counted, see `store.leases.interrupt`. A lease whose line or row is held
+    by a long transaction is left to expire.
+    """
+    ids: set[int] = set()
+    for pause in INTERRUPT_PAUSES:
+        if not leases:
+            break
+        if pause:
+            time.sleep(pause)
+        released, leases = _interrupt_free(using, leases, reason=reason)
+        ids |= released
+    return ids
+
+
+@verb(retries=True)
+def _interrupt_free(
+    using: str, leases: Sequence[Lease], *, reason: str
+) -> tuple[set[int], list[Lease]]:
+    """Return the ids of the released messages, and the leases whose rows are in use."""
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        in_use = store.lines.lines_in_use([lease.id for lease in leases])
+        free = [lease for lease in leases if lease.id not in in_use]
+        held_rows = store.leases.leases_in_use(free)
+        free = [lease for lease in free if lease not in held_rows]
+        released = store.leases.interrupt(free, reason=reason, now=now)
+        _send_released(using, released, now=now, reason=f"interrupted: {reason}")
+    return {message.id for message in released}, list(held_rows)
+
+
+def _send_released(using: str, released: Sequence[Released], *, now: int, reason: str) -> None:
+    if released:
+        send_released_after_commit(
+            using, released, sender=get_model("Message"), now=now, reason=reason
+        )
+
+
+def activate_due(using: str, *, limit: int, since: int = 0) -> int:
+    """Make at most `limit` due scheduled messages claimable."""
+    with write_transaction(using) as (connection, now):
+        count = for_connection(connection).sweeps.activate_due(now=now, limit=limit, since=since)
+        if count:
+            ring_after_commit(connection)
+    return count
+
+
+def expire(using: str, *, limit: int, since: int = 0) -> int:
+    """Dead-letter or delete at most `limit` messages whose TTL has expired."""
+    store = for_connection(connections[using])
+    dead_letters, deletions = store.sweeps.find_ttl_expired(
+        now=timing.now_ms(), limit=limit, since=since
+    )
+    count = 0
+    if dead_letters:
+        with write_transaction(using):
+            count = _dead_letter_ttl_expired(using, dead_letters)
+    return count + _delete_ttl_expired(using, deletions)
+
+
+def end_expired(using: str, queue: str, ids: Sequence[int]) -> None:
+    """Dead-letter or delete these messages of `queue` now, because their time to live is over."""
+    queues = get_model("Queue").objects.using(using).filter(name=queue)
+    with write_transaction(using):
+        if queues.values_list("dead_letter_on_expire", flat=True).first():
+            _dead_letter_ttl_expired(using, ids)
+        else:
+            _delete_ttl_expired(using, ids)
+
+
+def _dead_letter_ttl_expired(using: str, ids: Sequence[int]) -> int:
+    model = get_model("Message")
+    with write_transaction(using) as (connection, now):  # a savepoint, for the time that counts
+        expired = for_connection(connection).sweeps.dead_letter_ttl_expired(ids, now=now)
+    for message in expired:
+        send_dead_letter_after_commit(
+            using, message, model, reason="TTLExpired", description="its time to live was over"
+        )
+    ring_after_commit(connection)
+    return len(expired)
+
+
+def _delete_ttl_expired(using: str, ids: Sequence[int]) -> int:
+    """Delete the messages; dead-letter those that a foreign key refers to."""
+
+    def delete(ids: Sequence[int]) -> int:
+        ring_after_commit(connections[using])
+        with write_transaction(using) as (connection, now):
+            return for_connection(connection).sweeps.delete_ttl_expired(ids, now=now)
+
+    return _delete_skipping_referenced(using, ids, delete, partial(_dead_letter_ttl_expired, using))
+
+
+def prune_completed(using: str, *, limit: int) -> int:
+    """Delete at most `limit` completed messages whose retention period has ended."""
+    store = for_connection(connections[using])
+    ids = store.retention.completed_to_prune(now=timing.now_ms(), limit=limit)
+    prune = store.retention.prune_completed
+    return _delete_skipping_referenced(using, ids, prune, partial(_restart_retention, store))
+
+
+def prune_dead_letters(using: str, *, limit: int, retention: "Retention") -> int:
+    """Delete at most `limit` dead letters beyond their queue's maximum age, count or bytes.
+
+    Call it again while `retention.is_unfinished`.
+    """
+    store = for_connection(connections[using])
+    purge, restart = store.dead_letters.purge, partial(_restart_retention, store)
+    return retention.step(
+        connections[using],
+        lambda ids: _delete_skipping_referenced(using, ids, purge, restart),
+        limit=limit,
+    )
+
+
+def _restart_retention(store: "Store", ids: Sequence[int]) -> int:
+    store.retention.keep_longer(ids, now=timing.now_ms())
+    return 0
+
+
+def _delete_skipping_referenced(
+    using: str, ids: Sequence[int], delete: Change, change_referenced: Change
+) -> int:
+    """Delete the messages, except those that a foreign key refers to; return their number.
+
+    `change_referenced` is called with the ids of the others, so that the next sweep skips them.
+    """
+    if not ids:
+        return 0
+    with write_transaction(using) as (connection, _):
+        kept = sorted(referenced(connection, ids))
+        if kept:
+            logger.warning(
+                "messages not deleted because a foreign key refers to them: %s", format_ids(kept)
+            )
+            change_referenced(kept)
+        return delete([id for id in ids if id not in kept])
+
+
+def prune_records(using: str, *, limit: int) -> int:
+    """Delete at most `limit` each of expired receipts, attempts and deduplication keys."""
+    store = for_connection(connections[using])
+    if not store.retention.has_records_to_prune(now=timing.now_ms()):
+        return 0
+    with write_transaction(using) as (_, now):
+        return store.retention.prune_records(now=now, limit=limit)
+
+
+LINES_PER_REPAIR = 1_000
+"""Maximum lines of one repair_lines(), so that its cost is bounded."""
+
+
+def repair_lines(using: str, after: LinePosition) -> LinePosition:
+    """Give a head to lines after `after` that have none; return the position to go on from.
+
+    The locks and the triggers keep every line in order. A line lacks a head if rows were written
+    without the triggers, as logical replication does, or after lines.end_without_waiting().
+    """
+    store = for_connection(connections[using])
+    lines, last = store.lines.find_lines_without_head(after, limit=LINES_PER_REPAIR)
+    for line in lines:
+        with write_transaction(using) as (connection, _):
+            if store.lines.promote_first(line):
+                if not store.lines.was_passed(line):
+                    logger.warning("group %r of queue %r had no head", line.line, line.queue)
+                ring_after_commit(connection)
+    return last
+
+
+def next_event_in(using: str, window: SweepWindow | None = None) -> float | None:
+    """Return the seconds until the next sweep, or None if nothing is scheduled. Reads only."""
+    return next_events_in(using, window)[0]
+
+
+def next_events_in(
+    using: str, window: SweepWindow | None = None
+) -> tuple[float | None, float | None]:
+    """Return next_event_in(), and the seconds until a schedule created at run time is due."""
+    times = (window or SweepWindow()).next_events(for_connection(connections[using]))
+    now = timing.now_ms()
+    sweep, tick = (None if at is None else max(0.0, (at - now) / 1000) for at in times)
+    return sweep, tick
+
+
+def has_leftovers(using: str, *, due_at: int) -> bool:
+    """Return whether a message that was due at `due_at` still needs a sweep. Reads only.
+
+    A short batch does not prove that none is left, because large messages end it early.
+    """
+    due_at = min(due_at, timing.now_ms())  # the clock may have been set back
+    return for_connection(connections[using]).sweeps.has_leftovers(due_at=due_at)

@@ -1,0 +1,52 @@
+"""Find the messages of a claim that has committed although the worker received an error."""
+
+import math
+import secrets
+import time
+
+from ...models import Message
+from ...types import WORKER_TOKEN
+from ...verbs.statistics.workers import held_leases
+
+CHECKS = 60
+CHECK_INTERVAL = 1.0
+"""The search is repeated, because the server may commit after the connection has broken."""
+
+
+def new_secret() -> str:
+    """Return the beginning of the lock tokens of one claim by a worker."""
+    return WORKER_TOKEN + secrets.token_hex(16)
+
+
+class LostClaims:
+    """The secrets of a worker's claims whose outcome is unknown."""
+
+    def __init__(self, using: str, worker: str) -> None:
+        self._using = using
+        self._worker = worker
+        self._checks_left: dict[str, int] = {}
+        self._check_at = math.inf
+
+    @property
+    def are_unchecked(self) -> bool:
+        """True if the worker has not reached the database since such a claim."""
+        return self._check_at == 0
+
+    def add(self, secret: str) -> None:
+        self._checks_left[secret] = CHECKS
+        self._check_at = 0
+
+    def recover(self) -> list[Message]:
+        """Return the messages of the claims that have committed, each once. Reads only."""
+        if not self._checks_left or time.monotonic() < self._check_at:
+            return []
+        held = [held.lease for held in held_leases(self._using, [self._worker])]
+        leases = [lease for lease in held if lease.lock_token.startswith(tuple(self._checks_left))]
+        messages = Message.objects.db_manager(self._using).of_leases(leases)
+        self._checks_left = {
+            secret: left - 1
+            for secret, left in self._checks_left.items()
+            if left > 1 and not any(lease.lock_token.startswith(secret) for lease in leases)
+        }
+        self._check_at = time.monotonic() + CHECK_INTERVAL
+        return messages

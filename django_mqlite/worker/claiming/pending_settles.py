@@ -1,0 +1,262 @@
+"""The outcomes of finished deliveries, from the end of a handler until they are written."""
+
+import json
+import math
+import time
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from dataclasses import asdict, replace
+
+from django.db import Error
+
+from ...exceptions import MessageReferenced
+from ...logs import CurrentMessage
+from ...models import Message
+from ...transactions import is_lock_conflict, is_refusal, short_lock_waits
+from ...transactions.outages import may_have_committed
+from ...types import Abandonment, Completion, Outcome, Rejection, State
+from ...utils.error_text import ErrorDetails
+from ...utils.foreign_code import get_logger
+from ...verbs.delivery.claim import Shares
+from ...verbs.delivery.scan_positions import Positions
+from ...verbs.delivery.settle import POSTPONED_LEASE_MS, Settlement
+from ...verbs.upkeep.sweeps import interrupt
+from ..database_errors import concerns_some_rows, summary
+from ..delivery.handler_calls import is_overdue
+from ..delivery.pool import Pool
+from ..delivery.result import DeliveryResult
+from ..options import WorkerOptions
+from ..upkeep.registry import WorkerEntry
+from .lost_claims import LostClaims, new_secret
+
+logger = get_logger("django_mqlite.worker")
+
+POSTPONE_FOR = 1.0
+"""Seconds until a settle is retried whose group or row is held by another transaction."""
+
+
+class PendingSettles:
+    """Settlements stay queued until they are written, so a database error loses none."""
+
+    def __init__(
+        self,
+        options: WorkerOptions,
+        pool: Pool,
+        *,
+        entry: WorkerEntry | None,
+        on_retry: Callable[[], None],
+    ) -> None:
+        """Call `on_retry` after each settle that may have scheduled a retry."""
+        self.ready: list[Settlement] = []
+        """The settlements of the next transaction."""
+        self.postponed: list[Settlement] = []
+        self.postponed_until = math.inf
+        self.lost_claims = LostClaims(options.using, options.name)
+        self._options = options
+        self._pool = pool
+        self._entry = entry
+        self._on_retry = on_retry
+        self._messages = Message.objects.db_manager(options.using)
+
+    @property
+    def are_completions(self) -> bool:
+        """True if every ready settlement is a completion."""
+        return all(isinstance(settlement.outcome, Completion) for settlement in self.ready)
+
+    def messages(self) -> list[Message]:
+        """Return the messages that await their settle. Any thread may call this."""
+        return [settlement.message for settlement in (*self.ready, *self.postponed)]
+
+    def collect(self) -> None:
+        """Queue the finished deliveries of the pool, and the postponed settles that are due."""
+        if time.monotonic() >= self.postponed_until:
+            self.ready += self.postponed
+            self.postponed, self.postponed_until = [], math.inf
+        for finished in self._pool.take_finished():
+            if not finished.settled:
+                self.ready.append(finished.settlement())
+                continue
+            self._count(finished)
+            is_recorded = finished.message.delivery.is_settled and finished.returned is not None
+            if finished.error is not None and not is_recorded:
+                _log_failed_after_settle(finished.message, finished.error)
+
+    def write(
+        self,
+        queues: Sequence[str] = (),
+        *,
+        limit: int = 0,
+        shares: Shares | None = None,
+        positions: Positions | None = None,
+    ) -> list[Message]:
+        """Write the ready settlements and claim in one transaction; return the claimed messages."""
+        secret = new_secret()
+        try:
+            with short_lock_waits(self._options.using) if self.ready else nullcontext():
+                held, messages = self._messages.settle_and_claim(
+                    self.ready,
+                    queues,
+                    limit=limit,
+                    worker=self._options.name,
+                    secret=secret,
+                    shares=shares,
+                    positions=positions,
+                )
+        except (Error, MessageReferenced) as error:
+            if queues and may_have_committed(error):
+                self.lost_claims.add(secret)
+            if not (self.ready and concerns_some_rows(error)):
+                raise
+            self._write_singly()
+            if not queues:
+                return []
+            return self.write(queues, limit=limit, shares=shares, positions=positions)
+        for settlement, is_held in zip(self.ready, held, strict=True):
+            self._record(settlement, is_held=is_held)
+        self.ready = []
+        return messages
+
+    def _write_singly(self) -> None:
+        """Settle the messages singly, so that the one that failed does not block the others.
+
+        If the database refuses one, for example because a foreign key refers to it, its lease
+        expires, and it becomes a dead letter at its delivery limit. After other errors the
+        remaining ones stay queued.
+        """
+        while self.ready:
+            settlement = self.ready[0]
+            try:
+                self._record(settlement, is_held=_settle_alone(self._options.using, settlement))
+            except (Error, MessageReferenced) as error:
+                if not (isinstance(error, MessageReferenced) or is_refusal(error)):
+                    raise
+                _log_refused(settlement.message, error)
+            del self.ready[0]
+
+    def _record(self, settlement: Settlement, *, is_held: bool | None) -> None:
+        if is_held is None:
+            self.postponed.append(settlement)
+            self.postponed_until = min(self.postponed_until, time.monotonic() + POSTPONE_FOR)
+        elif not is_held:
+            _log_lost_lease(settlement.message)
+        elif isinstance(settlement.outcome, Completion):
+            self._count(settlement)
+        else:
+            if settlement.counts:
+                self._count(settlement)
+            self._on_retry()
+
+    def _count(self, ended: DeliveryResult | Settlement) -> None:
+        if self._entry is not None:
+            self._entry.count(ended.message, ended.ended_ms)
+
+    def release_running(self, timed_out: Callable[[Message], DeliveryResult]) -> None:
+        """Make the messages of running handlers claimable at once.
+
+        These deliveries are not counted. Those that exceeded their timeout fail instead; a
+        supervisor records that after the exit, so that the retry cannot overlap the handler.
+        """
+        self.postponed_until = 0
+        self.collect()
+        running = [message for message in self._pool.running if message.state == State.LOCKED]
+        interrupted = []
+        for message in running:
+            if is_overdue(message):
+                if not self._options.supervised or message.delivery.deadline is None:
+                    self.ready.append(timed_out(message).settlement())
+            elif message.delivery.is_lost:
+                reason = "the handler lost its lease and was still running when the worker stopped"
+                self.ready.append(Settlement(message, Abandonment(delay_ms=0), reason))
+            else:
+                interrupted.append(message)
+        self.write()
+        for settlement in self.postponed:
+            logger.warning(
+                "message %s was not settled, because another transaction holds it or its group; "
+                "its lease will expire",
+                settlement.message,
+            )
+        self._interrupt(interrupted)
+
+    def _interrupt(self, messages: Sequence[Message]) -> None:
+        leases = [lease for message in messages if (lease := message.lease) is not None]
+        reason = "the handler was still running when the worker stopped"
+        released_ids = interrupt(self._options.using, leases, reason=reason)
+        for message in messages:
+            if message.pk in released_ids:
+                message.state = State.ACTIVE
+            else:
+                _log_lost_lease(message)
+
+
+def _settle_alone(using: str, settlement: Settlement) -> bool | None:
+    """Return whether the lease was held; None if another transaction is in the way.
+
+    Texts that the database refuses, for example for its encoding, are stored as ASCII.
+    """
+    settlement.skips_row_in_use = True
+    try:
+        return _settle_or_postpone(using, settlement)
+    except Error as error:
+        if not is_refusal(error):
+            raise
+    settlement.outcome = _ascii_outcome(settlement.outcome)
+    if settlement.details is not None:
+        texts = asdict(settlement.details)
+        settlement.details = ErrorDetails(**{name: _ascii(text) for name, text in texts.items()})
+    return _settle_or_postpone(using, settlement)
+
+
+def _settle_or_postpone(using: str, settlement: Settlement) -> bool | None:
+    messages = Message.objects.db_manager(using)
+    try:
+        with short_lock_waits(using):
+            (is_held,), _ = messages.settle_and_claim([settlement], [], limit=0, worker="")
+    except Error as error:
+        if not is_lock_conflict(error):
+            raise
+        messages.renew_many([settlement.message], at_least_ms=POSTPONED_LEASE_MS, wait=False)
+        return None
+    return is_held
+
+
+def _ascii_outcome(outcome: Outcome) -> Outcome:
+    match outcome:
+        case Rejection(reason=reason, description=description):
+            return Rejection(reason=_ascii(reason), description=_ascii(description))
+        case Completion(result=str(result)):
+            return replace(outcome, result=json.dumps(json.loads(result)))
+    return outcome
+
+
+def _ascii(text: str) -> str:
+    return text.encode("ascii", "backslashreplace").decode()
+
+
+def _log_refused(message: Message, error: Exception) -> None:
+    logger.error(
+        "message #%s of %s cannot be settled: %s",
+        message.pk,
+        message.queue,
+        summary(error),
+        extra=CurrentMessage.of(message)._asdict(),
+    )
+
+
+def _log_lost_lease(message: Message) -> None:
+    logger.warning(
+        "the lease of message #%s of %s was lost while its handler ran; its outcome is ignored",
+        message.pk,
+        message.queue,
+        extra=CurrentMessage.of(message)._asdict(),
+    )
+
+
+def _log_failed_after_settle(message: Message, error: BaseException) -> None:
+    logger.error(
+        "the handler of message #%s of %s failed after settling the message; it remains settled",
+        message.pk,
+        message.queue,
+        exc_info=error,
+        extra=CurrentMessage.of(message)._asdict(),
+    )

@@ -1,0 +1,50 @@
+"""Declared queues that a worker serves only once a task is next in them.
+
+A call can name any declared queue with `.using(queue_name=…)`. A worker cannot simply serve them
+all: a queue without a handler may belong to an HTTP client, whose messages would fail here.
+"""
+
+import time
+from collections.abc import Callable, Container
+
+from ...handlers import kind_content_types
+from ...models import Message
+from ...utils.foreign_code import get_logger
+from ..options import WorkerOptions
+
+logger = get_logger("django_mqlite.worker")
+
+PEEK_INTERVAL = 1.0
+"""Seconds between two reads of a queue whose next message is not a task."""
+
+
+def next_is_task(using: str, queue: str) -> bool | None:
+    """Return whether the queue's next message is a task; None if no message is waiting."""
+    for message in Message.objects.db_manager(using).peek(queue, limit=1):
+        return message.content_type in kind_content_types
+    return None
+
+
+class StandbyQueues:
+    """The queues that a worker serves, to which the standby queues with tasks are added."""
+
+    def __init__(self, options: WorkerOptions) -> None:
+        self.served = options.queues
+        self.on_added: Callable[[tuple[str, ...]], None] = lambda served: None
+        self._options = options
+        self._peek_at = dict.fromkeys(options.standby_queues, 0.0)
+        self.waiting = self._peek_at.keys()
+        """The queues that have had no task yet. Those that --queues names are in `served` too."""
+
+    def add_those_with_tasks(self, claimable: Container[str]) -> None:
+        """Serve each of the claimable standby queues whose next message is a task."""
+        if not self._peek_at:
+            return
+        now = time.monotonic()
+        for queue in [q for q, at in self._peek_at.items() if at <= now and q in claimable]:
+            self._peek_at[queue] = now + PEEK_INTERVAL
+            if next_is_task(self._options.using, queue):
+                del self._peek_at[queue]
+                self.served = tuple(dict.fromkeys((*self.served, queue)))
+                logger.info("worker %s now serves %s, which has tasks", self._options.name, queue)
+                self.on_added(self.served)

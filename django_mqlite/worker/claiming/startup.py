@@ -1,0 +1,115 @@
+"""Checks before a worker starts: the database is writable, and the queues can be served."""
+
+import fnmatch
+from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+
+from django.db import Error, connections
+
+from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
+from ...handlers import Handler, open_queues, queues_of_tasks
+from ...models import Queue
+from ...schema import check_schema, missing_app_table, schema_differences
+from ...store import for_connection
+from ...transactions import write_transaction
+from ...utils.foreign_code import get_logger
+from ..database_errors import advice
+from .standby_queues import next_is_task
+
+logger = get_logger("django_mqlite.worker")
+
+
+class NotReady(MqliteError):
+    """The worker cannot start. The message contains the solution."""
+
+
+def check_writable(using: str) -> None:
+    """Acquire the write lock once, so that a read-only or locked database fails at startup.
+
+    Also check that the tables are as their migrations created them: without the triggers, an
+    ordered message would be stored and never delivered.
+    """
+    try:
+        check_schema(connections[using])
+        with write_transaction(using) as (connection, _):
+            # On a read-only file BEGIN IMMEDIATE alone does not fail.
+            store = for_connection(connection)
+            store.storage.acquire_write_lock()
+            differences = schema_differences(connection)
+            missing = missing_app_table(connection)
+    except Error as error:
+        raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
+    if differences:
+        raise NotReady(
+            f"The queue's tables in database {using!r} differ from what their migrations created: "
+            f"{'; '.join(differences)}. Restore a backup, or create what is missing: "
+            "`manage.py mqlite doctor` explains how."
+        )
+    if missing:
+        raise MigrationRequired(using, missing)
+
+
+def served_queues(
+    using: str, handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
+) -> tuple[str, ...]:
+    """Return the queues to serve, in order: `included`, or all with a handler or tasks.
+
+    A name with `*` is a pattern: it means the others of these that it matches. Those that do not
+    exist in the database are skipped with a warning.
+
+    Raises NotReady if a named queue does not exist or has no handler, or if a pattern matches none.
+    """
+    known = set(Queue.objects.db_manager(using).values_list("name", flat=True))
+    handled = handlers.keys() | queues_of_tasks()
+    left_out = set(_expand_patterns(handled, excluded))
+    selected = dict.fromkeys(_expand_patterns(handled, included or ["*"]))
+    missing = handled - known - {*included, *excluded}
+    for queue in sorted(missing.intersection(selected) - left_out):
+        logger.warning(
+            "queue %s has a handler and is not served, because it is not in database %r; create "
+            "it, for example with MQLITE['QUEUES'] and `manage.py migrate`, and restart the worker",
+            queue,
+            using,
+        )
+    queues = tuple(queue for queue in selected if queue not in left_out | missing)
+    for queue in [*queues, *sorted(left_out - missing)]:
+        if queue not in known:
+            raise NotReady(str(QueueNotFound(queue, known)))
+    for queue in queues:
+        can_be_served = queue in handled or (
+            queue in open_queues() and next_is_task(using, queue) is not False
+        )
+        if not can_be_served:
+            raise NotReady(
+                f"Queue {queue!r} has no handler. Write one with @handler({queue!r}) in the "
+                "`handlers` module of an installed app or one of MQLITE['HANDLERS'], or exclude "
+                "it. To use it for tasks, declare it in MQLITE['QUEUES']."
+            )
+    if not queues:
+        raise NotReady(
+            "There is no queue to serve: each queue is excluded, missing or without a handler. "
+            "Write one with @handler('queue') in the `handlers` module of an installed app or one "
+            "of MQLITE['HANDLERS']."
+        )
+    return queues
+
+
+def standby_queues(
+    handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
+) -> tuple[str, ...]:
+    """Return the selected declared queues without a handler or known task; see StandbyQueues."""
+    names = open_queues() - handlers.keys() - queues_of_tasks()
+    selected = {name for pattern in included or ["*"] for name in fnmatch.filter(names, pattern)}
+    left_out = {name for pattern in excluded for name in fnmatch.filter(names, pattern)}
+    return tuple(sorted(selected - left_out))
+
+
+def _expand_patterns(handled: AbstractSet[str], given: Sequence[str]) -> Iterator[str]:
+    for pattern in given:
+        if "*" not in pattern:
+            yield pattern
+            continue
+        matching = sorted(fnmatch.filter(handled - set(given), pattern))
+        if not matching and pattern != "*":
+            raise NotReady(f"No queue with a handler matches {pattern!r}.")
+        yield from matching

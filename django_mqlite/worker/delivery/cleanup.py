@@ -1,0 +1,188 @@
+"""Clean up after a delivery, so that nothing carries over to the next one.
+
+Open transactions are rolled back, and SQLite's half-read cursors are closed. If the handler's own
+settle was rolled back, the way the handler ended decides.
+"""
+
+import gc
+import threading
+import time
+import traceback
+from contextlib import suppress
+from types import FrameType
+
+from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
+
+from ...exceptions import TransactionLeftOpen
+from ...handlers import Handler
+from ...models import Message
+from ...transactions import is_in_transaction, leave_standby
+from ...transactions.django_internals import check_before_next_query
+from ...types import State
+from ...utils.foreign_code import get_logger
+from .result import DeliveryResult, failed
+from .sqlite_cursors import close_unread_cursors
+
+logger = get_logger("django_mqlite.worker")
+
+IDLE_AFTER = 0.1
+"""Seconds between two deliveries of a thread after which its connections may have been dropped."""
+
+
+def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResult:
+    """Clean up the connections of this thread and return the result of the delivery."""
+    clear_frame_locals(result.error)
+    rolled_back = clean_up_connections()
+    is_certain = handler.atomic or result.message.delivery.is_settled
+    if result.settled and (rolled_back or not is_certain):
+        sync_state_from_database(result.message)
+        close_old_connections()  # the query may have taken one from the pool
+    if result.error is not None:
+        for connection in connections.all(initialized_only=True):
+            leave_standby(connection)
+    if rolled_back and result.error is None:
+        # Everything that the handler wrote was rolled back, so the delivery has failed.
+        return failed(handler, result.message, TransactionLeftOpen(rolled_back))
+    return result
+
+
+def clear_frame_locals(error: BaseException | None) -> None:
+    """Clear the local variables of the frames in the error's traceback.
+
+    Some of them, for example in asgiref and Django's database errors, refer to the error. Such a
+    cycle would keep objects of the handler alive, for example a half-read query, until the garbage
+    collector runs. Errors are ignored, because clearing a frame can run foreign code.
+    """
+    if error is None:
+        return
+    seen: set[int] = set()
+    errors: list[BaseException | None] = [error]
+    with suppress(Exception):
+        while errors:
+            error = errors.pop()
+            if error is None or id(error) in seen:
+                continue
+            seen.add(id(error))
+            for frame, _ in traceback.walk_tb(error.__traceback__):
+                _clear(frame)
+            errors += [error.__cause__, error.__context__]
+            if isinstance(error, BaseExceptionGroup):
+                errors += error.exceptions
+
+
+def _clear(frame: FrameType) -> None:
+    """Clear a frame that has ended.
+
+    An error that several deliveries raise has frames of coroutines that are still running, and
+    Python before 3.13 would end them. Only a frame that has ended refers to its code object.
+    """
+    if frame.f_code in gc.get_referents(frame):
+        frame.clear()
+
+
+def sync_state_from_database(message: Message) -> None:
+    """Mark the message as locked again if the handler's own settle was rolled back.
+
+    The worker then settles the delivery.
+    """
+    if message.state == State.LOCKED:
+        return
+    messages = Message.objects.using(message._state.db)
+    with suppress(Exception):  # if the state is unknown, the lease decides
+        if messages.filter(pk=message.pk, lock_token=message.claimed_token).exists():
+            message.state = State.LOCKED
+
+
+class _OfThread(threading.local):
+    has_used_server = False
+    """True once the thread has connected to a database other than SQLite."""
+
+    checked_at = 0.0
+
+
+_of_thread = _OfThread()
+
+
+@receiver(connection_created)
+def _remember_server(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
+    if connection.vendor != "sqlite":
+        _of_thread.has_used_server = True
+
+
+def close_old_connections() -> None:
+    """Close this thread's connections that have outlived CONN_MAX_AGE, except those to SQLite.
+
+    A server or a firewall may have ended them while the thread was idle, so after a pause the
+    others are tested before their next query.
+    """
+    if not _of_thread.has_used_server:  # listing the connections is slow
+        return
+    before, _of_thread.checked_at = _of_thread.checked_at, time.monotonic()
+    was_idle = _of_thread.checked_at - before >= IDLE_AFTER
+    for connection in connections.all(initialized_only=True):
+        if connection.vendor != "sqlite" and not connection.in_atomic_block:
+            if was_idle:
+                check_before_next_query(connection)
+            close_at = getattr(connection, "close_at", None)
+            if close_at is not None and time.monotonic() >= close_at:
+                with suppress(Error):
+                    connection.close()
+
+
+def clean_up_connections() -> list[str]:
+    """Prepare the connections for the next message; return aliases with a rolled-back transaction.
+
+    SQLite connections do not go stale, and reopening one costs more than a message, so they are
+    closed only after an error. Other connections follow Django's rule. Errors are logged and never
+    raised, because they would end the thread while the lease of its message is renewed forever.
+    """
+    rolled_back = []
+    for connection in connections.all(initialized_only=True):
+        try:
+            if is_in_transaction(connection) and not _was_dropped_while_idle(connection):
+                rolled_back.append(connection.alias)
+            _clean_up(connection)
+        except Exception:
+            logger.exception("discarding a broken connection to database %r", connection.alias)
+            del connections[connection.alias]
+    return rolled_back
+
+
+def _was_dropped_while_idle(connection: BaseDatabaseWrapper) -> bool:
+    """Return True for a broken connection in autocommit, whose driver knows no status."""
+    return connection.autocommit and bool(getattr(connection.connection, "closed", False))
+
+
+def _clean_up(connection: BaseDatabaseWrapper) -> None:
+    connection.queries_log.clear()  # with DEBUG, Django keeps all queries
+    if connection.in_atomic_block or "is_aborted" in vars(connection):
+        _close(connection)
+        del connections[connection.alias]  # closed inside a block, it could not be reopened
+    elif connection.vendor != "sqlite" and not is_in_transaction(connection):
+        check_before_next_query(connection, check=False)
+        connection.close_if_unusable_or_obsolete()
+    elif connection.errors_occurred or _left_open(connection):
+        _close(connection)
+    else:
+        close_unread_cursors(connection)
+
+
+def _left_open(connection: BaseDatabaseWrapper) -> bool:
+    """Return True if the handler left a transaction open or turned autocommit off.
+
+    An open transaction would hold the write lock of the file as long as this thread lives.
+    """
+    if connection.connection is None:
+        return False
+    is_autocommit_changed = connection.autocommit != connection.settings_dict["AUTOCOMMIT"]
+    return is_autocommit_changed or is_in_transaction(connection)
+
+
+def _close(connection: BaseDatabaseWrapper) -> None:
+    if connection.vendor == "sqlite" and connection.connection is not None:
+        connection.connection.rollback()
+        close_unread_cursors(connection)  # otherwise SQLite keeps the closed connection open
+    connection.close()

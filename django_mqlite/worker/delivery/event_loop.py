@@ -1,0 +1,168 @@
+"""The one event loop of a worker process, for its async handlers.
+
+A handler that blocks the loop delays the other coroutines, but not threads or lease renewals.
+A handler cannot end the loop: SystemExit, also from a task that it awaits, ends only its delivery.
+"""
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Callable, Coroutine
+from contextvars import Context, copy_context
+from dataclasses import replace
+from functools import partial
+from threading import Lock, Thread
+from typing import Any
+
+from ...models import Message
+from ...utils.foreign_code import get_logger
+from .forks import new_event_loop
+from .result import DeliveryResult
+
+logger = get_logger("django_mqlite.worker")
+
+CANCEL_TIMEOUT = 1.0
+"""Seconds that cancelled tasks have to end when the loop is closed."""
+
+BLOCKED_AFTER = 5.0
+"""Seconds without a callback after which the loop counts as blocked."""
+
+OnFinished = Callable[[DeliveryResult], None]
+
+
+class EventLoop:
+    """Run coroutines in a separate thread, which starts with the first coroutine."""
+
+    def __init__(
+        self,
+        run: Callable[[Message], Coroutine[Any, Any, DeliveryResult]],
+        *,
+        new_context: Callable[[], Context] = copy_context,
+        on_broken: Callable[[], None] = lambda: None,
+        has_thread: bool = True,
+    ) -> None:
+        """Create an event loop; `new_context` returns the context for a message's task.
+
+        `on_broken` is called if the loop fails permanently, for example because a handler has
+        closed one of its file descriptors. Without `has_thread`, the loop runs only in start().
+        """
+        self._run = run
+        self._new_context = new_context
+        self._on_broken = on_broken
+        self._has_thread = has_thread
+        self._pinged_at = math.inf
+        self._closing = False
+        self._guard = Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._thread: Thread | None = None
+        # Accessed only in the loop's thread.
+        self._tasks: dict[int, asyncio.Task[DeliveryResult]] = {}
+        self._cancel_reasons: dict[int, BaseException] = {}
+
+    def start(self, message: Message, on_finished: OnFinished) -> None:
+        """Run the message's handler as a task; `on_finished` is called in the loop's thread."""
+        loop = self._running_loop()
+        loop.call_soon_threadsafe(self._begin, message, on_finished)
+        if not self._has_thread:
+            self._run_while(lambda: not message.delivery.has_ended)
+
+    def is_blocked(self) -> bool:
+        """Return whether the loop has long ignored the callback that an earlier call scheduled."""
+        if self._pinged_at == math.inf:
+            self._pinged_at = time.monotonic()
+            self._running_loop().call_soon_threadsafe(setattr, self, "_pinged_at", math.inf)
+        return time.monotonic() - self._pinged_at >= BLOCKED_AFTER
+
+    def cancel(self, message: Message, reason: BaseException) -> None:
+        """Cancel the message's task; `reason` becomes the error of its delivery."""
+        self._running_loop().call_soon_threadsafe(self._cancel, message, reason)
+
+    def close(self) -> None:
+        """Close the loop and cancel the remaining tasks, whose messages have been released."""
+        self._closing = True
+        if self._loop is None or self._thread is None:
+            return
+        if self._thread.is_alive():
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            self._thread.join(timeout=5)
+        if not self._thread.is_alive():  # a blocked loop ends with the process
+            # Handlers may have damaged the loop, so errors are ignored.
+            with contextlib.suppress(BaseException), contextlib.closing(self._loop):
+                self._cancel_remaining(self._loop)
+
+    def _cancel_remaining(self, loop: asyncio.AbstractEventLoop) -> None:
+        deadline = loop.time() + CANCEL_TIMEOUT
+        loop.call_at(deadline, loop.stop)
+        for task in self._tasks.values():
+            task.cancel()
+            task.add_done_callback(lambda _: loop.stop())
+        while self._tasks and loop.time() < deadline:
+            self._run_until_stopped(loop)
+
+    def _running_loop(self) -> asyncio.AbstractEventLoop:
+        with self._guard:
+            if self._loop is None:
+                self._loop = new_event_loop()
+            if self._thread is None and self._has_thread:
+                run = partial(self._run_while, lambda: not self._closing)
+                self._thread = Thread(target=run, name="mqlite-event-loop", daemon=True)
+                self._thread.start()
+            return self._loop
+
+    def _run_while(self, is_needed: Callable[[], bool]) -> None:
+        """Run the loop; restart it if a handler stops it, because other tasks run."""
+        assert self._loop is not None  # noqa: S101 - set before the thread starts
+        try:
+            while is_needed():
+                self._run_until_stopped(self._loop)
+        except BaseException:
+            logger.exception(
+                "the event loop of the async handlers failed; the worker is shutting down"
+            )
+            self._on_broken()
+
+    def _run_until_stopped(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Run the loop until close() or a handler stops it.
+
+        asyncio raises the SystemExit or KeyboardInterrupt of a task twice: out of the loop, and
+        where the handler awaits the task, which fails its delivery.
+        """
+        try:
+            loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            name = type(error).__name__
+            logger.exception("a task or callback of an async handler raised %s", name)
+        else:
+            if not self._closing and (self._has_thread or self._tasks):
+                logger.error("an async handler stopped the event loop; the loop was restarted")
+
+    def _begin(self, message: Message, on_finished: OnFinished) -> None:
+        # Not loop.create_task(): a handler may have set a task factory that raises.
+        task = asyncio.Task(
+            self._run(message), loop=asyncio.get_running_loop(), context=self._new_context()
+        )
+        self._tasks[id(message)] = task
+        task.add_done_callback(lambda done: on_finished(self._end(message, done)))
+        if not self._has_thread:
+            task.add_done_callback(lambda done: done.get_loop().stop())
+
+    def _cancel(self, message: Message, reason: BaseException) -> None:
+        task = self._tasks.get(id(message))
+        if task is not None:
+            self._cancel_reasons.setdefault(id(message), reason)
+            task.cancel()
+
+    def _end(self, message: Message, task: "asyncio.Task[DeliveryResult]") -> DeliveryResult:
+        """Return the result of the finished task, which may have been cancelled before it ran."""
+        del self._tasks[id(message)]
+        reason = self._cancel_reasons.pop(id(message), None)
+        if task.cancelled():
+            return DeliveryResult(message=message, error=reason or asyncio.CancelledError())
+        error = task.exception()
+        if error is not None:  # not the handler's: run_async() catches those
+            return DeliveryResult(message=message, error=error)
+        finished = task.result()
+        if reason is not None and isinstance(finished.error, asyncio.CancelledError):
+            return replace(finished, error=reason)
+        return finished

@@ -1,0 +1,195 @@
+"""Run a delivery in its own context and span, within its timeout, and clean up after it.
+
+An exception fails only the delivery that raised it, even if its attributes or `__str__` raise too.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from functools import partial
+from threading import Thread, get_ident
+
+from django.db import connections
+
+from ...delivery import Delivery
+from ...handlers import Handler, handler_of
+from ...message import TASK, timeout_ms_of
+from ...models import Message
+from ...tracing import delivery_span
+from .cancellation import REPEAT_AFTER, Activity, current_activity
+from .cleanup import clean_up_delivery, clear_frame_locals, close_old_connections
+from .context import DeliveryContexts, DeliveryThread
+from .handler_calls import handle, handle_async, is_overdue
+from .handler_connections import abort_transactions
+from .interrupts import interrupt
+from .result import DeliveryResult, failed
+from .timeouts import timeout_of
+
+POLICY_TIMEOUT = 2.0
+"""Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Executor:
+    """Run handlers, each delivery in its own context."""
+
+    handlers: Mapping[str, Handler]
+    using: str
+    contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
+    in_main_thread: bool = False
+    """True if handlers run in the main thread, where each of them can be interrupted."""
+    on_deadline: Callable[[int, Delivery], None] = lambda id, delivery: None
+    """A callback for changes of a deadline; it also receives the id of the message."""
+    _activities: dict[int, Activity] = field(default_factory=dict)
+    """The running deliveries that can be interrupted, by the id() of their message."""
+
+    def is_async(self, message: Message) -> bool:
+        """Return True if the message must be run with run_async()."""
+        if message.content_type != TASK:  # only a task may import code of the project
+            return handler_of(message, self.handlers).is_async
+        of_queue = self.handlers.get(message.queue)
+        if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
+            self._start(message, timeout_ms)  # the import may hang
+        is_async = self.contexts.new_context().run(handler_of, message, self.handlers).is_async
+        if timeout_ms:
+            message.delivery.finish()
+        return is_async
+
+    def _start(self, message: Message, timeout_ms: int | None) -> bool:
+        """Start the delivery's timeout; return whether the delivery can be interrupted."""
+        if is_watched := timeout_ms is not None or self.in_main_thread:
+            message.delivery.on_deadline = partial(self.on_deadline, message.pk)
+        message.delivery.start(timeout_ms)
+        return is_watched
+
+    def run(self, message: Message) -> DeliveryResult:
+        """Run the message's handler and return the result; exceptions are not propagated."""
+        return self.contexts.new_context().run(self._run, message)
+
+    def _run(self, message: Message) -> DeliveryResult:
+        handler = handler_of(message, self.handlers)
+        own_thread = self.contexts.enter(message)
+        message.delivery.thread = get_ident()
+        close_old_connections()
+        with delivery_span(message) as finish:
+            if self._start(message, timeout_of(handler, self.handlers)):
+                result = self._handle_interruptibly(handler, message)
+            else:
+                result = handle(handler, message, self.using)
+            result = clean_up_delivery(handler, result)
+            if own_thread.is_used:  # by an event loop that the handler ran itself
+                result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
+            finish(result.error)
+        return result
+
+    def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
+        with self._activity(message) as activity:
+            result = activity.call(handle, handler, message, self.using)
+        if is_overdue(message) or message.delivery.is_interrupted:
+            activity.kill_processes()
+        return result
+
+    @contextlib.contextmanager
+    def _activity(self, message: Message) -> Iterator[Activity]:
+        activity = self._activities[id(message)] = Activity(message.delivery)
+        token = current_activity.set(activity)
+        try:
+            yield activity
+        finally:
+            current_activity.reset(token)
+            del self._activities[id(message)]
+
+    def interrupt(self, message: Message) -> None:
+        """End the handler's queries and subprocesses, and in the main thread the handler itself."""
+        if self.in_main_thread:
+            interrupt(message.delivery)
+        if (activity := self._activities.get(id(message))) is not None:
+            activity.interrupt()
+
+    def isolate(self, message: Message) -> None:
+        """Keep a stuck handler from doing harm until its process ends, which may take long."""
+        delivery = message.delivery
+
+        def release_locks() -> None:
+            while not delivery.has_ended:
+                with delivery.guard:
+                    abort_transactions(delivery.thread)
+                    abort_transactions(delivery.sync_thread)
+                time.sleep(REPEAT_AFTER)
+
+        interrupt(delivery)
+        Thread(target=release_locks, name="mqlite-isolate", daemon=True).start()
+
+    def timed_out(self, message: Message) -> DeliveryResult:
+        """Return the result of an unfinished delivery that has exceeded its timeout.
+
+        The retry policy is read in another thread: the handler may be stuck in the import of its
+        task, and a backoff function is foreign code.
+        """
+        error = message.delivery.timeout_error()
+        results = [DeliveryResult(message, error)]
+
+        def apply_policy() -> None:
+            results.append(failed(handler_of(message, self.handlers), message, error))
+            connections.close_all()
+
+        thread = Thread(target=apply_policy, name="mqlite-policy", daemon=True)
+        thread.start()
+        thread.join(POLICY_TIMEOUT)
+        return results[-1]
+
+    async def run_async(self, message: Message) -> DeliveryResult:
+        """Run a coroutine handler, in a context from `contexts.new_context()`; return the result.
+
+        Cancellation is returned as an error.
+        """
+        own_thread = self.contexts.enter(message)
+        with delivery_span(message) as finish:
+            result = await self._run_async(message, own_thread)
+            finish(result.error)
+        return result
+
+    async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
+        handler = handler_of(message, self.handlers)
+        if self._start(message, timeout_of(handler, self.handlers)):
+            result = await self._handle_async_within(handler, message)
+        else:
+            result = await handle_async(handler, message)
+        if own_thread.is_used or result.settled:
+            return await _wait_for_thread(
+                own_thread.end(partial(clean_up_delivery, handler, result))
+            )
+        clear_frame_locals(result.error)
+        return result
+
+    async def _handle_async_within(self, handler: Handler, message: Message) -> DeliveryResult:
+        with self._activity(message) as activity:
+            result = await handle_async(handler, message)
+            if is_overdue(message):
+                if not _handles_cancel(message):
+                    result = failed(handler, message, message.delivery.timeout_error())
+                await activity.end()
+        return result
+
+
+def _handles_cancel(message: Message) -> bool:
+    """Return True if the coroutine was cancelled at its timeout and still has its lease.
+
+    Such a coroutine may catch the cancellation and return. Its lease ends after the grace period.
+    """
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0 and not message.delivery.is_lost
+
+
+async def _wait_for_thread(future: Future[DeliveryResult]) -> DeliveryResult:
+    """Wait for the result even if the delivery is cancelled, because its thread is in use."""
+    wrapped = asyncio.wrap_future(future)
+    while True:
+        try:
+            return await asyncio.shield(wrapped)
+        except asyncio.CancelledError:
+            if wrapped.cancelled():
+                raise

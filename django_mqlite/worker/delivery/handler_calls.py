@@ -1,0 +1,142 @@
+"""Call a handler: a function or a coroutine, inside the middleware and any transaction."""
+
+import inspect
+from collections.abc import Awaitable
+from functools import partial
+from typing import cast
+
+from asgiref.sync import async_to_sync, sync_to_async
+from django.db import transaction
+
+from ...conf import get_settings
+from ...handlers import Handler, check_has_run
+from ...models import Message
+from ...types import HandlerResult, State
+from ...utils.foreign_code import is_interrupt
+from ...verbs.delivery.settle import Settlement
+from ...verbs.delivery.under_lease import find_settled, run_atomically, settle_in_transaction
+from .forks import ForkGuard, end_forked_children
+from .interrupts import Interruption
+from .middleware import await_in_middleware, call_in_middleware
+from .result import COMPLETION, DeliveryResult, delivery_result, failed
+
+# The frames of these two functions are in the traceback of the error, so their locals must not
+# refer to it: such a cycle would keep all objects in the handler's frames alive.
+
+
+def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
+    """Run the handler in this thread; an exception becomes the error of the result."""
+    try:
+        return delivery_result(message, run_handler(handler, message, using))
+    except BaseException as error:  # noqa: BLE001 - SystemExit ends the delivery, not the worker
+        return failed(handler, message, error)
+
+
+async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
+    """Await a coroutine handler; an exception becomes the error of the result."""
+    try:
+        if handler.admits and not await sync_to_async(handler.admits)(message):
+            returned = None
+        elif get_settings().middleware:
+            returned = await await_in_middleware(message, partial(_run_async, handler, message))
+        else:
+            returned = await _run_async(handler, message)
+        return delivery_result(message, returned)
+    except BaseException as error:  # noqa: BLE001 - see handle()
+        return failed(handler, message, error)
+
+
+async def _run_async(handler: Handler, message: Message) -> object:
+    returned = await ForkGuard(_call_async(handler, message))
+    check_has_run(returned)
+    return returned
+
+
+async def _call_async(handler: Handler, message: Message) -> object:
+    return await cast(Awaitable[object], handler.function(message))
+
+
+def run_handler(handler: Handler, message: Message, using: str) -> object:
+    """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
+    try:
+        if handler.admits and not handler.admits(message):
+            return None
+        run = partial(_run_atomic, using=using) if handler.atomic else call
+        if get_settings().middleware:
+            return call_in_middleware(message, partial(run, handler, message))
+        return run(handler, message)
+    except BaseException as error:  # possibly of a middleware, before call()
+        message.delivery.finish()
+        if type(error) is Interruption and is_overdue(message):
+            raise message.delivery.timeout_error() from error
+        raise
+
+
+def _run_atomic(handler: Handler, message: Message, using: str) -> object:
+    settlement = Settlement(message, COMPLETION)
+
+    def run() -> object:
+        # Registered first, so that a hook of the handler that raises runs after it.
+        transaction.on_commit(message.delivery.mark_settled, using=using)
+        return call(handler, message)
+
+    try:
+        return run_atomically(
+            message, run, partial(_settle_as, settlement), find=partial(find_settled, settlement)
+        )
+    except BaseException:
+        if not message.delivery.is_settled:
+            message.state = State.LOCKED  # the completion, if any, was rolled back
+        raise
+
+
+def _settle_as(settlement: Settlement, returned: object, now: int) -> object:
+    """Complete the message in the handler's transaction; raise the error of a failed task."""
+    if settlement.message.state == State.LOCKED:
+        if isinstance(returned, HandlerResult):
+            if returned.error is not None:
+                raise returned.error
+            settlement.outcome = returned.outcome
+        settle_in_transaction(settlement, now=now)
+    return returned
+
+
+def is_overdue(message: Message) -> bool:
+    """Return True if the handler exceeded its timeout and has not settled the message."""
+    return message.delivery.is_overdue and message.state == State.LOCKED
+
+
+def call(handler: Handler, message: Message) -> object:
+    """Call the handler and return its result; awaitables are run to completion.
+
+    Raises TimeoutError if it returns or raises after its timeout.
+    """
+    try:
+        try:
+            result = end_forked_children(_call, handler, message)
+        finally:
+            message.delivery.finish()
+    except BaseException as error:
+        if is_overdue(message) and not is_interrupt(error):
+            raise message.delivery.timeout_error() from error
+        raise
+    if is_overdue(message):
+        raise message.delivery.timeout_error()
+    if type(result) is not HandlerResult:
+        check_has_run(result)
+    return result
+
+
+def _call(handler: Handler, message: Message) -> object:
+    result = handler.function(message)
+    if result is not None and type(result) is not HandlerResult and inspect.isawaitable(result):
+        return async_to_sync(_wait_for)(result)
+    return result
+
+
+async def _wait_for(result: Awaitable[object]) -> object:
+    return await ForkGuard(_awaited(result))
+
+
+async def _awaited(result: Awaitable[object]) -> object:
+    return await result

@@ -1,0 +1,85 @@
+"""The database connections of the threads in which handlers run."""
+
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from threading import get_ident
+from weakref import WeakSet
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
+
+from ...sqlite3.connection import Connection
+from ...transactions import is_in_transaction
+from .cancellation import cancel_query, current_activity
+
+WRITE_LOCK_TIMEOUT = 600.0
+"""Seconds that a handler waits for the write lock of the queue's SQLite database.
+
+The project's timeout suits requests. With it, one long transaction would fail every other task
+that writes. There is a limit because a handler can deadlock with itself on two connections."""
+
+_threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
+"""For each thread of handlers, the alias of the queue's database and the thread's connections."""
+
+
+@contextmanager
+def handler_thread(using: str) -> Iterator[None]:
+    """Treat the connections that this thread opens inside the block as those of handlers."""
+    _threads[get_ident()] = using, WeakSet()
+    try:
+        yield
+    finally:
+        del _threads[get_ident()]
+
+
+@receiver(connection_created)
+def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
+    if get_ident() not in _threads:
+        return
+    using, opened = _threads[get_ident()]
+    opened.add(connection)
+    if connection.vendor == "sqlite" and connection.alias == using:
+        seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
+        if isinstance(driver := connection.connection, Connection):
+            driver.timeout, driver.on_wait = seconds, _exclude_wait
+        else:
+            driver.execute(f"PRAGMA busy_timeout = {int(seconds * 1_000)}").fetchall()
+
+
+def _exclude_wait(seconds: float) -> None:
+    """Do not time a wait for the write lock, unless the handler's other thread may hold it."""
+    activity = current_activity.get()
+    if activity is not None and activity.delivery.thread in (None, get_ident()):
+        activity.delivery.exclude_wait(seconds)
+
+
+def _in_transaction(thread: int | None) -> list[BaseDatabaseWrapper]:
+    with suppress(Exception):  # the thread may end, or open or close a connection
+        return list(filter(is_in_transaction, _threads[thread or 0][1]))
+    return []
+
+
+def has_open_transaction() -> bool:
+    """Return whether a handler of this process is in a transaction."""
+    return any(map(_in_transaction, list(_threads)))
+
+
+def abort_transactions(thread: int | None) -> None:
+    """Roll back the transactions of a stuck thread, because others may wait for their locks.
+
+    The connections refuse writes afterwards, so code that goes on cannot commit half of its work.
+    """
+    for connection in _in_transaction(thread):
+        driver = connection.connection
+        vars(connection)["is_aborted"] = True
+        cancel_query(driver)
+        with suppress(Exception):  # the handler may have closed the connection
+            if connection.vendor == "sqlite":
+                connection.needs_rollback = connection.in_atomic_block
+                driver.execute("PRAGMA query_only = ON")
+                driver.rollback()
+            else:  # closing the driver would free memory that the thread may be using
+                with socket.socket(fileno=socket.dup(driver.fileno())) as stream:
+                    stream.shutdown(socket.SHUT_RDWR)

@@ -1,0 +1,225 @@
+"""Renewal of running handlers' leases, at a third of their duration, and notice of their end."""
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime, timedelta
+from threading import Thread
+
+from django.db import Error, connections
+
+from ... import timing
+from ...exceptions import Discarded, LockLost
+from ...logs import CurrentMessage
+from ...models.messages import PROGRESS_INTERVAL_MS, Message
+from ...timing import EPOCH
+from ...transactions import close_broken_connection, service_connection
+from ...types import State
+from ...utils.foreign_code import get_logger
+from ...verbs.delivery.progress import write_newest_progress
+from ...verbs.statistics.workers import ended_leases
+from ..database_errors import advice
+from ..shutdown import Shutdown
+from .pool import Pool
+from .timeouts import CANCEL_GRACE_MS
+
+logger = get_logger("django_mqlite.worker")
+
+MAX_CHECK_INTERVAL = 0.1
+"""Maximum seconds until a new message is checked: a third of the shortest renewable lease."""
+
+MIN_CHECK_INTERVAL = 0.01
+
+IDLE_CHECK_INTERVAL = 1.0
+"""Seconds between two checks while no handler runs; starting a message ends the wait."""
+
+
+class LeaseRenewer:
+    """Renew leases in a separate thread with its own connection, so that no consumer delays it."""
+
+    def __init__(
+        self,
+        using: str,
+        pool: Pool,
+        *,
+        unsettled: Callable[[], list[Message]] = list,
+        on_discard: Callable[[Message], None] = lambda message: None,
+        on_stuck: Callable[[Message], None] = lambda message: None,
+        on_failed: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Create a renewer for the pool's messages, and the `unsettled` ones that have left it.
+
+        `on_stuck` is called with a message whose handler has not ended CANCEL_GRACE_MS after
+        `on_discard`; `on_failed` is called if renewal fails permanently, so the worker must end.
+        """
+        self._using = using
+        self._pool = pool
+        self._unsettled = unsettled
+        self._on_discard = on_discard
+        self._on_stuck = on_stuck
+        self._on_failed = on_failed
+        self._shutdown = Shutdown()
+        self._lost: set[str | None] = set()
+        self._renewed: dict[str | None, datetime] = {}
+        self._discarded: dict[str | None, float] = {}
+        """The monotonic times by which handlers of discarded messages have to end, by token."""
+        self._version: int | None = None
+        self._failing = False
+        self._progress_at = 0
+        self._thread = Thread(target=self._run, name="mqlite-lease-renewer", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stop renewing. Call this after the last handler has ended."""
+        self._shutdown.request()
+        self._pool.busy.set()
+        self._thread.join(timeout=5)
+
+    def _run(self) -> None:
+        try:
+            with service_connection(self._using):
+                while not self._shutdown.wait(self.poll()):
+                    self._wait_while_idle()
+        except BaseException:
+            logger.exception("lease renewal failed; the worker is shutting down")
+            self._on_failed()
+        finally:
+            connections.close_all()
+
+    def _wait_while_idle(self) -> None:
+        self._pool.busy.clear()  # before the check, so that a message started after it is noticed
+        is_idle = not (self._messages() or self._shutdown.requested)
+        if is_idle and self._pool.busy.wait(IDLE_CHECK_INTERVAL):
+            self._shutdown.wait(MIN_CHECK_INTERVAL)  # let the new handler take the GIL first
+
+    def poll(self) -> float:
+        """Notice ended leases and renew others, one statement each; return seconds to wait.
+
+        Leases are renewed once a third of them has passed.
+        """
+        self._forget_ended()
+        self._report_discarded()
+        try:
+            self._notice_ended_leases()
+            self._renew(
+                [message for message in self._under_lease() if self._renew_in(message) <= 0]
+            )
+            self._write_progress()
+        except Error as error:
+            if not self._failing:
+                logger.error("could not renew leases: %s (%s); retrying", error, advice(error))
+            self._failing = True
+            close_broken_connection(self._using)
+            self._version = None  # a new connection counts from another number
+            return MAX_CHECK_INTERVAL
+        self._failing = False
+        # A lease that is still due has its row in use, which can last long.
+        next_renewals = [left for left in map(self._renew_in, self._under_lease()) if left > 0]
+        return max(MIN_CHECK_INTERVAL, min([MAX_CHECK_INTERVAL, *next_renewals]))
+
+    def _messages(self) -> list[Message]:
+        return [*self._pool.running, *self._unsettled()]
+
+    def _forget_ended(self) -> None:
+        running = {message.claimed_token for message in self._messages()}
+        self._lost &= running
+        self._renewed = {token: at for token, at in self._renewed.items() if token in running}
+        self._discarded = {token: at for token, at in self._discarded.items() if token in running}
+
+    def _notice_ended_leases(self) -> None:
+        """Tell the handlers whose leases an operator or a reaper has ended.
+
+        Reads all leases at once, and only if another connection has committed since the last time.
+        """
+        held = [message for message in self._under_lease() if not message.delivery.has_ended]
+        if not held:
+            return
+        version = Message.objects.db_manager(self._using).data_version()
+        if version == self._version:
+            return
+        self._version = version
+        ended = ended_leases(self._using, [lease for message in held if (lease := message.lease)])
+        for message in held:
+            if message.claimed_token in ended:
+                self._end_lost(message, discarded=ended[message.claimed_token])
+
+    def _end_lost(self, message: Message, *, discarded: bool) -> None:
+        if message.delivery.own_queries and not discarded:  # its own settle may have ended it
+            self._version = None
+        elif not _is_unsettled(message):  # the state is set before a settle is committed
+            return
+        elif message.delivery.has_ended:  # the consumer finds out, and logs it
+            self._lost.add(message.claimed_token)
+        elif discarded:
+            grace_ends_at = time.monotonic() + CANCEL_GRACE_MS / 1_000
+            self._discarded[message.claimed_token] = grace_ends_at
+            self._mark_lost(message, "it was discarded")
+            self._pool.cancel(message, Discarded(f"message #{message.pk} was discarded"))
+            self._on_discard(message)
+        else:
+            self._mark_lost(message, "it expired or was released")
+            self._pool.cancel(message, LockLost(message.queue, message.pk, "renew"))
+
+    def _report_discarded(self) -> None:
+        """Report handlers of discarded messages that have not ended in time, each once."""
+        for message in self._pool.running:
+            if self._discarded.get(message.claimed_token, math.inf) <= time.monotonic():
+                self._discarded[message.claimed_token] = math.inf
+                if not message.delivery.has_ended:
+                    self._on_stuck(message)
+
+    def _under_lease(self) -> list[Message]:
+        return [
+            message
+            for message in self._messages()
+            if _is_unsettled(message) and message.claimed_token not in self._lost
+        ]
+
+    def _renew_in(self, message: Message) -> float:
+        """Return the seconds until a third of the lease has passed."""
+        since = self._renewed.get(message.claimed_token, message.claimed_at)
+        third: timedelta = (message.locked_until - since) / 3
+        remaining: timedelta = since + third - _now()
+        return remaining.total_seconds()
+
+    def _renew(self, due: list[Message]) -> None:
+        """Renew the leases. One whose row is in use is due again after a third of its rest."""
+        if not due:
+            return
+        now = _now()  # before the renewal, so that a stall after it cannot delay the next one
+        renewed = Message.objects.db_manager(self._using).renew_many(due, wait=False)
+        for message, is_renewed in zip(due, renewed, strict=True):
+            if is_renewed:
+                self._renewed[message.claimed_token] = now
+            elif message.lease is not None and _is_unsettled(message):
+                ended = ended_leases(self._using, [message.lease])
+                self._end_lost(message, discarded=any(ended.values()))
+
+    def _write_progress(self) -> None:
+        """Write the progress that set_progress() has held back, once a second."""
+        if abs(timing.now_ms() - self._progress_at) >= PROGRESS_INTERVAL_MS:
+            self._progress_at = timing.now_ms()
+            with suppress(Error):  # it is tried again, and renewals report a failing database
+                write_newest_progress(self._using, self._under_lease())
+
+    def _mark_lost(self, message: Message, reason: str) -> None:
+        self._lost.add(message.claimed_token)
+        message.delivery.is_lost = True
+        logger.warning(
+            "the lease of message #%s of %s is lost (%s); its handler's outcome will be ignored",
+            message.pk,
+            message.queue,
+            reason,
+            extra=CurrentMessage.of(message)._asdict(),
+        )
+
+
+def _is_unsettled(message: Message) -> bool:
+    return message.state == State.LOCKED and not message.delivery.is_settled
+
+
+def _now() -> datetime:
+    return EPOCH + timedelta(milliseconds=timing.now_ms())

@@ -1,0 +1,63 @@
+"""The result of a delivery: what its handler returned or raised, and the outcome that follows."""
+
+from dataclasses import dataclass, field
+
+from ... import timing
+from ...handlers import Handler
+from ...handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
+from ...models import Message
+from ...types import Abandonment, Completion, HandlerResult, Outcome, State
+from ...utils.error_text import ErrorDetails, describe_error
+from ...verbs.delivery.settle import Settlement
+
+COMPLETION = Completion()
+
+
+@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+class DeliveryResult:
+    """The result of a delivery. `returned` is set only if the handler returned a HandlerResult."""
+
+    message: Message
+    error: BaseException | None
+    returned: Outcome | None = None
+    retries: RetryPolicy = DEFAULT_POLICY
+    outcome: Outcome = field(init=False)
+    """The outcome that the handler returned, or the one that follows from `error`."""
+    details: ErrorDetails | None = field(init=False, default=None)
+    """The text of the error. Errors are foreign code, so it is read in the thread or task of the
+    handler, never by the consumer."""
+    ended_ms: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.ended_ms = timing.now_ms()
+        if self.error is None:
+            self.outcome = self.returned or COMPLETION
+            return
+        if self.message.delivery.postponed_ms is not None:
+            self.outcome = Abandonment(delay_ms=self.message.delivery.postponed_ms, counts=False)
+        else:
+            attempt = self.message.delivery_count
+            self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)
+        self.details = describe_error(self.error)
+
+    @property
+    def settled(self) -> bool:
+        """True if the handler settled the message itself, or in its atomic transaction."""
+        return self.message.state != State.LOCKED or self.message.delivery.is_settled
+
+    def settlement(self) -> Settlement:
+        return Settlement(
+            self.message, self.outcome, self.error, self.details, ended_ms=self.ended_ms
+        )
+
+
+def failed(handler: Handler, message: Message, error: BaseException) -> DeliveryResult:
+    """Return the result of a delivery whose handler raised `error`."""
+    return DeliveryResult(message=message, error=error, retries=handler.retries)
+
+
+def delivery_result(message: Message, returned: object) -> DeliveryResult:
+    """Return the result of a delivery whose handler returned `returned`."""
+    if isinstance(returned, HandlerResult):
+        return DeliveryResult(message=message, error=returned.error, returned=returned.outcome)
+    return DeliveryResult(message, None)

@@ -1,0 +1,166 @@
+"""Inline delivery: handle messages as a worker would, in the caller's thread and connection."""
+
+from collections.abc import Callable, Mapping
+from contextvars import copy_context
+from datetime import timedelta
+
+from django.db.models import Q
+
+from ...exceptions import TransactionLeftOpen
+from ...handlers import Handler, get_handlers, handler_of
+from ...handlers.retries import MAX_POSTPONEMENTS
+from ...logs import CurrentMessage, current_message
+from ...message.task_properties import REPLY_TO, ROLE
+from ...models import Message
+from ...timing import SystemClock, clock_in_use
+from ...tracing import delivery_span
+from ...types import UNFINISHED, State
+from ..delivery.cleanup import sync_state_from_database
+from ..delivery.handler_calls import run_handler
+from ..delivery.result import DeliveryResult, delivery_result, failed
+from ..delivery.timeouts import timeout_of
+from ..upkeep.reaper import run_round, urgent_sweeps
+from .connections import worker_connections
+from .timeouts import start_timeout
+
+LEASE = timedelta(hours=1)
+"""The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
+
+LONG_LEASE = timedelta(days=365)
+"""The same under a FakeClock, which the handler may move."""
+
+MAX_DELIVERIES = 10_000
+"""The deliveries after which an InlineWorker gives up: tasks may enqueue tasks forever."""
+
+AWAITS_TOKEN = Q(state=State.SCHEDULED, turn__lt=0)
+"""The messages that are scheduled for the next token of their limit key."""
+
+
+class InlineWorker:
+    """Deliver the messages of a task's queue in their order, until that task has ended.
+
+    The retries of the task and its group skip their backoff, except after many uncounted ones, and
+    the task skips its debounce. Unlike drain(), this leaves the clock alone, which the threads of a
+    development server share.
+    """
+
+    def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
+        self._messages = Message.objects.db_manager(using)
+        self._name = name
+        self.deliveries_left = MAX_DELIVERIES + tasks
+        self.completed: dict[tuple[str | None, str], Message] = {}
+        """The messages completed here, by task id and queue. They may not have been kept."""
+
+    def finish(self, task_id: str, queue: str) -> Message | None:
+        """Return the task's message when it has ended or nothing is due; None if it is gone."""
+        using, handlers = self._messages.database, get_handlers()
+        while (message := self._read(task_id, queue)) and message.state == State.ACTIVE:
+            if self.deliveries_left == 0:
+                break
+            claimed = claim(message.queue, using, worker=self._name)
+            if not claimed:
+                break
+            self.deliveries_left -= 1
+            deliver(claimed[0], handlers, using)
+            self._after_delivery(claimed[0], awaited=message)
+        return message
+
+    def finish_with_children(
+        self, task_id: str, queue: str, finish: Callable[[str, str], Message | None]
+    ) -> list[Message]:
+        """Call `finish` for the task and, while it waits for children, for each of those.
+
+        Returns the task's message, followed by its unfinished descendants; [] if it is gone.
+        """
+        before, descendants = None, list[Message]()
+        while message := finish(task_id, queue):
+            if message.state != State.DEFERRED or ROLE not in (message.properties or {}):
+                return [message]
+            children = self._unfinished_children(message)
+            if (now := (self.deliveries_left, children)) == before:
+                return [message, *descendants]
+            before, descendants = now, []
+            for child in children:
+                messages = self.finish_with_children(*child, finish)
+                descendants += [message for message in messages if message.state in UNFINISHED]
+        return []
+
+    def _unfinished_children(self, run: Message) -> list[tuple[str, str]]:
+        """Return the task id and the queue of each."""
+        messages = self._messages.using(self._messages.database)
+        children = messages.filter(state__in=UNFINISHED, reply_to=f"{REPLY_TO}{run.pk}")
+        rows = children.order_by("pk").values_list("message_id", "queue")
+        return [(task_id, queue) for task_id, queue in rows if task_id]
+
+    @worker_connections()
+    def _read(self, task_id: str, queue: str) -> Message | None:
+        sweeps = urgent_sweeps(keep=list)  # the leases of workers are left to their reapers
+        while any(run_round(sweeps, self._messages.database).values()):
+            pass  # more messages may be due
+        message = self._messages.of_task(task_id, queue)
+        is_debounced = message and message.debounce_until and message.unique_key
+        if message and (message.delivery_count > 0 or is_debounced) and self._skip_backoff(message):
+            return self._messages.of_task(task_id, queue)
+        return message
+
+    @worker_connections()
+    def _after_delivery(self, message: Message, *, awaited: Message) -> None:
+        if message.pk == awaited.pk or (message.line is not None and message.line == awaited.line):
+            self._skip_backoff(message)
+        if message.state == State.COMPLETED:
+            self.completed[message.message_id, message.queue] = message
+
+    def _skip_backoff(self, message: Message) -> bool:
+        """Make the message due now, unless its task keeps polling with Retry(counts=False)."""
+        if message.state != State.SCHEDULED or message.delivery.is_suspended:
+            return False
+        stored = self._messages.using(self._messages.database).filter(pk=message.pk)
+        is_polling = stored.filter(uncounted_retries__gt=MAX_POSTPONEMENTS).exists()
+        return not is_polling and self._messages.run_now(message.pk)
+
+
+@worker_connections()
+def claim(queue: str, using: str, *, worker: str) -> list[Message]:
+    """Claim a message with a lease that outlasts its delivery, because nobody renews it."""
+    lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
+    return Message.objects.db_manager(using).claim(queue, lock_duration=lease, worker=worker)
+
+
+def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
+    """Run and settle one message; return the error of a failed delivery."""
+    handler = handler_of(message, handlers)
+    handler = start_timeout(handler, message, timeout_of(handler, handlers))
+    with worker_connections() as left_open:
+        # In a context of its own, so that the next delivery does not see its language, for example.
+        result = copy_context().run(_run, message, handler, using)
+    if left_open and result.error is None:
+        result = failed(handler, message, TransactionLeftOpen(left_open))
+    _settle(result, using)
+    return result.error
+
+
+def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
+    current_message.set(CurrentMessage.of(message))
+    with delivery_span(message) as finish:
+        result = _result(message, handler, using)
+        finish(result.error)
+    return result
+
+
+def _result(message: Message, handler: Handler, using: str) -> DeliveryResult:
+    try:
+        return delivery_result(message, run_handler(handler, message, using))
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # noqa: BLE001 - every error fails the message
+        return failed(handler, message, error)
+
+
+@worker_connections()
+def _settle(result: DeliveryResult, using: str) -> None:
+    message, messages = result.message, Message.objects.db_manager(using)
+    sync_state_from_database(message)
+    if not result.settled and not messages.settle(message, result.outcome, error=result.error):
+        # The lease has ended: the message was discarded or released, for example.
+        states = messages.using(using).filter(pk=message.pk).values_list("state", flat=True)
+        message.state = states.first() or message.state

@@ -1,0 +1,268 @@
+"""The reaper: dispatches recurring schedules and runs the sweeps, when they are due."""
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+from django.db import Error
+
+from ... import timing
+from ...extensions import extensions
+from ...store.rows import LinePosition
+from ...transactions import service_connection, yield_to_other_writers
+from ...utils.foreign_code import get_logger
+from ...verbs.delivery.turns import admit_noted
+from ...verbs.sending.match_counts import merge_match_counts
+from ...verbs.upkeep.retention import Retention
+from ...verbs.upkeep.sweep_window import SweepWindow
+from ...verbs.upkeep.sweeps import (
+    Keep,
+    activate_due,
+    expire,
+    has_leftovers,
+    next_event_in,
+    next_events_in,
+    prune_completed,
+    prune_dead_letters,
+    prune_records,
+    release_expired_leases,
+    repair_lines,
+)
+from ..database_errors import DatabaseErrors
+from ..options import WorkerOptions
+from ..shutdown import Shutdown
+from .dispatcher import Dispatcher
+from .late_leases import LateLeases
+from .registry import WorkerEntry, release_dead_workers
+from .watchdogs import watched
+
+BATCH = 250
+"""Maximum rows of a batch, so that no other writer waits long."""
+
+Sweep = Callable[..., int]
+
+
+def core_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
+    """Return the sweeps that messages wait for; they run as soon as they are due."""
+    return {
+        "leases released": partial(release_expired_leases, keep=keep),
+        "schedules activated": activate_due,
+        "messages expired": expire,
+    }
+
+
+def urgent_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
+    """Return core_sweeps() and the sweeps of the optional apps."""
+    return {
+        **core_sweeps(keep),
+        **{f"rows of {label} checked": app.sweep for label, app in extensions.items()},
+    }
+
+
+def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
+    """Return the sweeps that free space; they run every HOUSEKEEPING_INTERVAL."""
+    return {
+        "completed messages pruned": prune_completed,
+        "dead letters pruned": partial(prune_dead_letters, retention=retention),
+        "records pruned": prune_records,
+        "match counts merged": merge_match_counts,
+        "limit keys checked": admit_noted,
+    }
+
+
+def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
+    """Run one batch of each sweep; return the row counts."""
+    return {name: sweep(using, limit=BATCH) for name, sweep in sweeps.items()}
+
+
+def run_all(using: str) -> dict[str, int]:
+    """Run all sweeps until nothing is due; return the row count of each."""
+    retention, late = Retention(), LateLeases(using)
+    sweeps = {**urgent_sweeps(late.keep), **housekeeping(retention)}
+    total = dict.fromkeys(sweeps, 0)
+    started = timing.now_ms()
+    while True:
+        with yield_to_other_writers(using):
+            counts = run_round(sweeps, using)
+        total = {name: total[name] + count for name, count in counts.items()}
+        if late.is_waiting:
+            total["leases released"] += release_dead_workers(using)
+            time.sleep(IN_USE_PAUSE)
+        elif not _has_more(using, retention, swept=max(counts.values()), started=started):
+            return total
+
+
+def _has_more(using: str, retention: Retention, *, swept: int, started: int) -> bool:
+    """Return whether a batch of `swept` rows has left work that was due at `started`."""
+    return swept >= BATCH or retention.is_unfinished or has_leftovers(using, due_at=started)
+
+
+logger = get_logger("django_mqlite.worker")
+
+MAX_POLL_INTERVAL = 1.0
+"""Maximum seconds until a clock change or a dead worker on this machine is noticed."""
+
+WORKER_CHECK_INTERVAL = 0.3
+"""Minimum seconds between two checks for dead workers."""
+
+SUPERVISOR_GRACE = 30.0
+"""Seconds that a dead worker is left to a running supervisor, which knows which deliveries count
+and which have timed out. It normally needs a moment, so this limit is for one that hangs."""
+
+HOUSEKEEPING_INTERVAL = 10.0
+"""Seconds between two rounds of housekeeping()."""
+
+BATCH_PAUSE = 0.005
+"""Seconds between two batches, about the duration of one, so that other writers get a turn."""
+
+BATCHES_APART = 10
+"""The time between two batches beside an old transaction, as a multiple of their duration."""
+
+SLOW_BATCH = 0.05
+"""A housekeeping batch that takes this many seconds or more is followed by an equal pause."""
+
+IN_USE_PAUSE = 0.1
+"""Seconds until messages are looked at again that are due, but in use by another transaction."""
+
+STANDALONE_POLL_INTERVAL = 0.1
+"""Maximum seconds until a standalone reaper, which has no doorbell, notices a new schedule."""
+
+
+class Reaper:
+    """Run sweeps when they are due. Several reapers may run at once: each sweep is fenced."""
+
+    def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
+        self.is_dispatching = False
+        """True if the last poll has dispatched a batch of schedules, so that more may be due."""
+        self.late_leases = LateLeases(using)
+        self._using = using
+        self._dispatcher = dispatcher
+        self._retention = Retention()
+        self._window = SweepWindow()
+        self._urgent = deque(core_sweeps(self.late_leases.keep).values())
+        self._housekeeping = deque(housekeeping(self._retention).values())
+        self._housekeeping_at = 0.0
+        self._round_started = 0
+        self._check_workers_at = 0.0
+        self._found_dead_at: dict[str, float] = {}
+        self._repair_at = 0.0
+        self._repaired_to = LinePosition()
+
+    def poll(self) -> float:
+        """Dispatch and sweep one batch of what is due; return the seconds to wait.
+
+        Only reads while idle.
+        """
+        until_tick = self._dispatcher.poll() if self._dispatcher else None
+        if time.monotonic() >= self._check_workers_at:
+            self._check_workers()
+        if time.monotonic() >= self._repair_at:
+            self._repair_lines()
+        until_sweep, until_created = next_events_in(self._using, self._window)
+        waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
+        if sum(app.sweep(self._using, limit=BATCH) for app in extensions.values()) >= BATCH:
+            waits.append(BATCH_PAUSE)
+        self.late_leases.record_availability()
+        return min(wait for wait in waits if wait is not None)
+
+    def _repair_lines(self) -> None:
+        started = time.monotonic()
+        self._repair_at = started + MAX_POLL_INTERVAL  # also after an error
+        self._repaired_to = repair_lines(self._using, self._repaired_to)
+        if self._window.since:
+            self._repair_at += (time.monotonic() - started) * BATCHES_APART
+
+    def _dispatch_created(self, wait: float | None) -> float | None:
+        """Dispatch a batch of due schedules created at run time; return the seconds to wait."""
+        self.is_dispatching = False
+        if self._dispatcher is None:
+            return None
+        if wait != 0:
+            return wait
+        started = time.monotonic()
+        self.is_dispatching = self._dispatcher.dispatch_created(timing.now_ms())
+        if not self.is_dispatching:
+            return IN_USE_PAUSE
+        return max(BATCH_PAUSE, min((time.monotonic() - started) / 2, IN_USE_PAUSE))
+
+    def _sweep(self, wait: float | None) -> float:
+        if wait == 0:
+            swept = self._run_batch(self._urgent, since=self._window.since)
+            if swept >= BATCH:
+                return BATCH_PAUSE
+            wait = next_event_in(self._using, self._window)
+            if wait == 0 and swept == 0:
+                wait = IN_USE_PAUSE
+        else:
+            self.late_leases.is_waiting = False
+        if time.monotonic() >= self._housekeeping_at:
+            self._housekeeping_at = self._keep_house()
+        until_batch = self._housekeeping_at - time.monotonic() if self._round_started else math.inf
+        until_event = math.inf if wait is None else wait or BATCH_PAUSE
+        return min(max(until_batch, BATCH_PAUSE), until_event, MAX_POLL_INTERVAL)
+
+    def _keep_house(self) -> float:
+        """Run a housekeeping batch; return the monotonic time at which the next is due."""
+        started = time.monotonic()
+        self._round_started = self._round_started or timing.now_ms()
+        swept = self._run_batch(self._housekeeping)
+        # A lease in its grace period is due, and would keep the round going.
+        due_at = 0 if self.late_leases.is_waiting else self._round_started
+        if not _has_more(self._using, self._retention, swept=swept, started=due_at):
+            self._round_started = 0
+            return time.monotonic() + HOUSEKEEPING_INTERVAL
+        seconds = time.monotonic() - started
+        if self._window.since:  # each batch reads the dead rows of all earlier ones
+            return started + seconds * BATCHES_APART
+        return started + 2 * seconds if seconds >= SLOW_BATCH else started
+
+    def _run_batch(self, sweeps: deque[Sweep], **options: int) -> int:
+        """Run the sweeps until they have changed BATCH rows together; return the number of rows.
+
+        The next batch starts with the following sweep, so that none starves.
+        """
+        swept = 0
+        for sweep in list(sweeps):
+            if swept < BATCH:
+                sweeps.rotate(-1)
+                swept += sweep(self._using, limit=BATCH - swept, **options)
+        return swept
+
+    def _check_workers(self) -> None:
+        """Release the leases of dead workers, unless their supervisor still has time for that."""
+        now = time.monotonic()
+        known, self._found_dead_at = self._found_dead_at, {}
+
+        def is_due(worker: str) -> bool:
+            found_at = self._found_dead_at[worker] = known.get(worker, now)
+            return now - found_at >= SUPERVISOR_GRACE
+
+        release_dead_workers(self._using, is_due)
+        self._check_workers_at = now + WORKER_CHECK_INTERVAL
+
+    def run(self, shutdown: Shutdown) -> None:
+        """Reap in a separate process until shutdown is requested.
+
+        The process is registered like a worker without queues, so that operators can see it.
+        """
+        errors = DatabaseErrors(self._using)
+        entry = WorkerEntry(WorkerOptions(using=self._using, queues=(), threads=0))
+        with watched(self._using, shutdown), service_connection(self._using):
+            logger.info("the reaper has started on database %r", self._using)
+            while not shutdown.wait(self._poll_registered(errors, entry)):
+                pass
+            with suppress(Error):  # stale entries are recognized by their age
+                entry.remove()
+        logger.info("the reaper has stopped")
+
+    def _poll_registered(self, errors: DatabaseErrors, entry: WorkerEntry) -> float:
+        try:
+            entry.refresh(in_flight=0)
+            seconds = self.poll()
+        except Error as error:
+            return errors.failed(error)
+        errors.cleared()
+        return min(seconds, STANDALONE_POLL_INTERVAL)

@@ -1,0 +1,202 @@
+"""The worker's registration, and cleanup after workers that died.
+
+Registrations are for monitoring and faster recovery; correctness depends on leases alone.
+"""
+
+import os
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import datetime
+from functools import lru_cache
+
+from ... import timing
+from ...doorbell import database_path
+from ...handlers import kind_content_types
+from ...models import Message
+from ...timing import epoch_ms
+from ...types import State, Tallies, WorkerRecord
+from ...verbs.statistics.delivery_stats import Tally
+from ...verbs.statistics.task_counter import TaskTally
+from ...verbs.statistics.workers import is_live, register, registered_workers, unregister
+from ...verbs.support.batches import BATCH
+from ...verbs.upkeep.sweeps import release_worker
+from ..options import WorkerOptions
+from ..subprocesses import kill, marked_by
+from .identity import ProcessIdentity, boot_id, this_process
+
+WRITE_INTERVAL = 15.0
+"""Seconds between two writes of a worker's registration."""
+
+TALLY_BATCH = 128
+"""Deliveries that are added to the counts together, which is faster than one by one."""
+
+TaskMessage = tuple[str | None, int]
+"""The subject and the sequence number of a task's message."""
+
+_epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their times
+
+
+class WorkerEntry:
+    """The registration of this worker."""
+
+    def __init__(self, options: WorkerOptions) -> None:
+        self._options = options
+        self._process = this_process()
+        self._supervisor_pid = os.getppid() if options.supervised else 0
+        self._started_at = timing.now_ms()
+        self._next_write = 0.0
+        self._tally = Tally()
+        self._written: Tallies = {}
+        self._tasks = TaskTally()
+        self._ended: list[tuple[str, str, datetime | None, datetime, int, TaskMessage | None]] = []
+
+    def set_queues(self, queues: tuple[str, ...]) -> None:
+        """Register the worker for these queues at the next refresh()."""
+        self._options = replace(self._options, queues=queues)
+        self._next_write = 0.0
+
+    def count(self, message: Message, ended_ms: int | None = None) -> None:
+        """Count a finished delivery by the state of its message, and the times that it took.
+
+        The run ends with the handler, so that a wait for the database does not make it look slow.
+        """
+        if message.delivery.is_suspended:
+            return
+        task = (message.subject, message.id) if message.content_type in kind_content_types else None
+        now = ended_ms or timing.now_ms()
+        state = State.SCHEDULED if message.delivery.has_retry else message.state
+        self._ended.append(
+            (message.queue, state, message.visible_at, message.claimed_at, now, task)
+        )
+        if len(self._ended) >= TALLY_BATCH:
+            self._add_ended()
+
+    def _add_ended(self) -> None:
+        for queue, state, due_at, claimed_at, now, task in self._ended:
+            claimed_ms = _epoch_ms(claimed_at)
+            waited_ms = claimed_ms - _epoch_ms(due_at) if due_at else 0
+            ran_ms = now - claimed_ms
+            self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
+            if task:
+                self._tasks.add(task[0] or "", queue, (now, task[1], state, waited_ms, ran_ms))
+        self._ended.clear()
+
+    def _recent(self) -> Tallies:
+        self._add_ended()
+        return self._tally.recent(now=timing.now_ms())
+
+    def refresh(self, *, in_flight: int) -> None:
+        """Write the registration if WRITE_INTERVAL has passed since the last write."""
+        if time.monotonic() < self._next_write:
+            return
+        self._next_write = time.monotonic() + WRITE_INTERVAL
+        self._write(in_flight)
+
+    def _write(self, in_flight: int, *, is_last: bool = False) -> None:
+        deliveries = self._recent()
+        register(
+            self._options.using,
+            WorkerRecord(
+                worker=self._options.name,
+                host=self._process.host,
+                boot_id=self._process.boot_id,
+                pid_namespace=self._process.pid_namespace,
+                pid=self._process.pid,
+                process_started_at=self._process.started_at,
+                queues=self._options.queues,
+                slots=self._options.threads,
+                queue_slots=self._options.queue_threads,
+                in_flight=in_flight,
+                started_at=self._started_at,
+                reaps=self._options.reaper,
+                supervisor_pid=self._supervisor_pid,
+            ),
+            deliveries,
+            previous=self._written,
+            tasks=self._tasks,
+            is_last=is_last,
+        )
+        self._written = deliveries
+
+    def remove(self) -> None:
+        """Write the final counts, then delete the registration."""
+        if self._recent():
+            self._write(in_flight=0, is_last=True)
+        unregister(self._options.using, self._options.name)
+
+
+def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda worker: True) -> int:
+    """Release the leases of dead workers on this machine; return the number of messages.
+
+    A process is identified by boot, pid namespace, pid and start time. A reused pid, a process in
+    another container and a machine with the same name are therefore never mistaken for a worker.
+    For workers elsewhere, only stale registrations are deleted; their leases expire. A dead worker
+    whose supervisor is running is left to it unless `is_due` returns True for its name. Monitoring
+    reports the workers that are removed here for an hour.
+    """
+    released_count, now = 0, timing.now_ms()
+    for record in registered_workers(using):
+        identity = identity_of(record)
+        if identity.is_dead(seen_at=record.seen_at):
+            if identity.has_parent(record.supervisor_pid) and not is_due(record.worker):
+                continue
+            kill(marked_by(record.worker))
+            released_count += release_all(using, record.worker, "its worker process is dead")
+            leases = Message.objects.using(using).filter(
+                state=State.LOCKED, locked_by=record.worker
+            )
+            if not leases.exists():  # the release skips rows in use, so the next check tries again
+                unregister(using, record.worker, died=True)
+        elif not (identity.is_here or is_live(record, now=now)):
+            unregister(using, record.worker, died=True)
+    return released_count
+
+
+def running_workers(using: str) -> list[WorkerRecord]:
+    """Return the workers whose process runs on this machine, and those elsewhere that are live."""
+    now = timing.now_ms()
+    return [
+        record
+        for record in registered_workers(using)
+        if not (identity := identity_of(record)).is_dead(seen_at=record.seen_at)
+        and (identity.is_here or is_live(record, now=now))
+    ]
+
+
+def release_all(using: str, worker: str, reason: str) -> int:
+    """Release all leases of a worker that has ended; return the number of messages."""
+    total = 0
+    while count := release_worker(using, worker, reason=reason, limit=BATCH):
+        total += count
+    return total
+
+
+def identity_of(record: WorkerRecord) -> ProcessIdentity:
+    """Return the identity of the process that wrote the record."""
+    return ProcessIdentity(
+        host=record.host,
+        boot_id=record.boot_id,
+        pid_namespace=record.pid_namespace,
+        pid=record.pid,
+        started_at=record.process_started_at,
+    )
+
+
+def other_machine(using: str) -> WorkerRecord | None:
+    """Return a live worker on another machine that uses the same file, or None.
+
+    SQLite's locks do not work across machines. Machines are distinguished by the kernel's boot id,
+    not by the host name, which changes with every container. A worker that ran on this machine
+    before its last boot does not count as being on another machine. A database server may serve
+    any number of machines.
+    """
+    if database_path(using) is None:
+        return None
+    now = timing.now_ms()
+    for record in registered_workers(using):
+        is_from_previous_boot = identity_of(record).is_from_previous_boot(seen_at=record.seen_at)
+        is_elsewhere = record.boot_id != boot_id() and not is_from_previous_boot
+        if is_elsewhere and is_live(record, now=now):
+            return record
+    return None

@@ -1,0 +1,79 @@
+"""The times at which a worker runs the reaper's sweeps between its claims."""
+
+import math
+import time
+
+from django.db import Error
+
+from ...exceptions import MessageReferenced
+from ...utils.foreign_code import get_logger
+from ..database_errors import advice, concerns_some_rows, summary
+from .reaper import Reaper
+
+logger = get_logger("django_mqlite.worker")
+
+REAP_AFTER_COMMIT = 0.05
+"""Maximum seconds between a commit and the next sweep; one sweep serves many commits."""
+
+REAP_BESIDE_BACKLOG = 0.25
+"""The same while a server's queues fill every thread, because its search costs a whole claim."""
+
+REAP_DELAY_LIMIT = 0.005
+"""Maximum seconds that a sweep which is due may be delayed by claims."""
+
+REAP_AGAIN_AFTER = 5.0
+"""Seconds until the next sweep after one that failed because of some of its rows."""
+
+
+class SweepTimer:
+    """Run the reaper when it is due. Without a reaper, no sweep is ever due."""
+
+    def __init__(self, reaper: Reaper | None) -> None:
+        self.reaper = reaper
+        self.due_at = 0.0
+        self._not_before = 0.0
+        self._error_logged_at = -math.inf
+
+    @property
+    def is_due(self) -> bool:
+        return self.reaper is not None and time.monotonic() >= self.due_at
+
+    @property
+    def may_wait(self) -> bool:
+        """True if a claim may go first: claims delay a due sweep only for a short time."""
+        return time.monotonic() < self.due_at + REAP_DELAY_LIMIT
+
+    @property
+    def has_work_left(self) -> bool:
+        """True while the reaper works through due schedules, or waits for late workers."""
+        return self.reaper is not None and (self.reaper.is_dispatching or self.awaits_late_workers)
+
+    @property
+    def awaits_late_workers(self) -> bool:
+        """True while the reaper gives other workers time to renew their expired leases."""
+        return self.reaper is not None and self.reaper.late_leases.is_waiting
+
+    def run_soon(self, *, has_backlog: bool = False, within: float = math.inf) -> None:
+        """Bring the next sweep forward, because a commit may have added an earlier event."""
+        seconds = min(within, REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT)
+        self.due_at = min(self.due_at, max(time.monotonic() + seconds, self._not_before))
+
+    def run(self) -> None:
+        """Sweep one batch. An error that concerns only some rows is logged, not raised."""
+        assert self.reaper is not None  # noqa: S101 - the caller checked is_due
+        try:
+            seconds = self.reaper.poll()
+        except (Error, MessageReferenced) as error:
+            if not concerns_some_rows(error):
+                raise
+            self._postpone(error)
+        else:
+            self.due_at = time.monotonic() + seconds
+
+    def _postpone(self, error: Exception) -> None:
+        """Go on claiming and settling beside a sweep that fails; log that once a minute."""
+        now = time.monotonic()
+        self.due_at = self._not_before = now + REAP_AGAIN_AFTER
+        if now >= self._error_logged_at + 60:
+            self._error_logged_at = now
+            logger.error("the reaper failed: %s (%s); retrying", summary(error), advice(error))

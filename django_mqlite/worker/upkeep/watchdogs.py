@@ -1,0 +1,159 @@
+"""Watchdogs for a worker's parent process, its memory and its database files."""
+
+import os
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from threading import Event, Thread
+
+import psutil
+from django.db import Error, connections
+
+from ...doorbell import database_path, sidecar
+from ...sqlite3.paths import absolute_name
+from ...store import for_connection
+from ...utils.foreign_code import get_logger
+from ..shutdown import Shutdown
+
+logger = get_logger("django_mqlite.worker")
+
+CHECK_INTERVAL = 1.0
+"""Seconds between two checks."""
+
+SIDECARS = ("-wal", "-shm")
+
+Identity = tuple[int, int]
+
+
+class Parent:
+    """The parent process. A process exits with its parent, because its shell can no longer stop it.
+
+    A process started with `nohup` (ignores SIGHUP) or `setsid` (leads its own session) is meant to
+    outlive its parent.
+    """
+
+    def __init__(self) -> None:
+        self._pid = os.getppid()
+        self._is_watched = sys.platform != "win32" and not _is_detached()
+
+    @property
+    def gone(self) -> bool:
+        """True if the parent of this process has ended."""
+        return self._is_watched and os.getppid() != self._pid
+
+
+def _is_detached() -> bool:
+    ignores_hangup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    return ignores_hangup or os.getsid(0) == os.getpid()
+
+
+class Memory:
+    """The resident memory of this process, compared with `limit_mb` if it is set."""
+
+    def __init__(self, limit_mb: int | None) -> None:
+        self._limit_mb = limit_mb
+        self._process = psutil.Process()
+        self._check_at = 0.0
+        self._exceeded = False
+
+    @property
+    def exceeded(self) -> bool:
+        """True if the process has used more than the limit; checked at most once a second."""
+        if self._limit_mb is not None and time.monotonic() >= self._check_at:
+            self._check_at = time.monotonic() + CHECK_INTERVAL
+            used_mb = self._process.memory_info().rss / 2**20
+            if used_mb > self._limit_mb and not self._exceeded:
+                logger.warning(
+                    "the process uses %.0f MB, more than --max-memory; it is shutting down", used_mb
+                )
+                self._exceeded = True
+        return self._exceeded
+
+
+@contextmanager
+def watched(using: str, shutdown: Shutdown, *, supervised: bool = False) -> Iterator[None]:
+    """Exit the process if one of the database files is replaced, or if its parent has ended.
+
+    It exits immediately in the first case: SQLite keeps using the files it has open, so writes
+    after that would be lost although they were acknowledged. It shuts down in the second; the
+    children of a supervisor watch their parent themselves. A separate thread checks, because the
+    others may be waiting for a lock.
+    """
+    _make_names_absolute()
+    path = database_path(using)
+    files = None if path is None else DatabaseFiles(using, path)
+    parent = None if supervised else Parent()
+    finished = Event()
+    arguments = (files, parent, finished, shutdown)
+    thread = Thread(target=_watch, args=arguments, name="mqlite-watchdog", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        finished.set()
+        thread.join()
+
+
+def _make_names_absolute() -> None:
+    """Make database names absolute: a handler may change the directory before a thread connects."""
+    for connection in connections.all():
+        if connection.vendor == "sqlite":
+            settings = connection.settings_dict  # shared by all threads
+            settings["NAME"] = absolute_name(str(settings["NAME"]))
+
+
+def _watch(
+    files: "DatabaseFiles | None", parent: Parent | None, finished: Event, shutdown: Shutdown
+) -> None:
+    while not finished.wait(CHECK_INTERVAL):
+        if parent is not None and parent.gone and not shutdown.requested:
+            logger.warning(
+                "the process that started this one has ended, so this one is shutting down; use "
+                "nohup, setsid or a process manager for a worker that outlives it"
+            )
+            shutdown.request()
+        if files is not None and (gone := files.gone()):
+            logger.error(
+                "%s was replaced or removed; this process is exiting, so that it can be restarted "
+                "on the current files. While a process uses a database, nothing but SQLite may "
+                "open, move or remove its files",
+                gone,
+            )
+            # Without closing, or SQLite would write the removed WAL into the new file.
+            shutdown.exit_now(1)
+
+
+class DatabaseFiles:
+    """The database file and its -wal and -shm files, as they were when they were opened.
+
+    They are checked by stat() and never opened, because closing one would drop SQLite's locks.
+    """
+
+    def __init__(self, using: str, path: Path) -> None:
+        with suppress(Error):  # the worker's own queries report it
+            store = for_connection(connections[using])
+            store.storage.facts()  # the first read creates the files
+        files = [path, *(sidecar(path, suffix) for suffix in SIDECARS)]
+        self._seen: dict[Path, Identity | None] = dict.fromkeys(files)
+        self.gone()
+
+    def gone(self) -> Path | None:
+        """Return the first file that was replaced or removed. A missing file may still appear."""
+        for path, original in self._seen.items():
+            current = _identity(path)
+            if original is None:
+                self._seen[path] = current
+            elif current != original:
+                return path
+        return None
+
+
+def _identity(path: Path) -> Identity | None:
+    try:
+        facts = path.stat()
+    except OSError:
+        return None
+    return facts.st_dev, facts.st_ino

@@ -1,0 +1,210 @@
+"""Schedules created at run time in the admin: the forms, their permissions, masks and pages."""
+
+import sys
+
+import pytest
+from django.contrib.admin import AdminSite
+from django.contrib.admin.models import LogEntry
+from django.contrib.admin.utils import quote
+from django.core.exceptions import PermissionDenied
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
+from django.urls import reverse
+
+from django_mqlite.admin.schedules.model_admin import ScheduleAdmin
+from django_mqlite.models import Schedule
+from tests.integration.admin.pages import read_only, text_of
+from tests.support.schedulable import INTERNAL, REPORT, SETTINGS, fill, overwrite
+
+LIST = reverse("admin:django_mqlite_schedule_changelist")
+ADD = reverse("admin:django_mqlite_schedule_add")
+EDIT = ("view_schedule", "add_schedule", "change_schedule", "delete_schedule")
+FORM = {"name": "new", "task": REPORT, "args": "[1]", "cron": "@daily"}
+FORM |= {"catch_up": "latest", "overlap": "allow"}
+SECRET = "<b>hunter2"
+
+
+def url(view, key="runtime-schedule:s"):
+    return reverse(f"admin:django_mqlite_schedule_{view}", args=[quote(key)])
+
+
+def options(name="s"):
+    return Schedule.objects.status(name).options
+
+
+@pytest.fixture(autouse=True)
+def _schedule(settings, queue, clock, monkeypatch):
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
+    declared = {"every": 60, "task": REPORT, "args": [1]}
+    settings.MQLITE = {**SETTINGS, "SCHEDULES": {"declared": declared}}
+    Schedule.objects.create_schedule(
+        "s", every=60, task=REPORT, args=[4711], kwargs={"token": SECRET}, priority=2
+    )
+
+
+@pytest.fixture
+def editor(make_staff):
+    return make_staff(*EDIT, "view_body", "pause_schedule")
+
+
+def test_schedule_is_added_changed_and_deleted_with_a_history(editor):
+    key = "runtime-schedule:new"
+    changed = {**FORM, "args": "[2]", "cron": "", "every": "5m", "timezone": "UTC"}
+
+    page = text_of(editor.post(ADD, {**FORM, "timezone": "UTC"}, follow=True))
+    assert "new added." in page
+    assert all(url(view, key) in page for view in ("change", "delete", "history"))
+    assert 'value="@daily"' in text_of(editor.get(url("change", key)))
+    assert "new changed." in text_of(editor.post(url("change", key), changed, follow=True))
+    assert (options("new")["args"], options("new")["every"]) == ([2], "5m")
+    editor.post(LIST, {"action": "pause", "schedule": "new"})
+    history = text_of(editor.get(url("history", key)))
+    assert "Delete schedule new" in text_of(editor.get(url("delete", key)))
+    assert "new deleted." in text_of(editor.post(url("delete", key), follow=True))
+
+    assert f"Changed args, cron, every: {REPORT}, every 300 s." in history
+    assert "Paused." in history
+    entries = LogEntry.objects.order_by("pk").values_list("object_repr", "action_flag")
+    assert list(entries) == [("new", 1), ("new", 2), ("new", 2), ("new", 3)]
+    assert [status.name for status in Schedule.objects.statuses()] == ["declared", "s"]
+
+
+@pytest.mark.parametrize(
+    ("values", "error"),
+    [
+        ({"task": INTERNAL}, "Select a valid choice"),
+        ({"name": "s"}, "already: change it"),
+        ({"name": "declared"}, "is declared in the project"),
+        ({"name": "a b"}, "Invalid schedule name"),
+        ({"args": "[1"}, "Enter a valid JSON"),
+        ({"args": "[NaN]"}, "Nothing was changed"),
+        ({"args": '{"a": 1}'}, "must be a list"),
+        ({"args": ""}, "customer"),
+        ({"cron": "daily"}, "not a valid cron expression"),
+        ({"every": "5m"}, "either a cron expression or a period"),
+    ],
+)
+def test_invalid_form_is_shown_again(editor, values, error):
+    assert error in text_of(editor.post(ADD, {**FORM, **values}))
+
+    assert (len(Schedule.objects.statuses()), LogEntry.objects.count()) == (2, 0)
+
+
+@pytest.mark.parametrize("view", ["add", "change", "delete"])
+def test_form_requires_its_own_permission(make_staff, view):
+    client = make_staff(*(name for name in EDIT if name != f"{view}_schedule"))
+    page = ADD if view == "add" else url(view)
+
+    assert client.post(page, FORM).status_code == 403
+    assert page not in text_of(client.get(LIST))
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "schedule:declared",
+        "runtime-schedule:declared",
+        "runtime-schedule:internal",
+        "runtime-schedule:message",
+        "runtime-schedule:damaged",
+        "runtime-schedule:missing",
+        "runtime-schedule:\0",
+    ],
+)
+def test_only_schedules_of_schedulable_tasks_are_editable(editor, key):
+    Schedule.objects.create_schedule("internal", every=60, task=INTERNAL)
+    Schedule.objects.create_schedule("message", every=60, queue="jobs")
+    overwrite("runtime-schedule:damaged", "[]")
+
+    for page in (url("change", key), url("delete", key)):
+        assert page not in text_of(editor.get(LIST))
+        assert editor.get(page).url == LIST
+        assert editor.post(page, FORM).status_code == 403
+
+
+def test_schedule_of_a_removed_task_can_only_be_deleted(editor, monkeypatch):
+    monkeypatch.delattr(REPORT)
+
+    page = text_of(editor.get(LIST))
+
+    assert (url("change") in page, url("delete") in page) == (False, True)
+    assert editor.post(url("change"), FORM).status_code == 403
+    assert "s deleted." in text_of(editor.post(url("delete"), follow=True))
+
+
+def test_task_of_a_broken_module_does_not_count_as_removed(editor, settings, monkeypatch):
+    settings.MQLITE = dict(SETTINGS)  # broken modules are forgotten when the setting is restored
+    monkeypatch.setitem(sys.modules, REPORT.rpartition(".")[0], None)
+
+    assert editor.post(url("delete")).status_code == 403
+
+
+@pytest.mark.parametrize(
+    ("permissions", "masked", "shown"),
+    [
+        (["view_body"], [], ["4711", "&lt;b&gt;hunter2"]),
+        (["view_body"], ["token"], ["4711"]),
+        ([], [], []),
+    ],
+)
+def test_arguments_are_shown_like_bodies(make_staff, settings, permissions, masked, shown):
+    settings.MQLITE = {**SETTINGS, "ADMIN_MASKED_KEYS": masked}
+    client = make_staff(*EDIT, *permissions)
+
+    for page in (text_of(client.get(LIST)), text_of(client.get(url("change")))):
+        assert [text for text in ("4711", "&lt;b&gt;hunter2", SECRET) if text in page] == shown
+
+
+def test_change_keeps_the_arguments_that_the_user_cannot_see(make_staff):
+    before = options()
+
+    make_staff(*EDIT).post(url("change"), {**FORM, "cron": "", "every": "30.0"})
+
+    assert options() == {**before, "every": "30.0", "catch_up": "latest", "overlap": "allow"}
+
+
+def test_add_page_without_schedulable_tasks_names_the_option(editor, settings):
+    settings.MQLITE = {}
+
+    assert "add @task_options(schedulable=True)" in text_of(editor.get(ADD, follow=True))
+
+
+def test_list_is_paged_and_searched_with_bounded_queries(editor):
+    fill(2_000)
+
+    with read_only(), CaptureQueriesContext(connection) as captured:
+        first = text_of(editor.get(LIST))
+    last = text_of(editor.get(LIST, {"q": "S119", "after": "s11949"}))
+
+    assert len(captured) < 70
+    assert [page.count('<th scope="row">') for page in (first, last)] == [50, 50]
+    assert "?after=s10047" in first
+    assert ('?q=S119" rel="first"' in last, "End of list" in last) == (True, True)
+    assert "There are no such schedules." in text_of(editor.get(LIST, {"q": "%"}))
+    assert editor.get(LIST, {"q": "\0"}).status_code == 400
+
+
+class OwnRows(ScheduleAdmin):
+    def get_queryset(self, request):
+        return super().get_queryset(request).filter(key__contains=":red-")
+
+
+class OwnViews(ScheduleAdmin):
+    def has_view_permission(self, request, obj=None):
+        return obj is None or str(obj).startswith("red-")
+
+
+@pytest.mark.parametrize("restricted", [OwnRows, OwnViews])
+def test_schedule_of_another_tenant_is_hidden_and_refused(make_request, restricted):
+    admin = restricted(Schedule, AdminSite())
+
+    admin.add_view(make_request("post", **{**FORM, "name": "red-1"}))
+    refused = admin.add_view(make_request("post", **{**FORM, "name": "blue-1"}))
+    for view in (admin.change_view, admin.delete_view):
+        with pytest.raises(PermissionDenied):
+            view(make_request("post", **FORM), "runtime-schedule:s")
+
+    rows = admin.changelist_view(make_request()).context_data["rows"]
+    assert [row["status"].name for row in rows] == ["red-1"]
+    assert "would be hidden from you" in str(refused.context_data["form"].errors)
+    assert [status.name for status in Schedule.objects.statuses()] == ["declared", "red-1", "s"]

@@ -1,0 +1,84 @@
+"""A message whose worker has died twice runs alone."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from django_mqlite.models import Message
+from django_mqlite.verbs.upkeep.sweeps import interrupt
+from django_mqlite.worker.claiming import poison_messages as isolation
+from django_mqlite.worker.claiming.poison_messages import MAX_WAIT, Isolation, is_suspect
+from django_mqlite.worker.upkeep.registry import release_all
+from tests.support.verbs import reap
+
+pytestmark = pytest.mark.rule("10.8")
+
+
+@pytest.fixture
+def after(queue, clock):
+    """Return a claimed message whose earlier deliveries have ended in these ways."""
+
+    def after(*ends):
+        Message.objects.enqueue("jobs", None)
+        for end in ends:
+            (message,) = Message.objects.claim("jobs", worker="gone")
+            if end == "died":
+                release_all("default", "gone", "it was killed")
+                Message.objects.run_now(message.pk)  # skip the backoff of a repeated crash
+            elif end == "expired":
+                clock.advance(30)
+                reap()
+            elif end == "interrupted":
+                interrupt("default", [message.lease], reason="a deployment")
+            else:
+                message.abandon(delay=0, error=ValueError())
+        (message,) = Message.objects.claim("jobs", lock_duration=3_600)
+        return message
+
+    return after
+
+
+@pytest.fixture
+def seconds(monkeypatch):
+    now = SimpleNamespace(at=100.0)
+    monkeypatch.setattr(isolation, "time", SimpleNamespace(monotonic=lambda: now.at))
+    return now
+
+
+@pytest.mark.parametrize(
+    ("ends", "expected"),
+    [
+        ("died", False),
+        ("died died", True),
+        ("expired died", True),
+        ("died interrupted died", True),
+        ("failed died", False),
+        ("died died failed", False),
+    ],
+)
+def test_message_is_a_suspect_after_two_deaths_in_a_row(after, ends, expected):
+    assert is_suspect(after(*ends.split())) is expected
+
+
+def test_suspects_run_one_after_another_and_nothing_beside_them(after, seconds):
+    first, second, worker = after("died", "died"), after("died", "died"), Isolation()
+
+    assert worker.set_aside([first, second], is_busy=False) == [second]
+    assert worker.holds_back(is_busy=True)
+    assert worker.holds_back(is_busy=False)
+    assert worker.next_suspect() is second
+    assert worker.set_aside([second], is_busy=False) == []
+    seconds.at += 10 * MAX_WAIT
+    assert worker.holds_back(is_busy=True)
+    assert not worker.holds_back(is_busy=False)
+
+
+def test_long_handler_holds_up_its_worker_only_for_a_limited_time(after, seconds):
+    suspect, worker = after("died", "died"), Isolation()
+    assert worker.set_aside([suspect], is_busy=True) == [suspect]
+
+    seconds.at += MAX_WAIT
+
+    assert not worker.holds_back(is_busy=True)
+    assert worker.set_aside([suspect], is_busy=True) == []
+    assert worker.set_aside([suspect], is_busy=True) == [suspect]

@@ -1,0 +1,133 @@
+"""The connections of handlers beside other writers, and after the handler is stuck."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from threading import Event, get_ident
+
+import pytest
+from django.db import Error, connection, connections, transaction
+
+from django_mqlite import enqueue
+from django_mqlite.delivery import Delivery
+from django_mqlite.models import Message, Queue
+from django_mqlite.worker.delivery.handler_connections import abort_transactions, handler_thread
+from tests.settings import ENGINE, OWN_ENGINE
+from tests.support.steps import run_handler
+from tests.support.transactions import another_connection
+from tests.support.verbs import state_of
+from tests.support.waiting import PATIENCE
+
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.9")]
+
+
+def in_thread(threads, function):
+    def run():
+        try:
+            return function()
+        finally:
+            connections.close_all()
+
+    return threads.submit(run)
+
+
+def test_stuck_transaction_frees_its_locks_and_never_commits(queue):
+    is_stuck, goes_on, thread, hooks = Event(), Event(), [], []
+
+    def stuck():
+        with handler_thread("default"), suppress(Error), transaction.atomic():
+            enqueue("jobs", "stuck", group_id="a")
+            transaction.on_commit(lambda: hooks.append("committed"))
+            thread.append(get_ident())
+            is_stuck.set()
+            goes_on.wait(PATIENCE)
+
+    with ThreadPoolExecutor() as threads:
+        ended = in_thread(threads, stuck)
+        is_stuck.wait(PATIENCE)
+
+        abort_transactions(*thread)
+        enqueue("jobs", "healthy", group_id="a")
+        goes_on.set()
+        ended.result()
+
+    assert ([message.data for message in Message.objects.all()], hooks) == (["healthy"], [])
+
+
+@pytest.mark.sqlite_only("has one writer")
+@pytest.mark.skipif(ENGINE != OWN_ENGINE, reason="NOT TESTED: Django's engine waits inside SQLite")
+def test_wait_for_the_write_lock_is_neither_refused_nor_timed(queue, clock, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "timeout", 0)
+    message, exclude_wait = enqueue("jobs", None), Delivery.exclude_wait
+
+    def write(message):
+        with another_connection() as other:
+
+            def wait_long(delivery, seconds):
+                exclude_wait(delivery, 20)
+                clock.advance(20)
+                other.execute("ROLLBACK")
+
+            monkeypatch.setattr(Delivery, "exclude_wait", wait_long)
+            other.execute("BEGIN IMMEDIATE")
+            Queue.objects.create_queue("written")
+
+    run_handler(write, timeout_ms=1_000)
+
+    assert state_of(message) == "gone"
+
+
+@pytest.mark.sqlite_only("has one writer")
+def test_progress_from_a_thread_does_not_wait_for_its_own_handler(queue, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "timeout", 0.01)
+    message = enqueue("jobs", None)
+
+    with ThreadPoolExecutor() as threads:
+        run_handler(
+            lambda message: in_thread(threads, lambda: message.set_progress(0.5)).result(PATIENCE),
+            atomic=True,
+        )
+
+    assert state_of(message) == "gone"
+
+
+@pytest.mark.postgresql_only("needs a server")
+def test_progress_leaves_no_broken_connection_to_the_handler(queue):
+    message = enqueue("jobs", None)
+
+    def write_after_a_drop(message):
+        message.set_progress(0.5)
+        with another_connection() as other:
+            pid = connection.connection.info.backend_pid
+            other.execute("SELECT pg_terminate_backend(%s, 30000)", [pid])
+        Queue.objects.count()
+
+    run_handler(write_after_a_drop)
+
+    assert state_of(message) == "gone"
+
+
+@pytest.mark.postgresql_only("needs a server")
+def test_atomic_handler_gives_up_on_a_silent_server(queue, clock, monkeypatch):
+    monkeypatch.setattr("django_mqlite.transactions.postgresql.ATOMIC_END_TIMEOUT", 0.01)
+    monkeypatch.setattr(
+        "django_mqlite.worker.delivery.handler_calls.settle_in_transaction",
+        lambda *args, now: connection.cursor().execute("SELECT pg_sleep(1)"),
+    )
+    enqueue("jobs", None)
+
+    run_handler(lambda message: None, atomic=True)
+
+    assert "was silent" in Message.objects.get().errors[0]["message"]
+
+
+@pytest.mark.postgresql_only("needs a server")
+def test_handler_that_survives_a_dropped_connection_succeeds(queue):
+    message = enqueue("jobs", None)
+
+    def ignore_the_drop(message):
+        with suppress(Error), connection.cursor() as cursor:
+            cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+    run_handler(ignore_the_drop)
+
+    assert state_of(message) == "gone"

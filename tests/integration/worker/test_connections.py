@@ -1,0 +1,179 @@
+"""The connections of a worker to PostgreSQL: the pool, their age, standbys and notifications."""
+
+from contextlib import closing, contextmanager
+from threading import Barrier
+from types import SimpleNamespace
+
+import pytest
+from django.db import OperationalError, connection, connections, transaction
+from django.test.utils import CaptureQueriesContext
+
+from django_mqlite.doorbell import wakeup as wakeup_module
+from django_mqlite.doorbell.postgresql import FAST_POLL
+from django_mqlite.doorbell.wakeup import Wakeup
+from django_mqlite.handlers import Handler
+from django_mqlite.models import Message
+from django_mqlite.signals import message_completed
+from django_mqlite.transactions import close_broken_connection, service_connection
+from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.worker.processes.process import ProcessResult
+from tests.support.engines import execute
+from tests.support.steps import function_of, run_handler
+from tests.support.verbs import enqueue_and_claim, row_of
+from tests.support.waiting import PATIENCE, wait_until
+
+pytestmark = [
+    pytest.mark.postgresql_only("SQLite has no server"),
+    pytest.mark.django_db(transaction=True),
+]
+
+
+def backend_pid() -> int:
+    return execute(connections["default"], "SELECT pg_backend_pid()")[0][0]
+
+
+# Django's pool
+
+
+@pytest.fixture
+def pool(transactional_db):
+    """Django's pool with two connections."""
+    connection.close()
+    connection.settings_dict["OPTIONS"]["pool"] = {"min_size": 2, "timeout": PATIENCE / 4}
+    yield connection.pool
+    connection.close()
+    connection.close_pool()
+    del connection.settings_dict["OPTIONS"]["pool"]
+
+
+def test_handlers_that_use_up_the_pool_keep_their_leases(pool, queue, clock):
+    Message.objects.enqueue_many("jobs", [1, 2])
+    all_connected = Barrier(2, action=lambda: clock.advance(15), timeout=PATIENCE)
+    renewed = []
+
+    def work(message):
+        claimed_until = row_of(message)["locked_until"]
+        all_connected.wait()
+        wait_until(lambda: row_of(message)["locked_until"] > claimed_until, "a renewal")
+        with transaction.atomic():
+            message.set_progress(0.5)
+        renewed.append(row_of(message)["progress"]["fraction"])
+
+    assert run_handler(work, threads=2) == ProcessResult()
+
+    assert renewed == [0.5, 0.5]
+    assert not Message.objects.exists()
+
+
+def test_handler_that_settled_its_message_leaves_no_connection_taken(pool, queue):
+    handlers = {"jobs": Handler(queue="jobs", function=Message.complete)}
+
+    Executor(handlers=handlers, using="default").run(enqueue_and_claim(queue))
+
+    assert connection.connection is None
+
+
+# Handlers
+
+
+@pytest.mark.parametrize("flavour", ["plain", "async"])
+@pytest.mark.parametrize(("max_age", "connections_used"), [(60, 2), (None, 1)])
+def test_handler_gets_no_connection_older_than_conn_max_age(
+    queue, monkeypatch, flavour, max_age, connections_used
+):
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", max_age)
+    Message.objects.enqueue_many("jobs", [1, 2])
+    pids, wrappers = [], []
+
+    def work(message):
+        pids.append(backend_pid())
+        wrappers.append(connections["default"])
+
+    def let_time_pass(**_):
+        if wrappers[0].close_at is not None:
+            wrappers[0].close_at -= max_age
+
+    with receiving(message_completed, let_time_pass):
+        run_handler(function_of(flavour, work))
+
+    assert (len(pids), len(set(pids))) == (2, connections_used)
+
+
+@contextmanager
+def receiving(signal, receiver):
+    signal.connect(receiver)
+    try:
+        yield
+    finally:
+        signal.disconnect(receiver)
+
+
+# Servers that accept no writes
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+def test_failed_handler_does_not_keep_a_read_only_connection(queue, monkeypatch, atomic):
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", None)
+    Message.objects.enqueue_many("jobs", ["demote", "write", "write"])
+    written = []
+
+    def work(message):
+        if message.data == "demote":
+            execute(connections["default"], "SET default_transaction_read_only = on")
+        else:
+            Message.objects.enqueue("jobs", None, delay=600)
+            written.append(message.pk)
+
+    run_handler(work, atomic=atomic)
+
+    assert written == [3]
+
+
+def test_service_leaves_a_server_that_accepts_no_writes():
+    execute(connection, "SELECT 1")
+    assert not close_broken_connection("default")
+    execute(connection, "SET default_transaction_read_only = on")
+
+    assert close_broken_connection("default")
+
+    assert execute(connection, "SHOW transaction_read_only") == [("off",)]
+
+
+def test_service_does_not_connect_to_a_server_that_accepts_no_writes(monkeypatch):
+    options = connection.settings_dict["OPTIONS"]
+    monkeypatch.setitem(options, "options", "-c default_transaction_read_only=on")
+    connection.close()
+
+    with service_connection("default"), pytest.raises(OperationalError, match="read-only"):
+        connection.ensure_connection()
+
+
+# Notifications
+
+
+def test_listen_can_be_turned_off(queue, settings):
+    settings.MQLITE = {"LISTEN": False}
+
+    with closing(Wakeup("default")) as wakeup, CaptureQueriesContext(connection) as captured:
+        Message.objects.enqueue("jobs", None)
+
+    assert wakeup.poll_interval == FAST_POLL
+    assert [query for query in captured if "NOTIFY" in query["sql"]] == []
+
+
+def test_address_that_does_not_answer_is_tried_rarely(monkeypatch):
+    now, attempts = SimpleNamespace(at=0.0), []
+
+    def wait_in_vain(using):
+        attempts.append(now.at)
+        now.at += 5
+
+    monkeypatch.setattr(wakeup_module, "time", SimpleNamespace(monotonic=lambda: now.at))
+    monkeypatch.setattr(wakeup_module.doorbell, "open_doorbell", wait_in_vain)
+
+    with closing(Wakeup("default")) as wakeup:
+        while now.at < 300:
+            wakeup.wait(0)
+            now.at += 1
+
+    assert attempts == [0, 250]

@@ -1,0 +1,225 @@
+"""The threads that run handlers."""
+
+import threading
+from queue import SimpleQueue
+
+import pytest
+
+from django_mqlite.models import Message
+from django_mqlite.worker.delivery.pool import Pool
+from django_mqlite.worker.delivery.result import DeliveryResult
+from tests.support.waiting import PATIENCE, wait_until
+
+
+class NoLoop:
+    """An event loop for pools without coroutines."""
+
+    def close(self):
+        pass
+
+
+class Handlers:
+    """Handlers that run until the test ends them."""
+
+    def __init__(self):
+        self.started = SimpleQueue()
+        self.end = threading.Semaphore(0)
+        self.finished = SimpleQueue()
+
+    def run(self, message):
+        self.started.put((message, threading.current_thread().name))
+        self.end.acquire()
+        return DeliveryResult(message=message, error=None)
+
+    def on_finished(self):
+        self.finished.put(None)
+
+    def finish(self, count=1):
+        for _ in range(count):
+            self.end.release()
+        for _ in range(count):
+            self.finished.get(timeout=PATIENCE)
+
+
+@pytest.fixture
+def handlers():
+    return Handlers()
+
+
+@pytest.fixture
+def pool(handlers):
+    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    yield pool
+    handlers.finish(len(pool.running))
+    pool.take_finished()
+    pool.close()
+
+
+def test_pool_runs_each_message_in_its_own_thread(pool, handlers):
+    first, second = Message(id=1), Message(id=2)
+
+    pool.start(first)
+    pool.start(second)
+
+    ran = dict([handlers.started.get(timeout=PATIENCE), handlers.started.get(timeout=PATIENCE)])
+    assert set(ran) == {first, second}
+    assert len(set(ran.values())) == 2
+    assert pool.running == [first, second]
+    assert pool.free == 0
+
+
+def test_thread_is_free_after_its_result_was_taken(pool, handlers):
+    message = Message(id=1)
+    pool.start(message)
+    handlers.finish()
+    assert pool.free == 1
+
+    (finished,) = pool.take_finished()
+
+    assert finished.message is message
+    assert pool.free == 2
+    assert pool.running == []
+    assert pool.take_finished() == []
+
+
+def test_redelivered_message_gets_its_own_thread(pool, handlers):
+    lost, again = Message(id=1), Message(id=1)
+    pool.start(lost)
+
+    pool.start(again)
+    assert pool.free == 0
+
+    handlers.finish(2)
+    assert {id(finished.message) for finished in pool.take_finished()} == {id(lost), id(again)}
+    assert pool.free == 2
+
+
+def test_closed_pool_ends_idle_threads(handlers):
+    before = set(threading.enumerate())
+    pool = Pool(handlers.run, threads=3, on_finished=handlers.on_finished)
+    assert len(set(threading.enumerate()) - before) == 3
+
+    pool.close()
+
+    assert set(threading.enumerate()) <= before
+
+
+def test_closed_pool_does_not_wait_for_running_handlers(handlers):
+    before = set(threading.enumerate())
+    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool.start(Message(id=1))
+    handlers.started.get(timeout=PATIENCE)
+
+    pool.close()
+
+    assert [message.pk for message in pool.running] == [1]
+    handlers.finish()
+    wait_until(lambda: set(threading.enumerate()) <= before, "the threads to end")
+
+
+def test_pool_start_does_not_wait_for_the_import_of_a_task(handlers):
+    """Whether a task is a coroutine is known only after its module was imported."""
+    threads, imported = [], threading.Event()
+
+    def is_async(message):
+        threads.append(threading.current_thread())
+        imported.wait(PATIENCE)
+        return False
+
+    pool = Pool(
+        handlers.run, threads=1, on_finished=handlers.on_finished, is_async=is_async, loop=NoLoop()
+    )
+    message = Message(id=1)
+
+    pool.start(message)
+    assert pool.cancel(message, TimeoutError()) is False
+    imported.set()
+    handlers.finish()
+
+    pool.take_finished()
+    pool.close()
+    assert threads
+    assert threading.current_thread() not in threads
+
+
+def test_import_that_raises_ends_the_delivery_and_not_the_thread(handlers):
+    def is_async(message):
+        raise KeyboardInterrupt
+
+    pool = Pool(
+        handlers.run, threads=1, on_finished=handlers.on_finished, is_async=is_async, loop=NoLoop()
+    )
+
+    for number in (1, 2):
+        pool.start(Message(id=number))
+        handlers.finished.get(timeout=PATIENCE)
+        (finished,) = pool.take_finished()
+        assert isinstance(finished.error, KeyboardInterrupt)
+    pool.close()
+
+
+@pytest.mark.parametrize(("ending", "seconds"), [(0, 0), (1, 0.01), (2, 600)])
+def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, seconds):
+    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    for id in (1, 2):
+        pool.start(Message(id=id))
+    handlers.finish(min(ending, 1))
+    if ending == 2:
+        handlers.end.release()
+
+    assert pool.wait_for_all(seconds) == bool(ending)
+
+    assert len(pool.take_finished()) == ending
+    handlers.finish(2 - ending)  # later ends are reported again
+    pool.take_finished()
+    pool.close()
+
+
+def test_wait_for_all_ends_if_its_time_has_passed_before_the_wait(pool):
+    """The thread can lose the processor between computing its deadline and waiting."""
+    pool.start(Message(id=1))
+    waits = threading.Thread(target=lambda: [pool.wait_for_all(1e-9) for _ in range(20_000)])
+
+    waits.start()
+    waits.join(PATIENCE)
+
+    assert not waits.is_alive()
+
+
+def test_no_message_waits_behind_a_handler_that_blocks():
+    together = threading.Barrier(4)
+
+    def run(message):
+        if message.pk % 2:
+            together.wait(PATIENCE)
+        return DeliveryResult(message=message, error=None)
+
+    pool = Pool(run, threads=8, on_finished=lambda: None)
+
+    for _ in range(200):
+        for id in range(8):
+            pool.start(Message(id=id))
+        wait_until(lambda: pool.wait_for_all(PATIENCE) and pool._have_all_finished, "the handlers")
+        assert sorted(result.message.pk for result in pool.take_finished()) == list(range(8))
+    pool.close()
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_thread_that_dies_is_reported_until_the_pool_is_closed(monkeypatch, is_closed):
+    go_on, deaths, ended = threading.Event(), [], SimpleQueue()
+
+    def die(message):
+        go_on.wait(PATIENCE)
+        raise SystemExit
+
+    monkeypatch.setattr(threading, "excepthook", ended.put)
+    pool = Pool(die, threads=1, on_finished=lambda: None, on_thread_died=deaths.append)
+    pool.start(Message(id=1))
+    if is_closed:
+        pool.close()
+
+    go_on.set()
+    ended.get(timeout=PATIENCE)
+
+    assert [type(error) for error in deaths] == ([] if is_closed else [SystemExit])
+    assert pool.take_finished() == []
