@@ -9,6 +9,7 @@ from django.core.management.base import CommandError
 from django.db import connections, router
 from django.db.backends.signals import connection_created
 from django.db.migrations import Migration
+from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.module_loading import import_string
@@ -16,6 +17,18 @@ from django.utils.translation import gettext_lazy as _
 
 from .extensions import extensions
 from .logs import escape_tracebacks
+from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
+from .schema import (
+    migrating,
+    needs_migration,
+    package_migrations,
+    start_migrating,
+    upgrade_if_migrating,
+)
+from .signals import connect_logging
+from .store import VENDORS
+from .transactions.pools import track_cursors
+from .verbs.upkeep.loaddata import keep_ids
 
 
 class MqliteConfig(AppConfig):
@@ -27,9 +40,6 @@ class MqliteConfig(AppConfig):
         # Importing the checks registers them.
         from .checks import registry  # noqa: F401, PLC0415
         from .models import Message  # noqa: PLC0415
-        from .signals import connect_logging  # noqa: PLC0415 - only when the apps are ready
-        from .transactions.pools import track_cursors  # noqa: PLC0415
-        from .verbs.upkeep.loaddata import keep_ids  # noqa: PLC0415
 
         connect_logging()
         escape_tracebacks()
@@ -66,8 +76,6 @@ def create_schema_without_migrations(*, using: str, **_: Any) -> None:
 
     Django would create them from the models, without defaults, triggers and partial indexes.
     """
-    from .schema import package_migrations  # noqa: PLC0415 - the registry is ready only now
-
     state = ProjectState()
     first_tables = {label: next(iter(app.tables)) for label, app in extensions.items()}
     for label, table in {MqliteConfig.name: "mqlite_queues", **first_tables}.items():
@@ -83,15 +91,12 @@ def create_schema_without_migrations(*, using: str, **_: Any) -> None:
 
 
 def _has_migrations(label: str) -> bool:
-    from django.db.migrations.loader import MigrationLoader  # noqa: PLC0415
-
     module, _is_explicit = MigrationLoader.migrations_module(label)
     return module is not None
 
 
 def _needs_table(using: str, table: str) -> bool:
     from .models import Queue  # noqa: PLC0415 - the registry is ready only now
-    from .store import VENDORS  # noqa: PLC0415
 
     connection = connections[using]
     if connection.vendor not in VENDORS or not router.allow_migrate_model(using, Queue):
@@ -106,7 +111,6 @@ def prepare_upgrade(
 
     The code of that release fails on parts of the new tables.
     """
-    from .migrations._0002_format_1 import UpgradeFormat1, is_format_1  # noqa: PLC0415
     from .worker.upkeep.registry import running_workers  # noqa: PLC0415 - the registry is ready only now
 
     operations = (operation for migration, _ in plan for operation in migration.operations)
@@ -125,8 +129,6 @@ def prepare_upgrade(
 
 def begin_migrating(*, using: str, **_: Any) -> None:
     """Note that verbs may be called by migrations of the project that run before the package's."""
-    from .schema import start_migrating, upgrade_if_migrating  # noqa: PLC0415
-
     start_migrating(connections[using])
     if not _has_migrations(MqliteConfig.name):  # nothing else would upgrade existing tables
         upgrade_if_migrating()
@@ -134,8 +136,6 @@ def begin_migrating(*, using: str, **_: Any) -> None:
 
 def end_migrating(*, using: str, **_: Any) -> None:
     """Undo begin_migrating()."""
-    from .schema import migrating  # noqa: PLC0415 - the registry is ready only now
-
     migrating.discard(connections[using])
 
 
@@ -145,7 +145,6 @@ def sync_queues(*, using: str, verbosity: int = 0, **options: Any) -> None:
     Print those whose options change, because the `migrate` of older code changes them back.
     """
     from .models import Queue  # noqa: PLC0415 - the registry is ready only now
-    from .schema import needs_migration  # noqa: PLC0415
 
     connection = connections[using]
     tables = connection.introspection.table_names()

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache, partial
 from json import JSONEncoder
 from typing import Any, TypeGuard
@@ -20,7 +20,6 @@ from .schedules import Schedule, read_schedule
 from .timing import Duration, milliseconds
 from .types import OrderingMode, QueueConfig
 from .utils.foreign_code import safe_repr
-from .utils.lazy_dataclass import dataclass
 from .utils.validation import (
     MAX_INTEGER,
     check_options,

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from .models import Message
     from .store.rows import MessageStatus
     from .types import Explanation
-    from .verbs.inspection.explain.message import ExplainContext
+    from .verbs.inspection.explain.context import ExplainContext
 
 
 class Extension(Protocol):

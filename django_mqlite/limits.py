@@ -2,14 +2,13 @@
 
 import math
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from fractions import Fraction
 from typing import Any, Final, Self
 
 from .timing import NUMBER, iso, milliseconds, seconds_in
 from .utils.foreign_code import safe_repr
-from .utils.lazy_dataclass import dataclass
 from .utils.validation import integer_from_text
 
 UNITS: Final = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}

@@ -3,22 +3,24 @@
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from weakref import WeakSet
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.migrations import Migration
+from django.db.migrations.recorder import MigrationRecorder
 
 from .exceptions import MigrationRequired, SchemaVersionMismatch
 from .extensions import extensions
+from .migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite
+from .migrations._0002_format_1 import is_format_1
+from .migrations._vendor_sql import RunVendorSQL, altering_sqlite_table
 from .store import VENDORS, for_connection
 from .store.rows import Fact
 from .store.rules import SCHEMA
-
-if TYPE_CHECKING:
-    from django.db.migrations import Migration
 
 _known: set[tuple[str, str]] = set()
 
@@ -80,15 +82,6 @@ def upgrade_if_migrating() -> None:
 
 def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
     """Add what this code needs to tables of format 2. The migrations can repeat these steps."""
-    from .migrations import (  # noqa: PLC0415
-        _0003_postgresql,
-        _0005_postgresql,
-        _0007_postgresql,
-        _0007_sqlite,
-    )
-    from .migrations._0002_format_1 import is_format_1  # noqa: PLC0415
-    from .migrations._vendor_sql import altering_sqlite_table  # noqa: PLC0415
-
     if not needs_migration(connection) or is_format_1(connection):
         return
     statements = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]
@@ -129,8 +122,6 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     because `migrate` has not run yet; the same goes for the tables of an optional app. A database
     without recorded migrations is compared with all.
     """
-    from django.db.migrations.recorder import MigrationRecorder  # noqa: PLC0415
-
     connection.ensure_connection()
     store = for_connection(connection)
     with connection.wrap_database_errors:
@@ -159,7 +150,7 @@ def _difference(fact: Fact, objects: set[str]) -> str:
     return f"{fact.object} differs from its original definition"
 
 
-def package_migrations(label: str) -> Iterator["Migration"]:
+def package_migrations(label: str) -> Iterator[Migration]:
     """Yield the migrations of one of the package's apps, regardless of MIGRATION_MODULES."""
     package = import_module(f"{apps.get_app_config(label).name}.migrations")
     for name in sorted(module.name for module in iter_modules(package.__path__)):
@@ -167,10 +158,8 @@ def package_migrations(label: str) -> Iterator["Migration"]:
             yield import_module(f"{package.__name__}.{name}").Migration(name, label)
 
 
-def _statements(vendor: str, migrations: Iterable["Migration"]) -> tuple[str, ...]:
+def _statements(vendor: str, migrations: Iterable[Migration]) -> tuple[str, ...]:
     """Return the statements with which these migrations create the schema."""
-    from .migrations._vendor_sql import RunVendorSQL  # noqa: PLC0415
-
     return tuple(
         statement
         for migration in migrations

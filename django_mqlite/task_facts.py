@@ -5,6 +5,7 @@ Used by the tasks backend, which returns them as the framework's TaskResult, and
 
 import json
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 from itertools import repeat
@@ -15,7 +16,6 @@ from .message.typed_json import has_notes, plain_value
 from .timing import moment
 from .types import State
 from .utils.error_text import stored_failures
-from .utils.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from .models import Message

@@ -1,7 +1,7 @@
 """Value types that cross layers: states, leases, outcomes, configuration and statistics."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 from hashlib import sha256
@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Self, get_arg
 from .limits import QueueLimits, Rate
 from .utils.deprecation import moved_names, warn
 from .utils.error_text import storable
-from .utils.lazy_dataclass import dataclass
 
 if not TYPE_CHECKING:  # or a type checker would accept every misspelled name of this module
     __getattr__ = moved_names(__name__)

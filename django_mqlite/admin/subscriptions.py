@@ -20,7 +20,9 @@ from ..message import new_message
 from ..models import Subscription
 from ..utils.validation import checked_name
 from ..verbs.sending.match_counts import match_counts
+from ..verbs.sending.topic_filters import FilterVariables, check_filter, evaluate
 from .base import BaseAdmin, validated
+from .charts import grouped
 from .formatting import shortened
 from .messages.forms import PropertiesField
 
@@ -69,8 +71,6 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
         return validated(checked_name, self.cleaned_data["subscription"])
 
     def clean_filter(self) -> str:
-        from ..verbs.sending.topic_filters import check_filter  # noqa: PLC0415
-
         expression: str = self.cleaned_data["filter"].strip()
         try:
             check_filter(expression)
@@ -85,8 +85,6 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
         return values
 
     def _try_filter(self, values: dict[str, Any]) -> None:
-        from ..verbs.sending.topic_filters import FilterVariables, evaluate  # noqa: PLC0415
-
         texts: dict[str, Any] = {name: values[f"sample_{name}"] or None for name in SAMPLE_TEXTS}
         try:
             sample = new_message(
@@ -186,8 +184,6 @@ class SubscriptionAdmin(BaseAdmin):
 
     @admin.display(description=_("matched publishes"), empty_value="–")
     def matched(self, subscription: Any) -> str | None:
-        from .charts import grouped  # noqa: PLC0415
-
         count = subscription.match_count
         if count and count.matches_nothing:
             return format_html('<span class="mqlite-alarm">{}</span>', 0)
@@ -195,7 +191,5 @@ class SubscriptionAdmin(BaseAdmin):
 
     @admin.display(description=_("unmatched publishes"), empty_value="–")
     def unmatched(self, subscription: Any) -> str | None:
-        from .charts import grouped  # noqa: PLC0415
-
         count = subscription.match_count
         return grouped(count.unmatched) if count else None

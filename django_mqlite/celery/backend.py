@@ -20,6 +20,7 @@ from ..transactions.django_internals import is_in_test_case
 from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from . import chords
+from .envelope import as_text
 from .exceptions import NotSupported
 from .results import is_storable, stored_results
 from .runs import current_run, read, records, write_records
@@ -50,11 +51,6 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             round((self.expires or 0) * 1000) or timing.MAX_DURATION_MS, timing.MAX_DURATION_MS
         )
 
-    def as_text(self, value: Any) -> str:
-        """Return the value as JSON. Raises EncodeError, which fails the task that returned it."""
-        encoded = self.encode(value)
-        return encoded.decode() if isinstance(encoded, bytes) else str(encoded)
-
     def _store_result(
         self,
         task_id: str,
@@ -66,12 +62,12 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     ) -> None:
         task_id = str(task_id)
         meta = self._get_result_meta(result, state, traceback, request)
-        value = self.as_text({**meta, "task_id": task_id})
+        value = as_text(self, {**meta, "task_id": task_id})
         limit = get_settings().max_body_bytes
         # The limit is for the return value, not for an exception, the arguments or the children.
         is_large = len(value.encode()) > limit
         has_value = state not in states.EXCEPTION_STATES
-        if is_large and has_value and (size := len(self.as_text(result).encode())) > limit:
+        if is_large and has_value and (size := len(as_text(self, result).encode())) > limit:
             raise EncodeError(str(MessageTooLarge(size, limit)))
         run, write = current_run.get(), write_records
         if run is not None and task_id == run.request["id"]:
@@ -95,7 +91,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         write_records(lambda rows: rows.forget(str(task_id)))
 
     def _save_group(self, group_id: str, result: Any) -> Any:
-        value = self.as_text(result.as_tuple())
+        value = as_text(self, result.as_tuple())
         write_records(lambda rows: rows.put("group", str(group_id), value, self._keep_ms))
         return result
 

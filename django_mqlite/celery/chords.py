@@ -6,11 +6,12 @@ that calls the chord's body or its errbacks.
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery import signature, states
 from celery._state import pop_current_task, push_current_task
 from celery.app.task import Context
+from celery.backends.base import BaseBackend
 from celery.exceptions import ChordError
 from celery.result import GroupResult
 from celery.utils.functional import _regen, maybe_list
@@ -24,9 +25,6 @@ from ..utils.foreign_code import get_logger
 from . import envelope
 from .runs import Run, current_run, read, records, write_records
 from .store import Records
-
-if TYPE_CHECKING:
-    from .backend import ResultBackend
 
 logger = get_logger("django_mqlite.worker")
 
@@ -42,13 +40,13 @@ OWN_PRIORITY = 1_000
 CANVASES = ("chain", "group", "chord")
 
 
-def apply_chord(backend: "ResultBackend", header_result_args: Any, body: Any, **_: Any) -> None:
+def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: Any) -> None:
     """Begin a chord. A frozen chord that is applied again has the same id."""
     group_id, results = header_result_args[:2]
     nested = size = None
     # A generator is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
-        nested, size = backend.as_text(_ids(results)), _size(results)
+        nested, size = envelope.as_text(backend, _ids(results)), _size(results)
     write_records(lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS, size))
 
 
@@ -60,18 +58,18 @@ def _size(results: Any) -> int:
     return sum(_size(r.results) if isinstance(r, GroupResult) else 1 for r in results)
 
 
-def set_chord_size(backend: "ResultBackend", group_id: str, chord_size: int) -> None:
+def set_chord_size(backend: BaseBackend, group_id: str, chord_size: int) -> None:
     """Store the number of members. Celery does this before it sends the last one."""
     write_records(lambda rows: rows.size_chord(str(group_id), chord_size))
 
 
-def add_to_chord(backend: "ResultBackend", group_id: str, result: Any) -> None:
+def add_to_chord(backend: BaseBackend, group_id: str, result: Any) -> None:
     """Wait for one more member."""
     write_records(lambda rows: rows.count_members(str(group_id), -1))
 
 
 def on_chord_part_return(
-    backend: "ResultBackend", request: Any, state: str, result: Any, called: Any = (), **_: Any
+    backend: BaseBackend, request: Any, state: str, result: Any, called: Any = (), **_: Any
 ) -> None:
     """Count a member. One that ends again, after a redrive, only replaces its failure.
 
@@ -84,14 +82,14 @@ def on_chord_part_return(
         "member": str(request.id),
         "number": LAST if request.group_index is None else request.group_index,
         "state": state,
-        "value": backend.as_text([backend.encode_result(result, state), called]),
+        "value": envelope.as_text(backend, [backend.encode_result(result, state), called]),
     }
     queue = (request.delivery_info or {}).get("routing_key") or _queue_of_run(backend.app)
     write_records(partial(_count, part, request, queue))
 
 
 def fail_unsent(
-    backend: "ResultBackend", signatures: Any, error: BaseException, state: str, called: Any = ()
+    backend: BaseBackend, signatures: Any, error: BaseException, state: str, called: Any = ()
 ) -> None:
     """Fail the tasks of signatures that will never be sent, and count them in their chords.
 
@@ -165,7 +163,7 @@ def join(run: Run, app: Any) -> None:
 
 
 def _call_body(
-    body: Any, parts: list[tuple[Any, ...]], nested: str | None, backend: "ResultBackend", run: Run
+    body: Any, parts: list[tuple[Any, ...]], nested: str | None, backend: BaseBackend, run: Run
 ) -> None:
     try:
         try:
@@ -185,7 +183,7 @@ def _call_body(
         backend.chord_error_from_stack(body, error)
 
 
-def _results(parts: list[tuple[Any, ...]], nested: str | None, backend: "ResultBackend") -> Any:
+def _results(parts: list[tuple[Any, ...]], nested: str | None, backend: BaseBackend) -> Any:
     """Return the members' results in the header's shape. Raises ChordError if one has failed."""
     results = {}
     for member, state, value in parts:

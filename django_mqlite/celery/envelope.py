@@ -11,6 +11,7 @@ from typing import Any
 from weakref import WeakSet
 
 from celery.app.task import Context
+from celery.backends.base import BaseBackend
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu import serialization
 from kombu.compression import decompress
@@ -184,3 +185,9 @@ def of_join(request: Context) -> bytes:
     priority = (request.delivery_info or {}).get("priority")
     envelope = {"args": [], "kwargs": {}, "embed": {"chain": [request.chord]}, "headers": headers}
     return encode({**envelope, "properties": {"priority": priority}, "content_type": JSON})
+
+
+def as_text(backend: BaseBackend, value: Any) -> str:
+    """Return a result as JSON. Raises EncodeError, which fails the task that returned it."""
+    encoded = backend.encode(value)
+    return encoded.decode() if isinstance(encoded, bytes) else str(encoded)

@@ -16,7 +16,7 @@ logger = get_logger("django_mqlite.tasks")
 class ChordLoad(Load):
     """The chords that have unfinished members in one `loaddata`."""
 
-    model = Record
+    table = Record._meta.db_table
 
     def __init__(self, using: str) -> None:
         super().__init__(using)

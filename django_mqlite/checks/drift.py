@@ -13,6 +13,7 @@ from ..exceptions import MigrationRequired
 from ..extensions import extensions
 from ..handlers import queues_of_backends, queues_of_kinds
 from ..handlers.periodic import all_schedules, may_lack_schedules
+from ..migrations._0002_format_1 import is_format_1
 from ..schema import missing_app_table, needs_migration, schema_differences
 from ..store import VENDORS, for_connection
 from ..types import OrderingMode, QueueConfig
@@ -43,8 +44,6 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     alias, is_file = connection.alias, connection.vendor == "sqlite"
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
-            from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415
-
             steps = "Stop the workers, run" if is_format_1(connection) else "Run"
             hint = (
                 f"{steps} `manage.py migrate`, and then restart your processes. This warning is "

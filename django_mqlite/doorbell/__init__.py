@@ -9,7 +9,6 @@ process has announced that it waits for results.
 
 from collections.abc import Callable
 from functools import cache
-from importlib import import_module
 from pathlib import Path
 from types import MethodType
 from typing import Any, Protocol
@@ -17,9 +16,8 @@ from typing import Any, Protocol
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..store import store_class
 from ..transactions.django_internals import newest_commit_hooks
-from . import sqlite
+from . import postgresql, sqlite
 from .sqlite import sidecar
 
 __all__ = [
@@ -35,11 +33,7 @@ __all__ = [
 ]
 
 
-@cache
-def _module(vendor: str) -> Any:
-    """Import and return the vendor's doorbell module."""
-    store_class(vendor)  # threads that import a package and its modules at once can deadlock
-    return import_module(f"{__name__}.{vendor}")
+BY_VENDOR: dict[str, Any] = {"sqlite": sqlite, "postgresql": postgresql}
 
 
 class Doorbell(Protocol):
@@ -68,7 +62,7 @@ def ring_after_commit(
     The messages of a transaction share one ring. Django does not notice the commit of a caller that
     has turned autocommit off, so workers find its messages when they poll.
     """
-    ring = ring or _module(connection.vendor).ring
+    ring = ring or BY_VENDOR[connection.vendor].ring
     if connection.in_atomic_block:
         hook = MethodType(ring, connection)  # unlike a partial, it is equal to an earlier one
         if hook not in newest_commit_hooks(connection, RECENT_HOOKS):
@@ -79,7 +73,7 @@ def ring_after_commit(
 
 def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
     """Wake the processes that wait for results, if there may be any."""
-    vendor = _module(connection.vendor)
+    vendor = BY_VENDOR[connection.vendor]
     if vendor.is_awaited(connection):
         ring_after_commit(connection, vendor.ring_results)
 
@@ -87,13 +81,13 @@ def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
 def announce_waiting(using: str) -> None:
     """Ask the workers to ring when a task ends. Repeat it every few seconds while waiting."""
     if (connection := connections[using]).vendor == "postgresql":  # SQLite's file announces itself
-        _module("postgresql").announce_waiting(connection)
+        postgresql.announce_waiting(connection)
 
 
 def open_results_doorbell(using: str) -> Doorbell | None:
     """Return a doorbell as open_doorbell() does, which also rings when a task ends."""
     connection = connections[using]
-    vendor = _module(connection.vendor)
+    vendor = BY_VENDOR[connection.vendor]
     doorbell: Doorbell | None = vendor.open_doorbell(connection, results=True)
     return doorbell
 
@@ -101,13 +95,13 @@ def open_results_doorbell(using: str) -> Doorbell | None:
 def open_doorbell(using: str) -> Doorbell | None:
     """Return the doorbell of the database, or None if it has none, or none that can be opened."""
     connection = connections[using]
-    doorbell: Doorbell | None = _module(connection.vendor).open_doorbell(connection)
+    doorbell: Doorbell | None = BY_VENDOR[connection.vendor].open_doorbell(connection)
     return doorbell
 
 
 def poll_interval(using: str, doorbell: Doorbell | None) -> float:
     """Return the seconds between two queries for commits that did not ring the doorbell."""
-    vendor = _module(connections[using].vendor)
+    vendor = BY_VENDOR[connections[using].vendor]
     seconds: float = vendor.FAST_POLL if doorbell is None else vendor.SLOW_POLL
     return seconds
 

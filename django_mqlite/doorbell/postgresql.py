@@ -31,6 +31,7 @@ from ..store.postgresql.transactions import (
     notify_results,
     notify_waiting,
 )
+from ..transactions.postgresql import limit_silence
 from ..transactions.reused_cursor import is_direct, session_id
 
 if TYPE_CHECKING:
@@ -177,7 +178,6 @@ class Listener:
 
 def _connect(connection: "DatabaseWrapper", parameters: dict[str, Any]) -> Any:
     # The checks import this module on SQLite too.
-    from ..transactions.postgresql import limit_silence  # noqa: PLC0415
 
     driver = connection.Database.connect(**{**parameters, "autocommit": True})
     limit_silence(driver)  # a pooler without a free session holds the first statement

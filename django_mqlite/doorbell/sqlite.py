@@ -5,6 +5,7 @@ doorbell exists only if a process that waits has created it.
 """
 
 import contextlib
+import ctypes
 import math
 import os
 import select
@@ -97,8 +98,6 @@ class Inotify(FileWatch):
     """A file watch that becomes readable when the times of one of the files change."""
 
     def __init__(self, *paths: Path) -> None:
-        import ctypes  # noqa: PLC0415 - only processes that wait need it
-
         libc = ctypes.CDLL(None, use_errno=True)
         self._descriptor = int(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
         if self._descriptor < 0:

@@ -12,7 +12,7 @@ from collections.abc import (
     Iterable,
     Mapping,
 )
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from django.apps import apps
@@ -25,7 +25,6 @@ from ..schedules import Schedule
 from ..timing import Duration, milliseconds
 from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
-from ..utils.lazy_dataclass import dataclass
 from .discovery import broken_modules
 from .known_tasks import Enqueue, KnownTask
 from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy

@@ -6,6 +6,7 @@ URLconf is among them because the web server and Django's system checks import i
 
 import traceback
 from collections.abc import Mapping
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cache
 from importlib import import_module
@@ -23,7 +24,6 @@ from django.utils.module_loading import module_has_submodule
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported
 from ..utils.foreign_code import get_logger
-from ..utils.lazy_dataclass import dataclass
 
 logger = get_logger("django_mqlite.worker")
 

@@ -4,11 +4,11 @@ Such a name comes from outside the code, so it is looked up here and never impor
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from inspect import Signature
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..message import TASK
-from ..utils.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from ..models import Message

@@ -1,6 +1,7 @@
 """The decorator @periodic, and every schedule of the project: from all sources."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, TypeVar, Unpack
 
 from django.core.exceptions import ImproperlyConfigured
@@ -8,7 +9,6 @@ from django.utils.module_loading import import_string
 
 from ..conf import configured_schedule, get_settings
 from ..schedules import Schedule, ScheduleOptions
-from ..utils.lazy_dataclass import dataclass
 from . import SourceLocation, get_handlers, get_kinds, is_reload, registering_location
 from .discovery import broken_modules
 

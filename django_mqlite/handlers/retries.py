@@ -1,6 +1,7 @@
 """The outcome of a delivery, derived from what its handler returned or raised."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from random import random
 from typing import TYPE_CHECKING
 
@@ -9,7 +10,6 @@ from ..timing import Duration, backoff_ms, milliseconds
 from ..types import Abandonment, Completion, Outcome, Rejection
 from ..utils.error_text import text_of
 from ..utils.foreign_code import call_guarded, get_logger, safe_repr
-from ..utils.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from ..models import Message

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any
@@ -14,7 +14,7 @@ from . import wire
 from .access_keys import Key
 from .broker import Broker, Headers, Reply, decoded, error_reply, readable, record_request, required
 from .errors import invalid_argument
-from .lifespan import lifespan
+from .lifespan import Application, Receive, Scope, Send, lifespan
 from .limits import LimitedBody, check_request_size
 from .rpcs import RECEIVE
 from .rpcs.context import Context
@@ -22,11 +22,6 @@ from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
 from .rpcs.services import Rpc
 from .rpcs.tasks import TaskResult, is_unfinished, result_after_wait
 from .threads import Threads
-
-Scope = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
-Send = Callable[[Mapping[str, Any]], Awaitable[None]]
-Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 LARGE = 256 * 1024
 """Bytes of JSON that are converted in a thread, because they would hold up other requests."""

@@ -2,18 +2,30 @@
 
 import asyncio
 import signal
-from collections.abc import Callable, Mapping, MutableMapping
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from contextlib import suppress
 from functools import partial
 from threading import current_thread, main_thread
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from .asgi import MqliteBroker, Receive, Scope, Send
+Scope = MutableMapping[str, Any]
+Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
+Send = Callable[[Mapping[str, Any]], Awaitable[None]]
+Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
-async def lifespan(app: "MqliteBroker", scope: "Scope", receive: "Receive", send: "Send") -> None:
+class Served(Protocol):
+    """The broker, in front of the project's application if there is one."""
+
+    application: Application | None
+
+    def end_polls(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
+async def lifespan(app: Served, scope: Scope, receive: Receive, send: Send) -> None:
     """Handle the start and the end of the server, with the application if it does so, too."""
     answered = False
 

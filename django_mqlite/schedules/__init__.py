@@ -1,7 +1,7 @@
 """Recurring schedules and their options, validated before anything uses them."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import timedelta, tzinfo
 from types import MappingProxyType
 from typing import Any, TypedDict
@@ -10,7 +10,6 @@ from ..exceptions import MqliteError
 from ..message import encode_json, new_message
 from ..timing import Duration, moment
 from ..utils.foreign_code import safe_repr
-from ..utils.lazy_dataclass import dataclass
 from ..utils.validation import (
     MAX_INTEGER,
     check_options,

@@ -2,12 +2,15 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import tzinfo
 from zoneinfo import ZoneInfo, available_timezones
 
+from cronsim import CronSim
+
 from ..timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
 from ..utils.foreign_code import safe_repr
-from ..utils.lazy_dataclass import dataclass
+from .cron_spellings import advice, standard_form
 
 SHORTEST_PERIOD_MS = 1_000
 
@@ -30,8 +33,6 @@ class Cron:
     @classmethod
     def parse(cls, expression: object, timezone: object, where: str) -> "Cron":
         """Return the validated expression; raise TypeError or ValueError that names `where`."""
-        from .cron_spellings import advice, standard_form  # noqa: PLC0415
-
         if not isinstance(expression, str):
             raise TypeError(f"{where}['cron'] must be a str, not {safe_repr(expression)}")
         cron = cls(standard_form(expression), _checked_timezone(timezone, where))
@@ -80,8 +81,6 @@ class Cron:
         In the hour that the clock repeats, cronsim starts before `ms`; in the one that it skips,
         two times of the expression can become the same tick.
         """
-        from cronsim import CronSim  # noqa: PLC0415 - only where there is a cron expression
-
         at = moment(ms) or EPOCH
         previous = ms
         for found in CronSim(self.expression, max(at, FIRST).astimezone(ZoneInfo(self.timezone))):

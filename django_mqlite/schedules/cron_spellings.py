@@ -2,8 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
-
-from ..utils.lazy_dataclass import dataclass
+from dataclasses import dataclass
 
 MACROS = {
     "@yearly": "0 0 1 1 *",

@@ -6,10 +6,10 @@ so that a column of a later migration is moved too.
 
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
 
-from ..utils.lazy_dataclass import dataclass
 from .statement import Connection, Statement
 
 Row = tuple[Any, ...]

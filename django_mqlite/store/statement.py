@@ -2,9 +2,8 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol, TypeVar
-
-from ..utils.lazy_dataclass import dataclass
 
 R = TypeVar("R")
 

@@ -1,12 +1,13 @@
 """System checks of an entry of TASKS with this backend."""
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Set
+from typing import Any, Protocol
 
 from django.apps import apps
 from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
+from ..checks.settings import handlers_can_be_read
 from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
 from ..utils.validation import checked_name, suggestion_sentence
 from .catalog import defined_tasks
@@ -14,11 +15,24 @@ from .codec import is_pattern
 from .compat import InvalidTask
 from .options import MqliteTask, check_consistent, options_of
 
-if TYPE_CHECKING:
-    from .backend import MqliteBackend
+
+class Backend(Protocol):
+    """The settings of an MqliteBackend. Reading an invalid one raises ImproperlyConfigured."""
+
+    alias: str
+    options: dict[str, Any]
+    queues: set[str]
+
+    @property
+    def result_ttl_ms(self) -> int: ...
+
+    @property
+    def served_queues(self) -> Set[str]: ...
+
+    def flag(self, name: str) -> bool: ...
 
 
-def check_backend(backend: "MqliteBackend") -> list[CheckMessage]:
+def check_backend(backend: Backend) -> list[CheckMessage]:
     """Return the errors in the backend's entry of TASKS."""
     return [
         *check_installed(),
@@ -43,7 +57,7 @@ def check_installed() -> Iterator[CheckMessage]:
         )
 
 
-def _check_options(backend: "MqliteBackend") -> Iterator[CheckMessage]:
+def _check_options(backend: Backend) -> Iterator[CheckMessage]:
     for name in backend.options:
         if name not in TASK_OPTIONS:
             hint = (
@@ -62,7 +76,7 @@ def _check_options(backend: "MqliteBackend") -> Iterator[CheckMessage]:
         yield Error(f"{error}.", hint=hint, id="mqlite.E005")
 
 
-def _check_flags(backend: "MqliteBackend") -> Iterator[CheckMessage]:
+def _check_flags(backend: Backend) -> Iterator[CheckMessage]:
     for name in TASK_FLAGS:
         try:
             backend.flag(name)
@@ -70,7 +84,7 @@ def _check_flags(backend: "MqliteBackend") -> Iterator[CheckMessage]:
             yield Error(f"{error}.", hint=f"Set {name} to True or False.", id="mqlite.E005")
 
 
-def _check_queue_names(backend: "MqliteBackend") -> Iterator[CheckMessage]:
+def _check_queue_names(backend: Backend) -> Iterator[CheckMessage]:
     for name in sorted(backend.queues, key=str):
         try:
             checked_name(name)
@@ -82,7 +96,7 @@ def _check_queue_names(backend: "MqliteBackend") -> Iterator[CheckMessage]:
             )
 
 
-def _check_windows(backend: "MqliteBackend") -> Iterator[CheckMessage]:
+def _check_windows(backend: Backend) -> Iterator[CheckMessage]:
     try:
         declared = get_settings().queues
         result_ttl_ms = backend.result_ttl_ms
@@ -98,9 +112,7 @@ def _check_windows(backend: "MqliteBackend") -> Iterator[CheckMessage]:
             )
 
 
-def _check_tasks(backend: "MqliteBackend") -> Iterator[CheckMessage]:
-    from ..checks.settings import handlers_can_be_read  # noqa: PLC0415 - only checks need it
-
+def _check_tasks(backend: Backend) -> Iterator[CheckMessage]:
     tasks = defined_tasks() if apps.is_installed("django_mqlite") and handlers_can_be_read() else ()
     for path, task in {task.module_path: task for task in tasks}.items():
         if task.backend == backend.alias and (problem := _problem_of(task)):

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
@@ -14,7 +14,6 @@ from ..handlers.retries import Backoff, retry_policy
 from ..timing import Duration, milliseconds, moment
 from ..utils.deprecation import renamed_argument, warn
 from ..utils.foreign_code import safe_repr
-from ..utils.lazy_dataclass import dataclass
 from ..utils.validation import integer_from_text, suggestion
 from .compat import AnyTask, FrameworkMismatch, InvalidTask, Task, TaskResultMismatch
 

@@ -38,6 +38,7 @@ from .values import StoredValue, decoded
 
 if TYPE_CHECKING:
     from ..models import Message
+    from .waiting import Waiting
 
 
 def registered_task(path: str) -> AnyTask:
@@ -228,17 +229,23 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         the timeout. For a workflow or a batch, it also runs the children, and moves a FakeClock
         through waits.
         """
-        from .waiting import wait  # noqa: PLC0415 - only projects that wait need it
-
-        wait(self, timeout)
+        self._waiting(timeout).wait()
         return self
 
     async def await_finished(self, timeout: timing.Duration | None = None) -> Self:  # noqa: ASYNC109
         """Wait as wait() does, in async code. Waiting needs no thread, and can be cancelled."""
-        from .waiting import await_finished  # noqa: PLC0415 - see wait()
-
-        await await_finished(self, timeout)
+        await self._waiting(timeout).await_finished()
         return self
+
+    def _waiting(self, timeout: timing.Duration | None) -> "Waiting":
+        from .waiting import Waiting  # noqa: PLC0415 - it imports the models and the worker
+
+        return Waiting(
+            self,
+            timeout,
+            backend=shared_backend(self.backend),
+            update=lambda message: self._copy(readable_result(message)),
+        )
 
     def discard(self) -> bool:
         """Cancel the task and update this result; return False if the task has already ended.

@@ -4,7 +4,7 @@ import logging
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from inspect import iscoroutinefunction
 from threading import Thread
@@ -29,7 +29,7 @@ from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import is_interrupt, run_guarded
-from ..utils.lazy_dataclass import dataclass
+from ..verbs.delivery.under_lease import retrying
 from .codec import check_shape
 from .compat import (
     AnyTask,
@@ -258,8 +258,6 @@ class Attempt:
         try:
             with suppress(InterfaceError, OperationalError):  # an instance could not be loaded
                 return decoded(self.call.typed_call)
-            from ..verbs.delivery.under_lease import retrying  # noqa: PLC0415 - needs the app registry
-
             return retrying(self.message, partial(decoded, self.call.typed_call))
         except UnknownType:
             postpone(self.message)

@@ -6,6 +6,7 @@ A message names a type only by a key of the tables here, or an enum that is alre
 import sys
 from base64 import b64decode, b64encode
 from collections.abc import Callable
+from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -20,7 +21,6 @@ from django.utils.dateparse import parse_duration
 from django.utils.duration import duration_iso_string
 
 from ..utils.foreign_code import safe_repr
-from ..utils.lazy_dataclass import dataclass
 from ..utils.validation import checked_name
 from .value_errors import InstanceDoesNotExist, UnknownType
 

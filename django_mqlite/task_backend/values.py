@@ -5,6 +5,7 @@ import math
 import re
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
+from dataclasses import dataclass
 from functools import cached_property, reduce
 from operator import getitem
 from typing import Any
@@ -13,7 +14,6 @@ from ..message.strict_json import hint_for
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text
-from ..utils.lazy_dataclass import dataclass
 from .value_errors import InstanceDoesNotExist, Missing
 from .value_types import (
     MODEL,

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 import psutil
@@ -21,45 +22,26 @@ from ..types import UNFINISHED, State
 from ..verbs.inspection.waiting import await_task, wait_for_task
 from ..verbs.statistics.workers import LIVE_WITHIN_MS, registered_workers
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
-from .compat import TaskResultDoesNotExist, TaskResultStatus
-from .results import MqliteTaskResult, readable_result, shared_backend
+from .compat import TaskResult, TaskResultDoesNotExist, TaskResultStatus
 
 INLINE_PAUSE = 0.02
 """Seconds between two attempts to run a task inline that cannot be delivered yet."""
 
 
-@async_unsafe("wait() would block the event loop: use `await result.await_finished()`.")
-def wait(result: MqliteTaskResult, timeout: Duration | None) -> None:
-    """Block until the task has ended, and update the result."""
-    waiting = Waiting(result, timeout)
-    if not waiting.begin():
-        return
-    if waiting.worker is None:
-        waiting.message = wait_for_task(waiting.using, result.id, waiting.timeout, waiting.queue)
-    else:
-        while pause := waiting.run_inline(waiting.worker):
-            time.sleep(pause)
-    waiting.end()
-
-
-async def await_finished(result: MqliteTaskResult, timeout: Duration | None) -> None:  # noqa: ASYNC109
-    """Run wait() from a coroutine. Its transaction is that of its synchronous thread."""
-    waiting = Waiting(result, timeout)
-    if not await sync_to_async(waiting.begin)():
-        return
-    if waiting.worker is None:
-        waiting.message = await await_task(waiting.using, result.id, waiting.timeout, waiting.queue)
-    else:
-        while pause := await sync_to_async(waiting.run_inline)(waiting.worker):  # noqa: ASYNC110
-            await asyncio.sleep(pause)
-    await sync_to_async(waiting.end)()
-
-
 class Waiting:
-    """The steps of one wait, which a function and a coroutine share."""
+    """One wait for a task, in a function or in a coroutine."""
 
-    def __init__(self, result: MqliteTaskResult, timeout: Duration | None) -> None:
+    def __init__(
+        self,
+        result: TaskResult,
+        timeout: Duration | None,
+        *,
+        backend: object,
+        update: Callable[[Message], None],
+    ) -> None:
+        """`update` copies the state of the task's message to the result."""
         self.result = result
+        self._backend, self._update = backend, update
         self.queue = result.task.queue_name
         self.timeout = None if timeout is None else milliseconds(timeout, "timeout") / 1000
         self.using = Message.objects.database
@@ -67,6 +49,29 @@ class Waiting:
         self.message: Message | None = None
         self._deadline = time.monotonic() + (math.inf if self.timeout is None else self.timeout)
         self._is_in_test_case = False
+
+    @async_unsafe("wait() would block the event loop: use `await result.await_finished()`.")
+    def wait(self) -> None:
+        """Block until the task has ended, and update the result."""
+        if not self.begin():
+            return
+        if self.worker is None:
+            self.message = wait_for_task(self.using, self.result.id, self.timeout, self.queue)
+        else:
+            while pause := self.run_inline(self.worker):
+                time.sleep(pause)
+        self.end()
+
+    async def await_finished(self) -> None:
+        """Run wait() from a coroutine. Its transaction is that of its synchronous thread."""
+        if not await sync_to_async(self.begin)():
+            return
+        if self.worker is None:
+            self.message = await await_task(self.using, self.result.id, self.timeout, self.queue)
+        else:
+            while pause := await sync_to_async(self.run_inline)(self.worker):  # noqa: ASYNC110
+                await asyncio.sleep(pause)
+        await sync_to_async(self.end)()
 
     def begin(self) -> bool:
         """Refuse a transaction and decide who runs the task; return False if it has succeeded."""
@@ -83,7 +88,7 @@ class Waiting:
         self._is_in_test_case = is_test_run() and is_in_transaction(connection)
         if (
             self._is_in_test_case
-            or getattr(shared_backend(self.result.backend), "eager", False)
+            or getattr(self._backend, "eager", False)
             or (is_test_run() and not _test_has_worker(self.using))
         ):
             self.worker = InlineWorker(self.using, name="wait()")
@@ -115,7 +120,7 @@ class Waiting:
         """Update the result from the message; raise unless the task has ended."""
         result = self.result
         if self.message is None:
-            keeps_none = getattr(shared_backend(result.backend), "result_ttl_ms", None) == 0
+            keeps_none = getattr(self._backend, "result_ttl_ms", None) == 0
             raise TaskResultDoesNotExist(
                 f"Task {result.id} has no result: "
                 + (
@@ -124,7 +129,7 @@ class Waiting:
                     else "it was pruned or deleted, or its transaction was rolled back."
                 )
             )
-        result._copy(readable_result(self.message))  # noqa: SLF001
+        self._update(self.message)
         if self.message.state in UNFINISHED:
             within = "" if self.timeout is None else f" within {self.timeout:g} s"
             raise TimeoutError(

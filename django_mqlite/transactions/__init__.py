@@ -6,16 +6,16 @@ waits for other writers, and which clock counts.
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from functools import cache, partial
-from importlib import import_module
+from functools import partial
 from typing import Any
 
 from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..schema import check_schema
-from ..store import VENDORS, store_class
+from ..store import VENDORS
 from ..utils.foreign_code import run_guarded
+from . import postgresql, sqlite
 from .conflicts import TransactionConflict
 from .django_internals import is_only_in_test_case
 from .own_connections import (
@@ -50,11 +50,7 @@ __all__ = [
 Transaction = AbstractContextManager[tuple[BaseDatabaseWrapper, int]]
 
 
-@cache
-def _module(vendor: str) -> Any:
-    """Return the module of the vendor, which check_schema() has found to be supported."""
-    store_class(vendor)  # threads that import a package and its modules at once can deadlock
-    return import_module(f"{__name__}.{vendor}")
+BY_VENDOR: dict[str, Any] = {"sqlite": sqlite, "postgresql": postgresql}
 
 
 def write_transaction(using: str) -> Transaction:
@@ -67,7 +63,7 @@ def write_transaction(using: str) -> Transaction:
     """
     connection = connections[using]
     check_schema(connection)
-    begun: Transaction = _module(connection.vendor).write_transaction(connection)
+    begun: Transaction = BY_VENDOR[connection.vendor].write_transaction(connection)
     return begun
 
 
@@ -103,20 +99,20 @@ def write_lock(using: str) -> Transaction:
     """
     connection = connections[using]
     check_schema(connection)
-    begun: Transaction = _module(connection.vendor).write_lock(connection)
+    begun: Transaction = BY_VENDOR[connection.vendor].write_lock(connection)
     return begun
 
 
 def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
     """Return a block for one PostgreSQL statement that sets its own timeouts."""
-    begun: Transaction = _module(connection.vendor).OneStatement(connection)
+    begun: Transaction = BY_VENDOR[connection.vendor].OneStatement(connection)
     return begun
 
 
 def service_timeouts(connection: BaseDatabaseWrapper) -> tuple[float, float] | None:
     """Return the lock and client timeouts of a service connection in seconds, otherwise None."""
     seconds = getattr(connection, "service_lock_timeout", None)
-    return None if seconds is None else (seconds, _module("postgresql").ANSWER_TIMEOUT)
+    return None if seconds is None else (seconds, postgresql.ANSWER_TIMEOUT)
 
 
 def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
@@ -126,7 +122,7 @@ def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
     """
     if connection.vendor not in VENDORS or connection.connection is None:
         return False
-    return bool(_module(connection.vendor).is_in_transaction(connection.connection))
+    return bool(BY_VENDOR[connection.vendor].is_in_transaction(connection.connection))
 
 
 def after_commit(using: str, callback: Callable[[], object]) -> None:
@@ -152,7 +148,7 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
     Inside the caller's transaction there is no pause, because the lock stays held.
     """
     connection = connections[using]
-    batch: AbstractContextManager[None] = _module(connection.vendor).yield_to_other_writers(
+    batch: AbstractContextManager[None] = BY_VENDOR[connection.vendor].yield_to_other_writers(
         connection
     )
     return batch
@@ -166,7 +162,7 @@ def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]
     the server. The connection is not from Django's pool. `lock_timeout` is in seconds.
     """
     connection = connections[using]
-    vendor = _module(connection.vendor)
+    vendor = BY_VENDOR[connection.vendor]
     with (
         own_settings(connection),
         without_query_log(connection),

@@ -7,6 +7,8 @@ from weakref import WeakSet
 
 from django.db import Error, connections
 
+from ..store.postgresql.transactions import has_session_state
+
 
 def track_cursors(connection: Any, **_: Any) -> None:
     """Record the cursors of a pooled connection. A receiver of connection_created."""
@@ -41,8 +43,6 @@ def _is_idle(connection: Any) -> bool:
 
     An open cursor, such as that of iterator(), would share its connection with another thread.
     """
-    from ..store.postgresql.transactions import has_session_state  # noqa: PLC0415
-
     cursors = vars(connection).get("mqlite_pooled_cursors")
     return (
         connection.connection is not None

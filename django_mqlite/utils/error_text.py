@@ -3,12 +3,12 @@
 import json
 import traceback
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, TypeGuard
 
 from ..exceptions import Interrupted
 from .foreign_code import call_guarded
-from .lazy_dataclass import dataclass
 
 MAX_TEXT = 1_000
 MAX_TRACEBACK = 8_000

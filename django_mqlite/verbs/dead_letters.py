@@ -1,7 +1,7 @@
 """Redrive and purge dead letters in batches, each in its own transaction."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +22,6 @@ from ..timing import Duration, milliseconds, moment
 from ..transactions import write_transaction
 from ..types import BulkCount, ErrorCount, State
 from ..utils.foreign_code import safe_repr
-from ..utils.lazy_dataclass import dataclass
 from ..utils.validation import (
     checked_integer,
     checked_text,

@@ -1,7 +1,7 @@
 """The health of the queues: what an operator has to act on, and what to keep an eye on."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any
 
@@ -14,7 +14,6 @@ from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..timing import epoch_ms
 from ..types import QueueOverview, ScheduleRecord, State, WorkerRecord
-from ..utils.lazy_dataclass import dataclass
 from .schedules.records import stored_schedules
 from .schedules.statuses import runtime_findings
 from .sending.match_counts import match_counts

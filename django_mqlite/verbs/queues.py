@@ -27,6 +27,9 @@ from ..types import (
 )
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer, checked_name, checked_text
+from .statistics.delivery_stats import delivery_times, periods
+from .statistics.slots import BusySlots, slots_for
+from .statistics.workers import counted_deliveries, live_workers
 from .support.base import M, Verbs, get_model, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
@@ -243,10 +246,6 @@ class QueueVerbs(Verbs[M]):
         caller has read them already. With `queue`, only that queue is counted; raises
         QueueNotFound.
         """
-        from .statistics.delivery_stats import delivery_times, periods  # noqa: PLC0415
-        from .statistics.slots import BusySlots, slots_for  # noqa: PLC0415
-        from .statistics.workers import counted_deliveries, live_workers  # noqa: PLC0415
-
         if workers is not None and not (
             isinstance(workers, Sequence)
             and all(isinstance(worker, WorkerRecord) for worker in workers)

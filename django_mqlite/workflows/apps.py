@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ..models import Message
     from ..store.rows import MessageStatus
     from ..types import Explanation
-    from ..verbs.inspection.explain.message import ExplainContext
+    from ..verbs.inspection.explain.context import ExplainContext
 
 
 def _load_message(*, instance: "Message", raw: bool, using: str, **_: Any) -> None:

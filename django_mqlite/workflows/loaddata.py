@@ -5,8 +5,9 @@ Steps may precede their runs in a fixture, so they are stored at the end of the 
 """
 
 from collections import defaultdict
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from django.apps import apps
 from django.db import connections
 from django.db.models import Exists, OuterRef, QuerySet
 
@@ -16,7 +17,9 @@ from ..models import Message
 from ..types import State
 from ..utils.foreign_code import get_logger
 from ..verbs.upkeep.loaddata import Load, has_table, reserve_ids
-from .models import Step
+
+if TYPE_CHECKING:
+    from .models import Step
 
 logger = get_logger("django_mqlite.tasks")
 
@@ -30,17 +33,17 @@ DELETED = {"state": "failed", "value": '{"reason": "Deleted"}', "unseen": True}
 class RunLoad(Load):
     """The runs and the steps of one `loaddata`."""
 
-    model = Step
+    table = "mqlite_steps"
 
     def __init__(self, using: str) -> None:
         super().__init__(using)
         self._messages: QuerySet[Message] = QuerySet(Message, using=using)
-        self._steps = Step.objects.using(using)
+        self._steps = _steps(using)
         self._loaded_steps: defaultdict[int, list[Step]] = defaultdict(list)
         self._loaded_ids: set[int] = set()
         self._begun_runs: list[int] = []
 
-    def add_step(self, step: Step) -> None:
+    def add_step(self, step: "Step") -> None:
         """Keep the step for the end of the load."""
         self._loaded_steps[step.run].append(step)
 
@@ -74,7 +77,7 @@ class RunLoad(Load):
                 marked,
             )
 
-    def _store(self, steps: list[Step]) -> None:
+    def _store(self, steps: list["Step"]) -> None:
         # A deleted child may have had a higher id than any message in the fixtures.
         reserve_ids(self.using, max(step.child or 0 for step in steps))
         for step in steps:
@@ -82,7 +85,7 @@ class RunLoad(Load):
                 self._check_child(step, step.child)
             step.save(using=self.using)
 
-    def _check_child(self, step: Step, id: int) -> None:
+    def _check_child(self, step: "Step", id: int) -> None:
         """Count a missing child as deleted, and detach another message that has its id."""
         child = self._messages.filter(pk=id).values_list("reply_to").first()
         if child != (f"{REPLY_TO}{step.run}",):
@@ -111,6 +114,10 @@ class RunLoad(Load):
         return properties if isinstance(properties, dict) else {}
 
 
+def _steps(using: str) -> "QuerySet[Step]":
+    return QuerySet(apps.get_model("mqlite_workflows", "Step"), using=using)
+
+
 def _is_begun_run(message: Message) -> bool:
     """Return whether the message is a batch, or a run that has been delivered."""
     role = message.properties.get(ROLE) if isinstance(message.properties, dict) else None
@@ -120,6 +127,6 @@ def _is_begun_run(message: Message) -> bool:
 
 def delete_orphans(using: str) -> None:
     """Delete the steps that an earlier release loaded without runs."""
-    if connections[using].vendor == "postgresql" and has_table(using, Step):
+    if connections[using].vendor == "postgresql" and has_table(using, RunLoad.table):
         run: QuerySet[Message] = QuerySet(Message).filter(pk=OuterRef("run"))
-        Step.objects.using(using).filter(~Exists(run)).delete()
+        _steps(using).filter(~Exists(run)).delete()

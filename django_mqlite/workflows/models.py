@@ -5,6 +5,7 @@ from typing import Any
 from django.db import models
 
 from ..fields import EpochMillisecondsField
+from .loaddata import RunLoad
 
 
 class Step(models.Model):
@@ -34,8 +35,6 @@ class Step(models.Model):
 
     def _save_table(self, raw: bool, *args: Any) -> Any:
         """Pass a fixture's step to its load. It could overwrite the step of an unrelated run."""
-        from .loaddata import RunLoad  # noqa: PLC0415 - it imports this module
-
         _cls, _force_insert, _force_update, using, *_ = args
         if raw and (load := RunLoad.current(using)):
             load.add_step(self)

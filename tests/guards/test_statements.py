@@ -8,7 +8,7 @@ from typing import get_args
 
 import pytest
 
-from django_mqlite.store import VENDORS, common, postgresql, sqlite, store_class
+from django_mqlite.store import VENDORS, common, postgresql, sqlite
 from tests.support.source import PACKAGE, python_files, tree_of
 from tests.support.statements import statements
 
@@ -76,7 +76,7 @@ def test_operation_of_the_store_is_used():
 @pytest.mark.parametrize("vendor", VENDORS)
 def test_public_method_of_a_database_overrides_a_declared_one(vendor):
     """mypy accepts a misspelled override, and the shared method would run without its lock."""
-    subjects = vars(store_class(vendor)(None))
+    subjects = vars(VENDORS[vendor](None))
 
     assert [
         f"{name}.{method}"

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 from types import ModuleType
 
-from django_mqlite.store import sqlite, store_class
+from django_mqlite.store import VENDORS, sqlite
 from django_mqlite.store.statement import Statement
 
 PARAMETER = re.compile(r"%\((\w+)\)s")
@@ -20,7 +20,7 @@ def statements(package: ModuleType = sqlite) -> dict[str, Statement]:
         module.name: importlib.import_module(f"{package.__name__}.{module.name}")
         for module in pkgutil.iter_modules(package.__path__)
     }
-    subjects = vars(store_class(vendor)(None))
+    subjects = vars(VENDORS[vendor](None))
     return {
         f"{owner_name}.{name}": statement
         for owner_name, owner in [*modules.items(), *subjects.items()]

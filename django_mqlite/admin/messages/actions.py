@@ -4,7 +4,7 @@ Actions that could lose data need a confirmation first.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
 
 from django import forms
@@ -15,7 +15,6 @@ from django.utils.translation import gettext_lazy as _
 
 from ...models import DeadLetter, Message
 from ...types import UNFINISHED, BulkCount, State
-from ...utils.lazy_dataclass import dataclass
 from ...verbs.support.batches import BATCH
 from ...verbs.support.references import referenced
 from ..base import BaseAdmin

@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from copy import copy
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Self, cast
 
 from django.contrib import messages
@@ -28,7 +28,6 @@ from ...models import DeadLetter, Message, Queue
 from ...timing import epoch_ms, moment
 from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
-from ...utils.lazy_dataclass import dataclass
 from ...verbs.support.batches import BATCH
 from ...verbs.support.references import format_ids
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all

@@ -1,9 +1,7 @@
 """Admin of messages: the list, and a message's page with its buttons."""
 
 from collections.abc import Sequence
-from contextlib import closing
 from datetime import datetime
-from itertools import islice
 from typing import Any
 
 from django.contrib import admin, messages
@@ -28,6 +26,7 @@ from ...verbs.support.task_names import IS_TASK, is_whole_name
 from ..base import selects_all
 from ..formatting import LazyText
 from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
+from .bulk_actions import act_on_many
 from .columns import MessageColumns
 from .content import content_of, has_masks
 from .filters import (
@@ -50,9 +49,6 @@ from .single_actions import act_on_message
 
 LAST_CHARACTER = "\U0010ffff"
 
-MAX_VIEWABLE = 10_000
-"""The most messages of one action if has_view_permission() has to be called for each."""
-
 
 class SequenceNumberConverter(IntConverter):
     """A sequence number, which can be negative if another program wrote it."""
@@ -67,8 +63,6 @@ def _bulk_action(action: Action) -> Any:
     def run(
         model_admin: "BaseMessageAdmin", request: HttpRequest, queryset: QuerySet[Message]
     ) -> HttpResponseBase | None:
-        from .bulk_actions import act_on_many  # noqa: PLC0415
-
         if selects_all(request) and needs_task_filter(request):
             text = _(
                 "Nothing was changed, because a search can find several tasks. Use the filter by "
@@ -125,17 +119,6 @@ class BaseMessageAdmin(MessageColumns):
         if label not in apps:
             raise Http404
         return apps[label].admin_view(self, request, id, name)
-
-    def viewable(self, request: HttpRequest, messages: QuerySet[Message]) -> QuerySet[Message]:
-        """Leave out the messages that the project's has_view_permission() hides."""
-        if not self.checks_each_row:
-            return messages
-        rows: Any = messages.order_by("pk").defer("body", "errors", "result").iterator()
-        with closing(rows):
-            ids = (row.pk for row in rows if self.has_view_permission(request, row))
-            return messages.filter(pk__in=list(islice(ids, MAX_VIEWABLE)))
-
-    # The list
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None

@@ -1,8 +1,11 @@
 """The page of a message: its permissions, its download, and the answer for one that is gone."""
 
+from contextlib import closing
+from itertools import islice
 from typing import Any
 
 from django.core.exceptions import PermissionDenied
+from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.translation import gettext
 
@@ -15,6 +18,9 @@ from .forms import EDIT_PERMISSION, may_edit
 from .rows import MessageRows
 from .single_actions import offered_actions
 
+MAX_VIEWABLE = 10_000
+"""The most messages of one action if has_view_permission() has to be called for each."""
+
 
 class MessagePage(MessageRows):
     """The page of one message, with its explanation and its buttons."""
@@ -24,6 +30,15 @@ class MessagePage(MessageRows):
     def content_view(self, request: HttpRequest, obj: Message) -> ContentView:
         """Return what the user may see of the message's content."""
         return ContentView(obj, permitted=self.has_view_body_permission(request, obj))
+
+    def viewable(self, request: HttpRequest, messages: QuerySet[Message]) -> QuerySet[Message]:
+        """Leave out the messages that the project's has_view_permission() hides."""
+        if not self.checks_each_row:
+            return messages
+        rows: Any = messages.order_by("pk").defer("body", "errors", "result").iterator()
+        with closing(rows):
+            ids = (row.pk for row in rows if self.has_view_permission(request, row))
+            return messages.filter(pk__in=list(islice(ids, MAX_VIEWABLE)))
 
     def has_view_body_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
         return self.holds(request, "view_body")

@@ -1,6 +1,6 @@
 """The tasks that a short name stands for, in the search or the filter of a list of messages."""
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.http import HttpRequest
@@ -13,9 +13,7 @@ from ...verbs.support.task_names import (
     searched_tasks,
     tasks_named,
 )
-
-if TYPE_CHECKING:
-    from .model_admin import BaseMessageAdmin
+from .page import MessagePage
 
 
 class TaskChoice(NamedTuple):
@@ -43,7 +41,7 @@ def needs_task_filter(request: HttpRequest) -> bool:
 
 
 def task_choices(
-    model_admin: "BaseMessageAdmin", request: HttpRequest, changelist: ChangeList
+    model_admin: MessagePage, request: HttpRequest, changelist: ChangeList
 ) -> list[TaskChoice]:
     """Return the tasks with the short name in the filter, or else those that the search finds.
 
@@ -66,7 +64,7 @@ def task_choices(
     ]
 
 
-def _is_visible(model_admin: "BaseMessageAdmin", request: HttpRequest, path: str) -> bool:
+def _is_visible(model_admin: MessagePage, request: HttpRequest, path: str) -> bool:
     if not model_admin.hides_rows(request):
         return True
     messages = model_admin.get_queryset(request).filter(IS_TASK, subject=path)

@@ -1,12 +1,12 @@
 """The context of the overview's template, and the filter of its queues."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from django.utils.timezone import localtime
 
 from ...timing import EPOCH, moment
-from ...utils.lazy_dataclass import dataclass
 from .queue_table import Row, queue_row
 from .situation import Fact, Situation, Urls
 from .status_line import status_line

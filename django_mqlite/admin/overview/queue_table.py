@@ -1,6 +1,7 @@
 """The table of queues: the status and the figures of each queue."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from django.utils.html import format_html, format_html_join
@@ -15,7 +16,6 @@ from ...formatting import (
 )
 from ...limits import KeyLimits
 from ...types import DeliveryTimes, KeyStats, QueueOverview, State
-from ...utils.lazy_dataclass import dataclass
 from ...verbs.health import LATE, STUCK, UNSERVED
 from ...verbs.inspection.find import BLOCKED, RETRYING
 from ..charts import grouped, sparkline

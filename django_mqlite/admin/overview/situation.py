@@ -1,7 +1,7 @@
 """The data of the overview: the queues that a user may view, their health and their workers."""
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from django.utils.http import urlencode
@@ -10,7 +10,6 @@ from ... import timing
 from ...exceptions import QueueNotFound
 from ...models import Queue
 from ...types import QueueOverview, WorkerRecord
-from ...utils.lazy_dataclass import dataclass
 from ...verbs.health import Health, health_of
 from ...verbs.statistics.workers import dead_workers, registered_workers, split_by_life
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.contrib import admin, messages
 from django.contrib.admin.models import CHANGE
@@ -24,14 +24,15 @@ from ...models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ...transactions import write_transaction
 from ...types import QueueConfig, State
 from ..base import BaseAdmin, log, nothing_changed
+from ..charts import day_chart, hour_chart
 from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
+from ..overview.context import Filter, overview_context
+from ..overview.queue_table import key_rows, queue_row, time_rows
+from ..overview.situation import Situation, Urls
 from ..tasks.model_admin import TaskAdmin
 from .form import QueueForm
-
-if TYPE_CHECKING:
-    from ..overview.situation import Urls
 
 DELIVERY = (
     "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
@@ -111,9 +112,6 @@ class QueueAdmin(BaseAdmin):
         return TemplateResponse(request, "admin/django_mqlite/overview_tables.html", context)
 
     def _overview(self, request: HttpRequest) -> dict[str, Any]:
-        from ..overview.context import Filter, overview_context  # noqa: PLC0415
-        from ..overview.situation import Situation  # noqa: PLC0415
-
         chosen = Filter.from_query(request.GET)
         queues = list(self.get_queryset(request))
         visible = [queue for queue in queues if self.has_view_permission(request, queue)]
@@ -132,9 +130,7 @@ class QueueAdmin(BaseAdmin):
             },
         }
 
-    def _urls(self, request: HttpRequest) -> "Urls":
-        from ..overview.situation import Urls  # noqa: PLC0415
-
+    def _urls(self, request: HttpRequest) -> Urls:
         return Urls(
             messages=self._url_of(request, Message, "changelist"),
             dead_letters=self._url_of(request, DeadLetter, "changelist"),
@@ -191,10 +187,6 @@ class QueueAdmin(BaseAdmin):
 
     def _facts_of(self, request: HttpRequest, queue: Queue) -> dict[str, Any]:
         """Return the queue's figures and its chart, of the last hour or of the last day."""
-        from ..charts import day_chart, hour_chart  # noqa: PLC0415
-        from ..overview.queue_table import key_rows, queue_row, time_rows  # noqa: PLC0415
-        from ..overview.situation import Situation  # noqa: PLC0415
-
         situation = Situation.read({queue.name}, restricted=False)
         if not situation.overviews:  # the queue has just been deleted
             return {}

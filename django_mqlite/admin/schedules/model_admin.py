@@ -21,6 +21,7 @@ from ...models import Schedule
 from ...transactions import write_transaction
 from ...types import Explanation, ScheduleStatus
 from ...verbs.schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
+from ...verbs.schedules.statuses import schedule_names, statuses_of
 from ..base import log, nothing_changed
 from ..formatting import printable
 from ..messages.content import has_masks
@@ -71,8 +72,6 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         return self.url("changelist") + (f"?{query}" if query else "")
 
     def _schedules(self, request: HttpRequest) -> dict[str, Any]:
-        from ...verbs.schedules.statuses import statuses_of  # noqa: PLC0415
-
         try:
             names = self._names(request)
             page = names[: self.list_per_page]
@@ -92,8 +91,6 @@ class ScheduleAdmin(ScheduleFormsAdmin):
 
     def _names(self, request: HttpRequest) -> list[str]:
         """Return the visible names of the page, and the first one of the next page."""
-        from ...verbs.schedules.statuses import schedule_names  # noqa: PLC0415
-
         search, after = request.GET.get("q", "").strip(), request.GET.get("after", "")
         rows = self.get_queryset(request).using(Schedule.objects.connection.alias)
         try:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from inspect import Parameter
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from django import forms
 from django.contrib import messages
@@ -23,10 +23,8 @@ from ...transactions import write_transaction
 from ...utils.foreign_code import safe_repr
 from ..base import log
 from ..messages.forms import REFUSALS, check_visible, report_enqueued
+from .base import BaseTaskAdmin
 from .form_fields import argument_field, shown_default
-
-if TYPE_CHECKING:
-    from .model_admin import TaskAdmin
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
@@ -105,7 +103,7 @@ class RunForm(forms.Form):
 
 
 @method_decorator(sensitive_post_parameters())
-def run_view(model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask) -> HttpResponse:
+def run_view(model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask) -> HttpResponse:
     """Show the form of a task that the user may run, or enqueue the call."""
     form = RunForm(request.POST if request.method == "POST" else None, task=task)
     if form.is_valid():
@@ -128,7 +126,7 @@ def run_view(model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask) ->
 
 
 def _run(
-    model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask, call: Mapping[str, Any]
+    model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask, call: Mapping[str, Any]
 ) -> int:
     """Enqueue and log the call, unless it repeats one; return the id of its message.
 
@@ -179,7 +177,7 @@ def _logged_message(request: HttpRequest, text: str) -> int | None:
     return None if id is None else int(id)
 
 
-def _next_url(model_admin: "TaskAdmin", request: HttpRequest, task: KnownTask, id: int) -> str:
+def _next_url(model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask, id: int) -> str:
     """Return the URL of the message's page if the user may view it, or else of the task's."""
     other = model_admin.admin_of(Message)
     if other and other.has_view_permission(request) and other.get_object(request, str(id)):

@@ -1,9 +1,9 @@
 """Admin of tasks: the runs, failures and times of each task function."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from django.contrib.admin.utils import quote, unquote
+from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
 from django.http import Http404, HttpRequest, HttpResponse
 from django.urls import URLPattern, path
@@ -13,19 +13,18 @@ from django.utils.translation import gettext_lazy as _
 from ... import timing
 from ...handlers.known_tasks import KnownTask
 from ...models import DeadLetter, Message, Queue, Task
-from ..base import BaseAdmin
+from ...verbs.statistics.task_counts import DAY, HOUR, Window
+from ...verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
 from ..formatting import printable
+from ..overview.situation import Fact
 from ..permissions import RestrictedAdmin
-
-if TYPE_CHECKING:
-    from ...verbs.statistics.task_counts import Window
-    from ...verbs.statistics.task_stats import TaskStats
-    from ..overview.situation import Fact
-
-KEY_PREFIX = "task:"
+from .base import KEY_PREFIX, BaseTaskAdmin
+from .figures import charts_of, figures_of, jump_facts, unnamed_jump_facts
+from .form import run_view
+from .runs import error_classes, runs_of
 
 
-class TaskAdmin(BaseAdmin):
+class TaskAdmin(BaseTaskAdmin):
     """The tasks that workers have run or that the project's code defines.
 
     The figures include only the queues that the user may view. To hide tasks, override
@@ -49,14 +48,6 @@ class TaskAdmin(BaseAdmin):
         """Return whether the user may enqueue the task, with arguments of their choice."""
         return self.holds(request, "run_task")
 
-    def row(self, path: str) -> Task:
-        """Return the object that stands for a task in permission checks and in the admin log."""
-        return Task(key=f"{KEY_PREFIX}{path}")
-
-    def task_url(self, path: str, name: str = "change") -> str:
-        """Return the URL of a task's page, or of another view of the task."""
-        return self.url(name, quote(path))
-
     def _run_url(
         self, request: HttpRequest, task: KnownTask | None, queues: Collection[str]
     ) -> str:
@@ -73,10 +64,8 @@ class TaskAdmin(BaseAdmin):
         *,
         known: Iterable[KnownTask] = (),
         only: str | None = None,
-    ) -> "list[TaskStats]":
+    ) -> list[TaskStats]:
         """Return the tasks that the user may view, with their runs in these queues."""
-        from ...verbs.statistics.task_stats import task_stats  # noqa: PLC0415
-
         keys = None
         if self.is_restricted(request):
             keys = set(self.get_queryset(request).values_list("key", flat=True))
@@ -99,10 +88,8 @@ class TaskAdmin(BaseAdmin):
             return True
         return queues.hides_rows(request) or self.hides_rows(request)
 
-    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> "list[Fact]":
+    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> list[Fact]:
         """Return the jumps of tasks in these queues, for the overview's status line."""
-        from .figures import jump_facts, unnamed_jump_facts  # noqa: PLC0415
-
         tasks = [task for task in self._visible_tasks(request, queues) if task.jumps]
         if not self.has_view_permission(request):
             return unnamed_jump_facts(len(tasks))
@@ -112,11 +99,6 @@ class TaskAdmin(BaseAdmin):
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         """Show every task, those with a jump first."""
-        from ...verbs.statistics.task_counts import HOUR  # noqa: PLC0415
-        from ...verbs.statistics.task_stats import defined_tasks  # noqa: PLC0415
-        from .figures import figures_of  # noqa: PLC0415
-        from .runs import error_classes  # noqa: PLC0415
-
         if not self.has_view_permission(request):
             raise PermissionDenied
         known, queues = defined_tasks(), self.queue_names(request)
@@ -154,11 +136,6 @@ class TaskAdmin(BaseAdmin):
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
         """Show one task. The admin log links here with the prefix of its key."""
-        from ...verbs.statistics.task_counts import HOUR  # noqa: PLC0415
-        from ...verbs.statistics.task_stats import defined_tasks  # noqa: PLC0415
-        from .figures import charts_of, figures_of  # noqa: PLC0415
-        from .runs import runs_of  # noqa: PLC0415
-
         known, queues = defined_tasks(), self.queue_names(request)
         name = unquote(object_id).removeprefix(KEY_PREFIX)
         task = self._task_or_404(request, name, known, queues)
@@ -178,9 +155,6 @@ class TaskAdmin(BaseAdmin):
 
     def run_view(self, request: HttpRequest, object_id: str) -> HttpResponse:
         """Show the form that enqueues a task. Its name is looked up, never imported."""
-        from ...verbs.statistics.task_stats import defined_tasks  # noqa: PLC0415
-        from .form import run_view  # noqa: PLC0415
-
         if not self.has_run_permission(request):
             raise PermissionDenied
         known, queues, name = defined_tasks(), self.queue_names(request), unquote(object_id)
@@ -197,7 +171,7 @@ class TaskAdmin(BaseAdmin):
         name: str,
         known: Mapping[str, KnownTask],
         queues: Collection[str],
-    ) -> "TaskStats":
+    ) -> TaskStats:
         if not self.has_view_permission(request):
             raise PermissionDenied
         tasks = self._visible_tasks(request, queues, known=known.values(), only=name)
@@ -215,7 +189,5 @@ class TaskAdmin(BaseAdmin):
         return f"{other.url('changelist')}?{urlencode({'task': task})}" if other else ""
 
 
-def _window(request: HttpRequest) -> "Window":
-    from ...verbs.statistics.task_counts import DAY, HOUR  # noqa: PLC0415
-
+def _window(request: HttpRequest) -> Window:
     return HOUR if request.GET.get("period") == "hour" else DAY

@@ -6,7 +6,7 @@ None for a user who may not view messages.
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.db.models import Case, QuerySet, When
 from django.db.models.functions import Length
@@ -22,10 +22,8 @@ from ...utils.error_text import stored_failures
 from ...verbs.statistics.task_counts import Run
 from ...verbs.statistics.task_stats import TaskStats
 from ..formatting import age, failed_deliveries, printable
+from ..messages.page import MessagePage
 from ..overview.situation import ALARM, PLAIN, WARNING
-
-if TYPE_CHECKING:
-    from ..messages.page import MessagePage
 
 MAX_BODY_BYTES = 16_384
 """The arguments of a larger call are only on its message's page: masking them takes time."""
@@ -37,7 +35,7 @@ LEVELS = {"retried": WARNING, "dead_lettered": ALARM}
 
 
 def error_classes(
-    request: HttpRequest, message_admin: "MessagePage | None", tasks: Iterable[TaskStats]
+    request: HttpRequest, message_admin: MessagePage | None, tasks: Iterable[TaskStats]
 ) -> dict[str, str]:
     """Return the class of each task's last error, by task."""
     names = {run.id: task.name for task in tasks if (run := task.counts.last_failure)}
@@ -50,7 +48,7 @@ def error_classes(
 
 def _visible(
     request: HttpRequest,
-    message_admin: "MessagePage",
+    message_admin: MessagePage,
     rows: QuerySet[Message],
     names: Mapping[int, str],
 ) -> dict[int, Message]:
@@ -64,7 +62,7 @@ def _visible(
 
 
 def runs_of(
-    request: HttpRequest, message_admin: "MessagePage | None", task: TaskStats
+    request: HttpRequest, message_admin: MessagePage | None, task: TaskStats
 ) -> dict[str, Any]:
     """Return the context of the last runs and of the last error."""
     runs, failure = task.counts.last_runs, task.counts.last_failure
@@ -92,7 +90,7 @@ def runs_of(
 
 
 def _with_small_bodies(
-    request: HttpRequest, message_admin: "MessagePage", task: str, runs: Sequence[Run]
+    request: HttpRequest, message_admin: MessagePage, task: str, runs: Sequence[Run]
 ) -> dict[int, Message]:
     """Return the messages of the runs; a large body stays deferred."""
     is_small = LessThanOrEqual(Length("body"), MAX_BODY_BYTES)
@@ -115,7 +113,7 @@ def _row(run: Run) -> dict[str, Any]:
     }
 
 
-def _call(request: HttpRequest, message_admin: "MessagePage", message: Message) -> dict[str, str]:
+def _call(request: HttpRequest, message_admin: MessagePage, message: Message) -> dict[str, str]:
     """Return the arguments on one line, or a note instead.
 
     They are read from the body as it is shown, so that the masks apply.
@@ -138,7 +136,7 @@ def _call(request: HttpRequest, message_admin: "MessagePage", message: Message) 
     return {"arguments": f"{text[:MAX_ARGUMENT_CHARACTERS]}…" if is_long else text}
 
 
-def _last_error(request: HttpRequest, message_admin: "MessagePage", message: Message) -> str:
+def _last_error(request: HttpRequest, message_admin: MessagePage, message: Message) -> str:
     if failures := stored_failures(message.errors)[-1:]:
         return failed_deliveries(failures, message_admin.content_view(request, message).error)
     return printable(message.dead_letter_reason or "")

@@ -25,8 +25,8 @@ from .arguments import Subcommand
 
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
-    empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health, maintenance,
-    runs, worker,
+    empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health,
+    maintenance, runs, worker,
 )  # fmt: skip
 SUBCOMMANDS: dict[str, Subcommand] = {
     subcommand.name: subcommand for module in MODULES for subcommand in module.SUBCOMMANDS

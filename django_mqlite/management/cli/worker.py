@@ -21,6 +21,7 @@ from django_mqlite.transactions.django_internals import check_before_next_query
 from django_mqlite.worker.claiming.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.claiming.startup import check_writable, served_queues, standby_queues
 from django_mqlite.worker.options import DEFAULT_THREADS, MAX_PROCESSES, MAX_THREADS, WorkerOptions
+from django_mqlite.worker.processes import launch
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.subprocesses import fork_below_init
 
@@ -111,8 +112,6 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
 
 def run_worker_command(options: Options, check: Callable[..., None]) -> None:
     """Run a worker until a signal stops it; `check` runs the system checks."""
-    from django_mqlite.worker.processes import launch  # noqa: PLC0415 - other commands do not need it
-
     configure_default_logging()
     check_worker_options(options)
     options = _with_defaults_of_pool(options)

@@ -6,6 +6,7 @@ mypy refuses a store that lacks one of them or gives it another signature.
 A method performs one complete operation. The verbs choose the transaction and the time.
 """
 
+from functools import cached_property
 from typing import Protocol
 
 from ..statement import Connection
@@ -70,3 +71,30 @@ class Store(Protocol):
     topics: Topics
     turns: Turns
     workers: Workers
+
+
+class PartOfStore:
+    """The base of a database's subjects. It supplies the other subjects that shared code uses."""
+
+    def __init__(self, store: Store) -> None:
+        self.store, self.connection = store, store.connection
+
+    @cached_property
+    def key_usage(self) -> KeyUsage:
+        return self.store.key_usage
+
+    @cached_property
+    def limits(self) -> Limits:
+        return self.store.limits
+
+    @cached_property
+    def lines(self) -> Lines:
+        return self.store.lines
+
+    @cached_property
+    def queues(self) -> Queues:
+        return self.store.queues
+
+    @cached_property
+    def turns(self) -> Turns:
+        return self.store.turns

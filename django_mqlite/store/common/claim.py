@@ -11,12 +11,17 @@ from ...types import Lease
 from ..rows import MessageRow, in_claim_order
 from ..rules import ATTEMPT_LIFE_MS
 from ..statement import Statement
+from .limits import Limits
 from .subject import Subject
+from .turns import Turns
 
 FIRST_NEWER_COLUMN = MessageRow._fields.index("limit_key")
 
 
 class Claim(Subject, Protocol):
+    limits: Limits
+    turns: Turns
+
     CLAIM: Statement
     CLAIM_DEFERRED: Statement
     CLAIM_AND_DELETE: Statement
@@ -108,12 +113,12 @@ class Claim(Subject, Protocol):
         A queue is left out if all of its messages wait for their keys.
         """
         limited = [name for name, is_limited in rows if is_limited]
-        limits = self.store.limits.limits_of(limited, now=now) if limited else {}
+        limits = self.limits.limits_of(limited, now=now) if limited else {}
         return {
             name: own
             for name, _ in rows
             if (own := limits.get(name, UNLIMITED)).keys is None
-            or self.store.turns.may_have_turn(name, now=now)
+            or self.turns.may_have_turn(name, now=now)
         }
 
     def claimed_rows(self, leases: Sequence[Lease]) -> list[MessageRow]:

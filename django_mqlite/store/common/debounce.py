@@ -13,6 +13,7 @@ from ...message import TASK
 from ...types import NewMessage
 from ..rows import LinePosition, MessageRow, Stored
 from ..statement import Statement
+from .lines import Lines
 from .subject import Subject
 
 SERIES_LIFE_MS = 30 * 24 * 3_600_000
@@ -57,6 +58,8 @@ def series_of(message: NewMessage) -> str:
 
 
 class Debounce(Subject, Protocol):
+    lines: Lines
+
     REPLACE: Statement
     REPLACE_BLOCKED: Statement
 
@@ -126,7 +129,7 @@ class Debounce(Subject, Protocol):
         if stored.line is None:
             self.JOIN_LINE.run(self.connection, id=stored.id, series=series)
             stored = stored._replace(line=series)
-            if not self.store.lines.promote_first(LinePosition(message.queue, series), wait=True):
+            if not self.lines.promote_first(LinePosition(message.queue, series), wait=True):
                 self.CUT_RETRIES.run(self.connection, due=message.visible_from(now), **values)
         self.SUPERSEDE.run(self.connection, **values)
         self.SET_LATEST.run(self.connection, id=stored.id, **values)

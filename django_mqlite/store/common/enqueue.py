@@ -10,6 +10,7 @@ from ...types import NewMessage
 from ..rows import SenderRules, Stored
 from ..rules import TEXTS
 from ..statement import Statement
+from .queues import Queues
 from .subject import Subject
 
 INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
@@ -18,6 +19,8 @@ INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
 
 
 class Enqueue(Subject, Protocol):
+    queues: Queues
+
     ENQUEUE: Statement
     QUEUE_RULES: Statement
 
@@ -52,7 +55,7 @@ class Enqueue(Subject, Protocol):
         """
         row = self.QUEUE_RULES.one(self.connection, queue=queue)
         if row is None:
-            raise QueueNotFound(queue, self.store.queues.queue_names())
+            raise QueueNotFound(queue, self.queues.queue_names())
         ordering_mode, dedup_window_ms, takes_turns = row
         if ordering_mode == "group_fifo" and any(m.group_id is None for m in messages):
             raise GroupRequired(queue)

@@ -11,7 +11,7 @@ from ..rows import KeyStatus, MessageStatus
 from ..rules import COUNT_AHEAD_TO, IS_HELD
 from ..statement import Statement
 from .subject import Subject
-from .turns import IN_KEY_INDEX, KEY
+from .turns import IN_KEY_INDEX, KEY, Turns
 
 OLDEST_KEYS = 100
 """The number of keys whose tokens backlog() reads."""
@@ -42,6 +42,8 @@ BUSIEST = f"""
 
 
 class KeyUsage(Subject, Protocol):
+    turns: Turns
+
     BUSIEST: Statement
 
     # Four ranges of mqlite_messages_key.
@@ -129,7 +131,7 @@ class KeyUsage(Subject, Protocol):
         )
         held, with_turn = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
         keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
-        buckets = self.store.turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
+        buckets = self.turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
         empty = {f"key:{key}" for key, bucket in buckets.items() if not bucket.tokens}
         held += sum(count for key, count, since, *_ in rows if since is not None and key in empty)
         times = [since for key, _, since, *_ in rows if key not in empty]

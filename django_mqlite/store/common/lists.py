@@ -1,10 +1,10 @@
 """Pages of message ids, from the statements that a store has for each kind of list."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ...types import State
-from ...utils.lazy_dataclass import dataclass
 from ...utils.validation import MAX_INTEGER
 from ..rows import Criteria, Position
 from ..statement import Connection, Statement

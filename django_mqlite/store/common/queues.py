@@ -7,15 +7,13 @@ import json
 from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import asdict, fields
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from ...types import BlockingHead, QueueConfig, QueueStats
 from ..statement import Statement
+from .key_usage import KeyUsage
 from .limits import queue_limits
 from .subject import Subject
-
-if TYPE_CHECKING:
-    from . import Store
 
 COLUMNS = [field.name for field in fields(QueueConfig)]
 CONFIG_COLUMNS = ", ".join(COLUMNS)
@@ -32,6 +30,8 @@ RECENT_MS = 3_600_000
 
 
 class Queues(Subject, Protocol):
+    key_usage: KeyUsage
+
     DECLARE_QUEUE: Statement
     QUEUE_STATS: Statement
     STATS_OF_QUEUE: Statement
@@ -98,12 +98,12 @@ class Queues(Subject, Protocol):
     def queue_stats(self, *, now: int) -> list[QueueStats]:
         """Return the number of messages per state for every queue, sorted by queue name."""
         rows = self.QUEUE_STATS.all(self.connection, now=now, recent=now - RECENT_MS)
-        return [_queue_stats(self.store, row, now=now) for row in rows]
+        return [_queue_stats(self.key_usage, row, now=now) for row in rows]
 
     def stats_of(self, name: str, *, now: int) -> QueueStats | None:
         """Return the number of messages per state of this queue, or None if it does not exist."""
         row = self.STATS_OF_QUEUE.one(self.connection, name=name, now=now, recent=now - RECENT_MS)
-        return _queue_stats(self.store, row, now=now) if row else None
+        return _queue_stats(self.key_usage, row, now=now) if row else None
 
     def blocking_heads(self, ids: Sequence[int]) -> dict[int, BlockingHead]:
         """Return the head that each blocked message waits for, by the id of the blocked one."""
@@ -150,7 +150,7 @@ class Queues(Subject, Protocol):
         return self.OLDEST_ENQUEUED_AT.integer(self.connection, queue=queue)
 
 
-def _queue_stats(store: "Store", row: tuple[Any, ...], *, now: int) -> QueueStats:
+def _queue_stats(key_usage: KeyUsage, row: tuple[Any, ...], *, now: int) -> QueueStats:
     """Return the values of STATS_COLUMNS as statistics."""
     name, paused, claimable_json, blocked_json, scheduled_json, *counts_and_times = row
     locked, deferred, dead_letters, recent_dead_letters, completed, *others = counts_and_times
@@ -160,9 +160,7 @@ def _queue_stats(store: "Store", row: tuple[Any, ...], *, now: int) -> QueueStat
     scheduled, retrying = json.loads(scheduled_json)
     limits, held_by_keys = queue_limits(limit_columns, now=now), 0
     if claimable and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
-        held_by_keys, active_since = store.key_usage.backlog(
-            name, limits.keys, active=claimable, now=now
-        )
+        held_by_keys, active_since = key_usage.backlog(name, limits.keys, active=claimable, now=now)
     due_since = (active_since, scheduled_since, leased_since)
     return QueueStats(
         queue=name,

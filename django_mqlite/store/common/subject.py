@@ -2,13 +2,10 @@
 
 from abc import abstractmethod
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from ...types import Lease
 from ..statement import Connection
-
-if TYPE_CHECKING:
-    from . import Store
 
 
 class Subject(Protocol):
@@ -18,7 +15,6 @@ class Subject(Protocol):
     small differences decide the query plan.
     """
 
-    store: "Store"
     connection: Connection
 
     @abstractmethod

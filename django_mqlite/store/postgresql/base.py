@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable
 
 from ...types import Lease
-from ..common import Store
+from ..common import PartOfStore
 from ..common.subject import Subject
 from ..rows import MessageRow
 from . import locks
@@ -50,11 +50,8 @@ IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
 """An always-true condition that enables indexes that begin with `queue`: one lookup per queue."""
 
 
-class PostgreSQL(Subject):
+class PostgreSQL(PartOfStore, Subject):
     """The hooks on PostgreSQL, whose statements read arrays with ANY() and unnest()."""
-
-    def __init__(self, store: Store) -> None:
-        self.store, self.connection = store, store.connection
 
     def array(self, values: Iterable[int | str]) -> list[int | str]:
         return list(values)

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable
 
 from ...types import Lease
-from ..common import Store
+from ..common import PartOfStore
 from ..common.subject import Subject
 from ..rows import MessageRow
 
@@ -24,11 +24,8 @@ ERRORS = """CASE WHEN errors IS NULL THEN '[]'
 """The column `errors` as an array."""
 
 
-class SQLite(Subject):
+class SQLite(PartOfStore, Subject):
     """The hooks on SQLite, whose statements read arrays with json_each()."""
-
-    def __init__(self, store: Store) -> None:
-        self.store, self.connection = store, store.connection
 
     def array(self, values: Iterable[int | str]) -> str:
         return json.dumps(list(values))

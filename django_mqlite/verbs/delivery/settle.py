@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from random import random
@@ -21,7 +22,6 @@ from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error
-from ...utils.lazy_dataclass import dataclass
 from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, verb
 from .leases import LeaseVerbs, refuse_iterator, renew_free

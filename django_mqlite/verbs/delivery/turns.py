@@ -11,6 +11,7 @@ from ... import timing
 from ...doorbell import ring_after_commit
 from ...limits import Bucket, KeyLimits
 from ...store import for_connection
+from ...store.common.turns import NOTES_PER_PASS
 from ...store.rows import Candidate, MessageRow, in_claim_order
 from ...transactions import write_transaction
 
@@ -42,8 +43,6 @@ class TurnTaker:
 
         Each round takes admitted messages of one priority, which admits their successors.
         """
-        from ...store.common.turns import NOTES_PER_PASS  # noqa: PLC0415
-
         rows: list[MessageRow] = []
         per_key, empty_rounds, may_adopt = 1, 0, True
         while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:

@@ -29,6 +29,7 @@ from ..support.base import M, Verbs, from_rows, parsed, require_queue
 from ..support.decorator import async_twin, verb
 from ..support.message_ids import sequence_number
 from ..support.task_names import AnyTask, of_task, searched_tasks, task_path
+from .explain.message import explain
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -152,8 +153,6 @@ class FindVerbs(Verbs[M]):
         if number is None:
             return _explain_unknown()
         id = number if isinstance(id, str) else id  # the explanation names any number unchanged
-        from .explain.message import explain  # noqa: PLC0415
-
         return explain(self.connection, id, quote_errors=quote_errors)
 
     aexplain = async_twin(explain)  # type: ignore[arg-type]

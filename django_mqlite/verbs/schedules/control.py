@@ -33,6 +33,7 @@ from .runtime import (
     read_entry,
     store_entry,
 )
+from .statuses import schedule_names, statuses_of
 from .ticks import enqueue_now
 
 if TYPE_CHECKING:
@@ -83,8 +84,6 @@ class ScheduleVerbs(Verbs[M]):
         Raises ScheduleExists, QueueNotFound, and a TypeError or ValueError that names the invalid
         option or the argument that the task does not accept.
         """
-        from .statuses import statuses_of  # noqa: PLC0415
-
         name = checked_name(name, "schedule")
         if name in all_schedules():
             raise ScheduleExists(name, is_declared=True)
@@ -113,8 +112,6 @@ class ScheduleVerbs(Verbs[M]):
         Raises ScheduleNotFound, ValueError for a declared schedule, and the errors of
         create_schedule().
         """
-        from .statuses import statuses_of  # noqa: PLC0415
-
         name = checked_text(name, "name")
         _refuse_declared(name, "change")
         with write_transaction(self.database) as (connection, now):
@@ -161,8 +158,6 @@ class ScheduleVerbs(Verbs[M]):
 
         Raises HandlersNotImported, and ImproperlyConfigured for an invalid declared schedule.
         """
-        from .statuses import schedule_names, statuses_of  # noqa: PLC0415
-
         limit = None if limit is None else checked_integer(limit, "limit")
         names = schedule_names(self.using(self.connection.alias), search=search, after=after)
         return statuses_of(self.connection, list(islice(names, limit)))
@@ -172,8 +167,6 @@ class ScheduleVerbs(Verbs[M]):
     @verb
     def status(self, name: str) -> ScheduleStatus:
         """Return a schedule's status. Raises ScheduleNotFound, which suggests a similar name."""
-        from .statuses import statuses_of  # noqa: PLC0415
-
         name = checked_text(name, "name")
         for status in statuses_of(self.connection, [name]):
             return status
@@ -250,8 +243,6 @@ class ScheduleVerbs(Verbs[M]):
         return entry
 
     def _not_found(self, name: str) -> ScheduleNotFound:
-        from .statuses import schedule_names  # noqa: PLC0415
-
         neighbors = schedule_names(self.using(self.database), after=name[: len(name) // 2])
         return ScheduleNotFound(name, {*all_schedules(), *islice(neighbors, MAX_SUGGESTED)})
 

@@ -1,5 +1,6 @@
 """Explain when a recurring schedule runs next, or why it does not run. Decides purely."""
 
+from dataclasses import dataclass
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -8,8 +9,7 @@ from ...formatting import format_time, state_label
 from ...schedules import Schedule
 from ...timing import iso
 from ...types import Explanation, ScheduleRecord
-from ...utils.lazy_dataclass import dataclass
-from ..inspection.explain.message import ExplainContext, reaper_runs, reaper_text
+from ..inspection.explain.context import ExplainContext, reaper_runs, reaper_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,7 @@ record therefore has a copy that outlives it, with the pause and the position.
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from django.db import OperationalError, connections
@@ -20,7 +20,6 @@ from ...schedules import Schedule
 from ...store import for_connection
 from ...transactions import TransactionConflict, is_lock_timeout, write_transaction
 from ...types import ScheduleRecord
-from ...utils.lazy_dataclass import dataclass
 from ...utils.validation import MAX_INTEGER
 
 KEEP_COPY_MS = 30 * 86_400_000

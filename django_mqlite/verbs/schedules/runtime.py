@@ -3,7 +3,7 @@
 import inspect
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from enum import Enum
 from typing import Any
@@ -23,7 +23,6 @@ from ...store import for_connection
 from ...types import ScheduleRecord
 from ...utils.foreign_code import safe_repr
 from ...utils.json_walk import is_deeper_than, path_text, walk
-from ...utils.lazy_dataclass import dataclass
 from ...utils.validation import check_options, suggestion_sentence
 from .records import record_of
 

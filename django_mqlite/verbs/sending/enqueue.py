@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from secrets import token_hex
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+from typing import Any, TypeVar, Unpack
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -29,9 +29,7 @@ from .enqueue_rows import (
     store_unless_duplicate,
 )
 from .match_counts import count_publishes
-
-if TYPE_CHECKING:
-    from .routing import Publication
+from .routing import Publication, routes_of
 
 T = TypeVar("T")
 
@@ -113,8 +111,6 @@ class EnqueueVerbs(Verbs[MessageT]):
         own `id`. Returns [] if no filter matches. A filter that fails is logged and does not match.
         Raises TopicNotFound, ValueError if a filter takes too long, and the errors of enqueue().
         """
-        from .routing import Publication  # noqa: PLC0415
-
         topic = checked_text(topic, "topic")
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
@@ -136,8 +132,6 @@ class EnqueueVerbs(Verbs[MessageT]):
         equal data. A copy whose key was used with different data is not stored: the result contains
         a DuplicateConflict in its place. Raises the errors of publish().
         """
-        from .routing import Publication  # noqa: PLC0415
-
         topic = checked_text(topic, "topic")
         messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
@@ -160,7 +154,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         self,
         topic: str,
         messages: Sequence[NewMessage],
-        publication: "Publication",
+        publication: Publication,
         store: Callable[[Any, NewMessage, int], T],
     ) -> list[list[tuple[NewMessage, T]]]:
         """Store the copies of each message in one transaction; return them with their results.
@@ -236,8 +230,6 @@ def _new_message(
 
 
 def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
-    from .routing import routes_of  # noqa: PLC0415
-
     routes = routes_of(connection, topic)
     if not routes:
         raise TopicNotFound(topic, for_connection(connection).topics.topic_names())

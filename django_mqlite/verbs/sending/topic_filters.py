@@ -13,6 +13,7 @@ import json
 import logging
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import cache, lru_cache, partial
 from typing import Any
 
@@ -22,7 +23,6 @@ from ...timing import moment
 from ...types import NewMessage
 from ...utils.foreign_code import safe_repr
 from ...utils.json_walk import is_deeper_than
-from ...utils.lazy_dataclass import dataclass
 from .topic_filter_costs import Budget, compiled_search
 
 MAX_FILTER = 4_096

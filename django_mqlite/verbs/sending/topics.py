@@ -12,6 +12,7 @@ from ...utils.validation import checked_name, checked_text
 from ..queues import delete_messages
 from ..support.base import M, Verbs
 from ..support.decorator import async_twin, verb
+from .topic_filters import MAX_FILTER, check_filter
 
 
 class TopicVerbs(Verbs[M]):
@@ -44,8 +45,6 @@ class TopicVerbs(Verbs[M]):
         Raises NameConflict if one of the names is taken, and ValueError for an invalid name or
         filter; nothing is stored in either case.
         """
-        from .topic_filters import MAX_FILTER, check_filter  # noqa: PLC0415
-
         topic = checked_name(topic)
         subscription = checked_name(subscription)
         if filter is not None:

@@ -6,11 +6,11 @@ The counts are kept in memory and written with a worker's registration, never wi
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
 from ...types import DeliveryTimes, PeriodTally, State, Tallies
-from ...utils.lazy_dataclass import dataclass
 
 COMPLETED, FAILED = 0, 1
 """The labels of the counts by minute and by half-hour."""

@@ -9,13 +9,12 @@ import math
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import accumulate, zip_longest
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ...types import DeliveryTimes
-from ...utils.lazy_dataclass import dataclass
 from .delivery_stats import OUTCOMES, DurationTotals, middle_of_class
 
 LAST_RUNS = 20

@@ -7,10 +7,10 @@ or after about a day, when the runs before it are forgotten.
 
 import math
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Literal
 
 from ...formatting import format_precise_duration, format_share
-from ...utils.lazy_dataclass import dataclass
 from .delivery_stats import duration_class
 from .task_counts import Period, sum_of
 

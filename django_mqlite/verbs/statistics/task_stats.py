@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -11,7 +12,6 @@ from ...exceptions import MqliteError
 from ...handlers import get_known_tasks
 from ...handlers.known_tasks import KnownTask
 from ...store import for_connection
-from ...utils.lazy_dataclass import dataclass
 from .task_counts import TaskCounts, from_json, merged
 from .task_jumps import Jump, jumps
 

@@ -2,8 +2,8 @@
 
 import json
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, fields
-from typing import TYPE_CHECKING, Any
+from dataclasses import asdict, dataclass, fields
+from typing import Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -12,11 +12,8 @@ from ... import timing
 from ...store import for_connection
 from ...transactions import write_transaction
 from ...types import Lease, Tallies, WorkerRecord
-from ...utils.lazy_dataclass import dataclass
 from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
-
-if TYPE_CHECKING:
-    from .task_counter import TaskTally
+from .task_counter import TaskTally
 
 LIVE_WITHIN_MS = 60_000
 """A worker updates its record every 15 s, so a worker that is not live missed four updates."""
@@ -126,7 +123,7 @@ def register(
     deliveries: Tallies | None = None,
     *,
     previous: Tallies | None = None,
-    tasks: "TaskTally | None" = None,
+    tasks: TaskTally | None = None,
     is_last: bool = False,
 ) -> None:
     """Write the record with the current time, and the deliveries that the worker has counted.

@@ -16,6 +16,7 @@ from ...exceptions import QueueNotFound
 from ...message import decode_json, decode_own_json
 from ...schema import check_schema, upgrade_if_migrating
 from ...store import for_connection
+from ...store.common import Store
 from ...store.rows import MessageRow, Stored
 from ...timing import Duration, milliseconds, moment
 from ...types import TEXT_OPTIONS, NewMessage
@@ -24,7 +25,6 @@ from .orm_guards import GuardedQuerySet
 
 if TYPE_CHECKING:
     from ...models import DeadLetter, Message, Queue, Subscription
-    from ...store.common import Store
 
 
 @overload
@@ -234,7 +234,7 @@ class Verbs(models.Manager[M]):
         return connection
 
     @property
-    def _store(self) -> "Store":
+    def _store(self) -> Store:
         return for_connection(self.connection)
 
 

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from django.core.management.color import no_style
 from django.db import connections
-from django.db.models import Model
 
+from ...store import move
+from ...store.move import without_sequence_reset
 from ...transactions.django_internals import commit_hooks
 
 if TYPE_CHECKING:
@@ -30,33 +31,29 @@ def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
 
 
 def _replace_reset(resets: list[str], execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
-    from ...store.move import without_sequence_reset  # noqa: PLC0415
-
     return execute(without_sequence_reset(sql, resets), *rest)
 
 
 def reserve_ids(using: str, newest: int) -> None:
     """Make new messages get ids above `newest`, because a loaded row refers to that id."""
-    from ...store import move  # noqa: PLC0415
-
     move.reserve_ids(connections[using], newest)
 
 
-def has_table(using: str, model: type[Model]) -> bool:
-    """Return whether the database has the table of the model."""
-    return model._meta.db_table in connections[using].introspection.table_names()
+def has_table(using: str, table: str) -> bool:
+    """Return whether the database has the table."""
+    return table in connections[using].introspection.table_names()
 
 
 class Load(ABC):
     """An optional app's view of the raw saves of one `loaddata`, or of another transaction."""
 
-    model: ClassVar[type[Model]]
-    """The model of the app's table."""
+    table: ClassVar[str]
+    """The name of the app's table."""
 
     def __init__(self, using: str) -> None:
         self.using = using
         self.is_open = True
-        self._has_table = has_table(using, self.model)
+        self._has_table = has_table(using, self.table)
 
     def __call__(self) -> None:
         """Finish the load, once. As a commit hook, a load is forgotten after a rollback."""

@@ -5,7 +5,7 @@ Running totals would need triggers, and transactions on PostgreSQL would wait to
 """
 
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -14,7 +14,6 @@ from ...conf import get_settings
 from ...store import for_connection
 from ...store.rows import Bounds, Finish
 from ...store.rules import BATCH_BYTES
-from ...utils.lazy_dataclass import dataclass
 
 STEP = 1_000
 """Maximum dead letters that are counted in one step."""

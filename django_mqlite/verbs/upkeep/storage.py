@@ -1,6 +1,7 @@
 """Facts about the database: where it is, how large it is, and what keeps it from shrinking."""
 
 import shutil
+from dataclasses import dataclass
 from pathlib import Path
 
 from django.db import connections
@@ -8,7 +9,6 @@ from django.db import connections
 from ...doorbell import database_path, sidecar
 from ...store import for_connection
 from ...store.rows import FileFacts, ServerFacts
-from ...utils.lazy_dataclass import dataclass
 
 INCREMENTAL = 2
 

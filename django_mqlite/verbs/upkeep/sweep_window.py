@@ -7,12 +7,9 @@ the full search.
 """
 
 import time
-from typing import TYPE_CHECKING
 
 from ... import timing
-
-if TYPE_CHECKING:
-    from ...store.common import Store
+from ...store.common import Store
 
 SLOW_MS = 10
 """The duration of a full search on the server at which the reaper narrows its searches."""
@@ -34,7 +31,7 @@ class SweepWindow:
         """The time before which nothing was due at the last search; 0 while searches are fast."""
         self._narrow_until = 0.0
 
-    def next_events(self, store: "Store") -> tuple[int | None, int | None]:
+    def next_events(self, store: Store) -> tuple[int | None, int | None]:
         """Return the time at which to sweep or search again, and that of the next tick."""
         now = timing.now_ms()
         if time.monotonic() < self._narrow_until:

@@ -3,7 +3,6 @@
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from django.db import connections
 
@@ -11,6 +10,7 @@ from ... import timing
 from ...doorbell import ring_after_commit
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
+from ...store.common import Store
 from ...store.rows import LateLease, LinePosition, Released
 from ...transactions import write_transaction
 from ...types import Lease
@@ -19,11 +19,8 @@ from ..support.base import get_model
 from ..support.batches import Change
 from ..support.decorator import verb
 from ..support.references import format_ids, referenced
+from .retention import Retention
 from .sweep_window import SweepWindow
-
-if TYPE_CHECKING:
-    from ...store.common import Store
-    from .retention import Retention
 
 logger = get_logger("django_mqlite")
 
@@ -161,7 +158,7 @@ def prune_completed(using: str, *, limit: int) -> int:
     return _delete_skipping_referenced(using, ids, prune, partial(_restart_retention, store))
 
 
-def prune_dead_letters(using: str, *, limit: int, retention: "Retention") -> int:
+def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
     """Delete at most `limit` dead letters beyond their queue's maximum age, count or bytes.
 
     Call it again while `retention.is_unfinished`.
@@ -175,7 +172,7 @@ def prune_dead_letters(using: str, *, limit: int, retention: "Retention") -> int
     )
 
 
-def _restart_retention(store: "Store", ids: Sequence[int]) -> int:
+def _restart_retention(store: Store, ids: Sequence[int]) -> int:
     store.retention.keep_longer(ids, now=timing.now_ms())
     return 0
 

@@ -8,6 +8,9 @@ from dataclasses import replace
 from multiprocessing.connection import Connection, wait
 from threading import Thread, Timer
 
+import django
+
+from ...handlers import get_handlers
 from ...logs import configure_default_logging, flush_streams
 from ..child_status import SharedMemory
 from ..options import WorkerOptions, worker_name
@@ -27,10 +30,7 @@ def work(options: WorkerOptions, unique: str, shared: SharedMemory, pipe: Connec
     ignore(signal.SIGINT)
     # Handlers use the start method of the platform, not the one the supervisor used.
     multiprocessing.set_start_method(None, force=True)
-    import django  # noqa: PLC0415 - not needed before
-
     django.setup()
-    from ...handlers import get_handlers  # noqa: PLC0415 - after setup
     from .process import run_worker_process  # noqa: PLC0415 - after setup
 
     configure_default_logging()

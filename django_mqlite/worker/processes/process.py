@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
-from importlib import import_module
 
 from django.db import Error
 
@@ -40,15 +39,6 @@ from ..upkeep.watchdogs import watched
 from .progress_bar import progress_bar
 
 logger = get_logger("django_mqlite.worker")
-
-DEFERRED_MODULES = (
-    "schedules.cron_spellings", "verbs.explain", "verbs.routing", "verbs.schedule_statuses",
-    "verbs.slots",
-)  # fmt: skip
-"""Other processes import these on first use. By then, an upgrade may have replaced their files."""
-
-for _name in DEFERRED_MODULES:
-    import_module(f"django_mqlite.{_name}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ from ...formatting import format_time
 from ...store.rows import MessageStatus
 from ...timing import epoch_ms, iso
 from ...types import UNFINISHED, Explanation, State
-from ...verbs.inspection.explain.message import ExplainContext, reaper_runs, reaper_text
+from ...verbs.inspection.explain.context import ExplainContext, reaper_runs, reaper_text
 from ..models import Step
 from ..store import BATCH, CANCEL, Counts
 from .timeline import Timeline, awaited_events

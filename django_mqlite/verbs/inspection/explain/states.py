@@ -1,0 +1,89 @@
+"""Explain a stored message by its state."""
+
+from typing import Any
+
+from django.utils.translation import gettext as _
+
+from ....formatting import format_duration, format_time, short_error
+from ....store.rows import MessageStatus
+from ....timing import iso
+from ....types import Explanation, State
+from .context import ExplainContext, explanation_of, reaper_runs, reaper_text
+from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
+
+
+def explain_status(message: MessageStatus, context: ExplainContext) -> Explanation:
+    """Return the first reason that applies to the message."""
+    match State(message.state):
+        case State.LOCKED:
+            return _locked(message, context)
+        case State.COMPLETED:
+            return _completed(message, context.now)
+        case State.DEAD_LETTERED:
+            return _dead_lettered(message, context.now)
+        case State.ACTIVE:
+            return explain_active(message, context)
+    if is_expired(message, context):
+        return explain_expired(message, context)
+    if message.state == State.DEFERRED:
+        text = _("was deferred, and waits until it is activated or claimed with claim_deferred()")
+        return explanation_of(message, "deferred", text)
+    return explain_scheduled(message, context)
+
+
+def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
+    now = context.now
+    words: dict[str, Any] = {
+        "holder": message.locked_by or _("an unnamed worker"),
+        "until": format_time(message.locked_until, now=now),
+    }
+    facts = {"worker": message.locked_by, "locked_until": iso(message.locked_until)}
+    if message.locked_until <= now:
+        text = _(
+            "its lease, held by %(holder)s, expired at %(until)s and waits for the reaper; "
+            "%(reaper)s"
+        )
+        words |= reaper_text(context)
+        runs = reaper_runs(context)
+        return explanation_of(message, "lease_expired", text, words, **facts, reaper_runs=runs)
+    text = _(
+        "locked by %(holder)s until %(until)s, delivery %(delivery_count)d of "
+        "%(max_delivery_count)d"
+    )
+    workers = {worker.worker: worker for worker in context.workers}
+    holder = workers.get(message.locked_by or "")
+    if holder is not None:
+        text += _("; that worker was last seen %(seen)s ago")
+        words["seen"] = format_duration(now - holder.seen_at)
+    holder_is_live = None if holder is None else context.is_live(holder)
+    return explanation_of(message, "leased", text, words, **facts, worker_lives=holder_is_live)
+
+
+def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
+    words: dict[str, Any] = {"at": format_time(message.finished_at, now=now)}
+    if message.dead_letter_reason == "MaxDeliveryCountExceeded" and message.error_class:
+        # The description is the text of the last error, without its class.
+        words["description"] = short_error(message.error_class, message.error_message)
+    return explanation_of(
+        message,
+        "dead_lettered",
+        _("became a dead letter at %(at)s: %(reason)s, %(description)s"),
+        words,
+        reason=message.dead_letter_reason or "?",
+        description=message.dead_letter_description or _("without a description"),
+        finished_at=iso(message.finished_at),
+    )
+
+
+def _completed(message: MessageStatus, now: int) -> Explanation:
+    return explanation_of(
+        message,
+        "completed",
+        _("was completed at %(at)s and is kept until %(until)s"),
+        {
+            "at": format_time(message.finished_at, now=now),
+            "until": format_time(message.kept_until, now=now),
+        },
+        finished_at=iso(message.finished_at),
+        kept_until=iso(message.kept_until),
+    )

@@ -1,0 +1,219 @@
+"""Explain why an active or scheduled message has not run yet."""
+
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
+from ....formatting import format_duration, format_in_flight, format_rate, format_time, short_error
+from ....message import CELERY, CELERY_RETRY
+from ....message.task_properties import CELERY_OWN
+from ....store.rows import MessageStatus
+from ....timing import iso
+from ....types import Explanation
+from ...statistics.slots import slots_for
+from .context import ExplainContext, explanation_of, reaper_runs, reaper_text
+from .limit_keys import Reason, debounce_reason, format_ahead
+
+
+def explain_active(message: MessageStatus, context: ExplainContext) -> Explanation:
+    if message.blocked:
+        return _behind_head(message, context)
+    if is_expired(message, context):
+        return explain_expired(message, context)
+    if message.paused:
+        return explanation_of(message, "paused", _("its queue %(queue)s is paused"))
+    if context.limits.room == 0:
+        return _at_limit(message, context)
+    if context.key and context.key.code != "key_turn":
+        return _held_by_key(message, context, context.key)
+    if not context.serving(message.queue):
+        return _unserved(message, context)
+    return _claimable(message, context)
+
+
+def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
+    limits, bucket = context.limits, context.limits.bucket
+    workers = len(context.serving(message.queue))
+    if bucket is None or limits.free_leases == 0:
+        code = "max_in_flight"
+        limit = format_in_flight(limits)
+    else:
+        code = "rate"
+        limit = format_rate(bucket, now=context.now)
+    text = _("waits for the limit of queue %(queue)s: %(limit)s")
+    if context.ahead:
+        text += ngettext(
+            "; %(before)s other message comes first",
+            "; %(before)s other messages come first",
+            context.ahead,
+        )
+    if not workers:
+        text += _("; no live worker serves the queue")
+    return explanation_of(
+        message,
+        code,
+        text,
+        {"limit": limit, "before": format_ahead(context.ahead or 0)},
+        **limits.facts,
+        ahead=context.ahead,
+        workers=workers,
+    )
+
+
+def _held_by_key(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
+    workers = len(context.serving(message.queue))
+    text = reason.text + ("" if workers else _("; no live worker serves the queue"))
+    words = reason.words | reaper_text(context)
+    return explanation_of(message, reason.code, text, words, **reason.facts, workers=workers)
+
+
+def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
+    if message.visible_at > context.now:
+        if context.key:
+            return _held_by_key(message, context, context.key)
+        return _not_due(message, context.now)
+    if message.blocked:
+        return _behind_head(message, context)
+    return explanation_of(
+        message,
+        "due",
+        _("has been due since %(due)s and waits for the reaper; %(reaper)s"),
+        {"due": format_time(message.visible_at, now=context.now), **reaper_text(context)},
+        visible_at=iso(message.visible_at),
+        reaper_runs=reaper_runs(context),
+    )
+
+
+def is_expired(message: MessageStatus, context: ExplainContext) -> bool:
+    return 0 < message.expires_at <= context.now
+
+
+def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation:
+    head = context.head
+    if head is None:
+        return explanation_of(message, "no_head", _("waits until its line gets a new head"))
+    if not message.line:
+        line = _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
+    elif message.group_id is None:
+        line = _("debounced with the same key")
+    else:
+        line = _("in group %(group)s") % {"group": message.group_id}
+    return explanation_of(
+        message,
+        "behind_head",
+        _("waits behind #%(head)d, which is %(head_state)s, %(line)s; #%(head)d: %(head_text)s"),
+        {"head_text": head.text, "line": line},
+        head=head.facts["id"],
+        head_state=head.facts["state"],
+        head_code=head.code,
+        group_id=message.group_id,
+    )
+
+
+def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
+    if context.has_handler:
+        text = _("no live worker serves queue %(queue)s: start `manage.py runworker`")
+        return explanation_of(message, "no_worker", text)
+    text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
+    return explanation_of(message, "no_handler", text)
+
+
+def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
+    serving = context.serving(message.queue)
+    slots = slots_for(message.queue, serving)
+    if 0 < slots <= len(context.held):
+        return _waiting_for_slot(message, context, slots)
+    if context.key:
+        return _held_by_key(message, context, context.key)
+    text = ngettext(
+        "can be claimed after %(before)s other messages; %(workers)d worker with %(slots)d slots "
+        "serves its queue",
+        "can be claimed after %(before)s other messages; %(workers)d workers with %(slots)d slots "
+        "serve its queue",
+        len(serving),
+    )
+    if context.ahead is None:
+        text = _("can be claimed in its turn; the keys of queue %(queue)s take turns")
+    return explanation_of(
+        message,
+        "claimable",
+        text,
+        {"before": format_ahead(context.ahead or 0)},
+        ahead=context.ahead,
+        workers=len(serving),
+        slots=slots,
+    )
+
+
+def _waiting_for_slot(message: MessageStatus, context: ExplainContext, slots: int) -> Explanation:
+    workers = len(context.serving(message.queue))
+    longest = max(context.held, key=lambda held: held.ran_ms)
+    text = ngettext(
+        "waits for a free slot: all %(slots)d slots of the %(workers)d worker that serves its "
+        "queue are busy, the longest with #%(longest)d for %(duration)s",
+        "waits for a free slot: all %(slots)d slots of the %(workers)d workers that serve its "
+        "queue are busy, the longest with #%(longest)d for %(duration)s",
+        workers,
+    )
+    return explanation_of(
+        message,
+        "no_free_slot",
+        text,
+        {"duration": format_duration(longest.ran_ms)},
+        ahead=context.ahead,
+        workers=workers,
+        slots=slots,
+        longest=longest.lease.id,
+    )
+
+
+def _not_due(message: MessageStatus, now: int) -> Explanation:
+    words = {"due": format_time(message.visible_at, now=now)}
+    is_celery = message.content_type == CELERY
+    if message.delivery_count > 0:
+        code = "backing_off"
+        text = _(
+            "is retried at %(due)s: delivery %(delivery_count)d of %(max_delivery_count)d failed "
+            "with %(error)s"
+        )
+        if is_celery and message.reply_to not in CELERY_OWN:
+            text += _("; a task that has started runs again only with acks_late")
+        words["error"] = short_error(message.error_class, message.error_message) or _(
+            "no recorded error"
+        )
+    elif message.uncounted_retries > 0:
+        code = "snoozed"
+        text = _(
+            "was postponed without counting the delivery, and is due at %(due)s; the worker's log "
+            "has the cause"
+        )
+        if is_celery:
+            text = _(
+                "is due at %(due)s: it was postponed by its rate_limit, by Reject(requeue=True), "
+                "or by a worker that does not have the task"
+            )
+    elif message.has_failed:
+        code, text = "redrive_paced", _("was redriven at a limited rate and is due at %(due)s")
+    elif message.debounce_until:
+        code, text, words, facts = debounce_reason(message, now)
+        return explanation_of(message, code, text, words, **facts)
+    elif is_celery and message.reply_to == CELERY_RETRY:
+        code, text = "backing_off", _("is retried at %(due)s: the task has called retry()")
+    else:
+        code, text = "not_due", _("is not due before %(due)s")
+    return explanation_of(message, code, text, words, visible_at=iso(message.visible_at))
+
+
+def explain_expired(message: MessageStatus, context: ExplainContext) -> Explanation:
+    text = (
+        _("its time to live ended at %(at)s, so it becomes a dead letter; %(reaper)s")
+        if message.dead_letter_on_expire
+        else _("its time to live ended at %(at)s, so it is deleted; %(reaper)s")
+    )
+    return explanation_of(
+        message,
+        "expired",
+        text,
+        {"at": format_time(message.expires_at, now=context.now), **reaper_text(context)},
+        expires_at=iso(message.expires_at),
+        reaper_runs=reaper_runs(context),
+    )
