@@ -15,7 +15,7 @@ from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
-from .extensions import extensions
+from .extensions import optional_apps
 from .logs import escape_tracebacks
 from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
 from .schema import (
@@ -77,10 +77,10 @@ def create_schema_without_migrations(*, using: str, **_: Any) -> None:
     Django would create them from the models, without defaults, triggers and partial indexes.
     """
     state = ProjectState()
-    first_tables = {label: next(iter(app.tables)) for label, app in extensions.items()}
+    first_tables = {label: next(iter(app.tables)) for label, app in optional_apps().items()}
     for label, table in {MqliteConfig.name: "mqlite_queues", **first_tables}.items():
         if not _has_migrations(label) and _needs_table(using, table):
-            if label in extensions and _needs_table(using, "mqlite_queues"):
+            if label in optional_apps() and _needs_table(using, "mqlite_queues"):
                 raise CommandError(
                     f"MIGRATION_MODULES turns off the migrations of {label!r}, but not those of "
                     f"{MqliteConfig.name!r}, whose tables it needs first: turn off both or neither."

@@ -8,7 +8,7 @@ from django.db import router
 from django.db.models import Model
 
 from .conf import InvalidSettings, get_settings
-from .extensions import extensions
+from .extensions import optional_apps
 
 APP_LABEL = "django_mqlite"
 
@@ -36,7 +36,7 @@ class MqliteRouter:
 
 
 def _is_own(app_label: str) -> bool:
-    return app_label == APP_LABEL or app_label in extensions
+    return app_label == APP_LABEL or app_label in optional_apps()
 
 
 def queue_alias() -> str:

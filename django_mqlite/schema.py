@@ -14,7 +14,7 @@ from django.db.migrations import Migration
 from django.db.migrations.recorder import MigrationRecorder
 
 from .exceptions import MigrationRequired, SchemaVersionMismatch
-from .extensions import extensions
+from .extensions import optional_apps
 from .migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite
 from .migrations._0002_format_1 import is_format_1
 from .migrations._vendor_sql import RunVendorSQL, altering_sqlite_table
@@ -110,8 +110,10 @@ def check_migrated(connection: BaseDatabaseWrapper) -> None:
 
 def missing_app_table(connection: BaseDatabaseWrapper) -> str | None:
     """Return a table of an optional app that is missing beside the queue's own tables, or None."""
-    tables = connection.introspection.table_names() if extensions else []
-    missing = (name for app in extensions.values() for name in app.tables if name not in tables)
+    tables = connection.introspection.table_names() if optional_apps() else []
+    missing = (
+        name for app in optional_apps().values() for name in app.tables if name not in tables
+    )
     return next(missing, None) if "mqlite_queues" in tables else None
 
 
@@ -131,10 +133,10 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     recorded = MigrationRecorder(connection).applied_migrations()
     objects = {fact.object for fact in shape}
     statements: tuple[str, ...] = ()
-    for label in ("django_mqlite", *extensions):
+    for label in ("django_mqlite", *optional_apps()):
         known = list(package_migrations(label))
         applied = [migration for migration in known if (label, migration.name) in recorded]
-        tables = extensions[label].tables if label in extensions else ()
+        tables = optional_apps()[label].tables if label in optional_apps() else ()
         if applied or all(f"table {table}" in objects for table in tables):
             statements += _statements(connection.vendor, applied or known)
     expected = store.schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]

@@ -68,6 +68,12 @@ def read_entries(app: Any) -> tuple[list[Schedule], dict[str, Exception]]:
     return list(by_name.values()), refused
 
 
+def prepare_beat(sender: Any, **_: Any) -> None:
+    """Receive the signal beat_init."""
+    refuse_second_beat(sender)
+    reconnect_before_ticks(sender.scheduler)
+
+
 def refuse_second_beat(service: Any) -> None:
     """End `celery beat` if it would send the same ticks as the workers."""
     if read_entries(service.app)[0]:

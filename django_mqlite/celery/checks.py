@@ -20,7 +20,7 @@ from .settings import ineffective_settings, name_of
 VERSIONS = ((5, 6), (5, 7))
 
 
-def check_celery() -> list[CheckMessage]:
+def check_celery(**_: Any) -> list[CheckMessage]:
     """Report the settings and the code that cannot work here, or have no effect."""
     if not handlers_can_be_read():
         return []  # the core's checks come first

@@ -7,17 +7,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from threading import Lock
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery import signals
 from celery.fixups.django import DjangoFixup
 
+from ..extensions.base import ShutdownEvents
 from ..logs import stderr_handler
 from ..utils.foreign_code import get_logger
 from .project import celery_app, import_tasks, is_broker_of
-
-if TYPE_CHECKING:
-    from ..worker.shutdown import Shutdown
 
 logger = get_logger("django_mqlite.worker")
 
@@ -49,7 +47,7 @@ class Worker:
 
 
 @contextmanager
-def serving(name: str, shutdown: "Shutdown") -> Iterator[None]:
+def serving(name: str, shutdown: ShutdownEvents) -> Iterator[None]:
     """Send the signals of a worker's start before the block, and those of its end after it."""
     app = celery_app()
     if not is_broker_of(app):

@@ -2,12 +2,15 @@
 
 import json
 from contextlib import suppress
+from typing import Any
+
+from django.db import connections
 
 from ..message import CELERY
 from ..models import Message
 from ..types import UNFINISHED
 from ..utils.foreign_code import get_logger
-from ..verbs.upkeep.loaddata import Load
+from ..verbs.upkeep.loaddata import Load, reserve_ids
 from .models import Record
 
 logger = get_logger("django_mqlite.tasks")
@@ -39,3 +42,21 @@ class ChordLoad(Load):
                     "call its body: load a dump of mqlite_celery before you start a worker",
                     name,
                 )
+
+
+def finish_flush(*, using: str, **options: object) -> None:
+    """Delete the notes that the triggers have left if `flush` emptied the app's table first."""
+    connection = connections[using]
+    if "plan" not in options and Record._meta.db_table in connection.introspection.table_names():
+        Record.objects.using(using).filter(kind="ended").delete()
+
+
+def load_message(*, instance: Message, raw: bool, using: str, **_: Any) -> None:
+    if raw and instance.pk is not None and (load := ChordLoad.current(using)):
+        load.add_message(instance)
+
+
+def reserve_noted_id(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Keep a new message from sharing the note that `loaddata` loads for an old one."""
+    if raw and instance.kind == "ended":
+        reserve_ids(using, int(instance.name))

@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 from django.apps import apps
 from django.core.checks import CheckMessage, Info, Warning
 
-from ..handlers import get_handlers, get_known_tasks, queues_of_backends
+from ..extensions.tasks import get_known_tasks, queues_of_backends
+from ..handlers import get_handlers
 from ..handlers.discovery import broken_modules, is_excluded, module_names
 from ..handlers.periodic import declared_schedules
 from .settings import handlers_can_be_read

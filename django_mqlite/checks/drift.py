@@ -10,8 +10,8 @@ from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..exceptions import MigrationRequired
-from ..extensions import extensions
-from ..handlers import queues_of_backends, queues_of_kinds
+from ..extensions import optional_apps
+from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
 from ..migrations._0002_format_1 import is_format_1
 from ..schema import missing_app_table, needs_migration, schema_differences
@@ -76,7 +76,9 @@ def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
         hint = "Workers do not start until then. This warning is expected from `migrate` itself."
         text = str(MigrationRequired(connection.alias, missing))
         return [Warning(text, hint=hint, id="mqlite.W020")]
-    commands = (f"`manage.py sqlmigrate {label} 0001`" for label in ("django_mqlite", *extensions))
+    commands = (
+        f"`manage.py sqlmigrate {label} 0001`" for label in ("django_mqlite", *optional_apps())
+    )
     hint = (
         "Messages may be stored and never delivered. Restore a backup, or create what is missing "
         f"in `manage.py dbshell`; {' or '.join(commands)} prints the statements, and 0007 "
@@ -98,7 +100,7 @@ def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
 
 def _check_used_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     """Check that the queues of the handlers and schedules exist or are declared."""
-    known = {*get_settings().queues, *queues_of_kinds(), *_existing_queues(connection)}
+    known = {*get_settings().queues, *required_queues(), *_existing_queues(connection)}
     if not known:
         return
     for queue, handler in imported_handlers().items():
@@ -146,15 +148,14 @@ def check_drift(databases: Sequence[str] | None = None, **_: Any) -> list[CheckM
 def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     declared = get_settings().queues
     store = for_connection(connection)
-    for name in sorted(declared.keys() | queues_of_kinds()):
+    for name in sorted(declared.keys() | required_queues()):
         owner = store.topics.name_owner(name)
         if owner == "a topic" or (owner == "a subscription" and name in declared):
             yield _taken(name, owner)
         elif name in declared:
             yield from _check_queue(connection, name, declared[name])
         elif owner is None:
-            where = "TASKS" if name in queues_of_backends() else "Celery's routes"
-            yield _missing(connection, name, where)
+            yield _missing(connection, name, queue_settings()[name])
 
 
 def _taken(name: str, owner: str) -> CheckMessage:

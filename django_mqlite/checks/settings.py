@@ -15,8 +15,9 @@ from django.utils.module_loading import import_string
 
 from ..conf import InvalidSettings, get_settings
 from ..exceptions import HandlersNotImported
-from ..extensions import extensions
-from ..handlers import Handler, get_handlers, prepare_task
+from ..extensions import optional_apps
+from ..extensions.tasks import prepare_task
+from ..handlers import Handler, get_handlers
 from ..handlers.discovery import broken_modules
 from ..handlers.periodic import all_schedules
 from ..message import new_message
@@ -58,7 +59,7 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
         ]
     configured, alias = get_settings().database, queue_alias()
     if configured in (None, alias):
-        return [warning for label in extensions for warning in _check_routing(label)]
+        return [warning for label in optional_apps() for warning in _check_routing(label)]
     return [
         Warning(
             f"MQLITE['DATABASE'] is {configured!r}, but the queue's tables are in {alias!r}.",

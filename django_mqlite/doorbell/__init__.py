@@ -8,7 +8,6 @@ process has announced that it waits for results.
 """
 
 from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 from types import MethodType
 from typing import Any, Protocol
@@ -81,7 +80,7 @@ def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
 def announce_waiting(using: str) -> None:
     """Ask the workers to ring when a task ends. Repeat it every few seconds while waiting."""
     if (connection := connections[using]).vendor == "postgresql":  # SQLite's file announces itself
-        postgresql.announce_waiting(connection)
+        BY_VENDOR[connection.vendor].announce_waiting(connection)
 
 
 def open_results_doorbell(using: str) -> Doorbell | None:

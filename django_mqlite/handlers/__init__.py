@@ -1,4 +1,4 @@
-"""The registry of handlers, by queue and by kind of message."""
+"""The registry of handlers, by queue."""
 
 import inspect
 import sys
@@ -9,7 +9,6 @@ from collections.abc import (
     Callable,
     Collection,
     Generator,
-    Iterable,
     Mapping,
 )
 from dataclasses import dataclass, field
@@ -18,16 +17,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 
-from ..conf import get_settings
-from ..exceptions import NoHandler, NothingHasRun
-from ..message import CELERY, TASK
-from ..schedules import Schedule
+from ..exceptions import NothingHasRun
 from ..timing import Duration, milliseconds
 from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
 from .discovery import broken_modules
-from .known_tasks import Enqueue, KnownTask
-from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, postpone, retry_policy
+from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, retry_policy
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -67,8 +62,6 @@ class Handler:
     atomic: bool = False
     timeout_ms: int | None = None
     retries: RetryPolicy = DEFAULT_POLICY
-    admits: Callable[["Message"], bool] | None = None
-    """A check before the middleware and the transaction. False: it has settled the message."""
     location: SourceLocation = field(
         default=SourceLocation("?", 0, None), compare=False, repr=False
     )
@@ -235,110 +228,3 @@ def get_handlers() -> Mapping[str, Handler]:
         for queue, handler in dict(_handlers).items()
         if not (broken and handler.location.is_broken(broken))
     }
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MessageKind:
-    """A kind of message, such as tasks, that is identified by its content type in any queue.
-
-    `queues` returns the queues that the kind needs and that a worker serves by default.
-    `handler_of` must not raise: the handler that it returns raises the error of a bad message.
-    """
-
-    content_type: str
-    handler_of: Callable[["Message"], Handler]
-    queues: Callable[[], Iterable[str]]
-    prepare_call: Callable[[Schedule], Enqueue] | None = None
-    """Check the call that a schedule makes, and return the function that enqueues it."""
-    known_tasks: Callable[[], Iterable[KnownTask]] = tuple
-    signature_named: Callable[[str], inspect.Signature | None] | None = None
-    """Return the signature of a known task, for a kind whose names are not import paths."""
-    call_of: Callable[["Message"], Mapping[str, Any]] | None = None
-    """Return the decoded `args` and `kwargs` of a message, for a kind with its own encoding."""
-    schedules: Callable[[], Iterable[Schedule]] = tuple
-    """Return the schedules that the kind declares, each with its `enqueue_call`."""
-    has_broken_modules: Callable[[], bool] = bool
-    """Return whether schedules may be missing, because the kind could not import a module."""
-
-
-_kinds: dict[str, MessageKind] = {}
-
-kind_content_types = _kinds.keys()
-"""A live view of the content types of the registered kinds. Their subject names a task."""
-
-
-def register_kind(kind: MessageKind) -> None:
-    """Register the kind for messages of its content type."""
-    _kinds[kind.content_type] = kind
-
-
-def kind_of(content_type: str) -> MessageKind | None:
-    """Return the kind of this content type, if it is registered."""
-    return _kinds.get(content_type)
-
-
-def prepare_task(schedule: Schedule) -> Enqueue:
-    """Return the function that enqueues the schedule's task, after checking the call.
-
-    Raises ImproperlyConfigured if there is no tasks backend, or the backend's error.
-    """
-    kind = _kinds.get(TASK)
-    if kind is None or kind.prepare_call is None:
-        raise ImproperlyConfigured(
-            f"Schedule {schedule.name!r} names a task, and no entry of TASKS uses "
-            "django_mqlite.task_backend.MqliteBackend."
-        )
-    return kind.prepare_call(schedule)
-
-
-def get_known_tasks() -> dict[str, KnownTask]:
-    """Return the tasks of the task modules by path, after importing these modules."""
-    kinds = sorted(_kinds.values(), key=lambda kind: kind.content_type == TASK)  # the last one wins
-    return {task.path: task for kind in kinds for task in kind.known_tasks()}
-
-
-def get_kinds() -> list[MessageKind]:
-    """Return the registered kinds."""
-    return list(_kinds.values())
-
-
-def queues_of_kinds() -> set[str]:
-    """Return the queues that the registered kinds need."""
-    return {queue for kind in _kinds.values() for queue in kind.queues()}
-
-
-def queues_of_backends() -> set[str]:
-    """Return the queues that the backends in TASKS need: those of the kinds other than Celery's."""
-    kinds = (kind for kind in _kinds.values() if kind.content_type != CELERY)
-    return {queue for kind in kinds for queue in kind.queues()}
-
-
-def queues_of_tasks() -> set[str]:
-    """Return the queues that the kinds need, and the declared ones that known tasks name."""
-    named = {task.queue for task in get_known_tasks().values()}
-    return queues_of_kinds() | (named & open_queues())
-
-
-def open_queues() -> set[str]:
-    """Return the declared queues, which a call of a task may name; none if there are no tasks."""
-    return set(get_settings().queues) if queues_of_kinds() else set()
-
-
-def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
-    """Return the handler of the message, or one that raises NoHandler if there is none."""
-    if message.delivery.read_error is not None:
-        return Handler(queue=message.queue, function=_raise_read_error)
-    kind = _kinds.get(message.content_type or "")
-    if kind is not None:
-        return kind.handler_of(message)
-    return handlers.get(message.queue) or Handler(queue=message.queue, function=_raise_no_handler)
-
-
-def _raise_no_handler(message: "Message") -> None:
-    postpone(message)
-    raise NoHandler(message.queue, message.content_type)
-
-
-def _raise_read_error(message: "Message") -> None:
-    assert message.delivery.read_error is not None  # noqa: S101 - the caller checked it
-    raise message.delivery.read_error

@@ -8,8 +8,9 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from ..conf import configured_schedule, get_settings
+from ..extensions import extensions
 from ..schedules import Schedule, ScheduleOptions
-from . import SourceLocation, get_handlers, get_kinds, is_reload, registering_location
+from . import SourceLocation, get_handlers, is_reload, registering_location
 from .discovery import broken_modules
 
 T = TypeVar("T")
@@ -117,8 +118,12 @@ def all_schedules() -> dict[str, Schedule]:
     decorated function is neither a task nor a handler.
     """
     schedules = dict(get_settings().schedules)
-    of_kinds = [schedule for kind in get_kinds() for schedule in kind.schedules()]
-    for declared in declared_schedules():  # now with those of the modules that the kinds import
+    of_extensions = [
+        schedule for extension in extensions.values() for schedule in extension.schedules()
+    ]
+    for (
+        declared
+    ) in declared_schedules():  # now with those of the modules that the extensions import
         name = declared.name
         if name in schedules:
             raise ImproperlyConfigured(
@@ -126,7 +131,7 @@ def all_schedules() -> dict[str, Schedule]:
                 f"{declared.location}."
             )
         schedules[name] = declared.schedule()
-    for schedule in of_kinds:
+    for schedule in of_extensions:
         if schedules.setdefault(schedule.name, schedule) is not schedule:
             raise ImproperlyConfigured(
                 f"Schedule {schedule.name!r} is declared twice: in Celery's beat_schedule, and in "
@@ -137,4 +142,6 @@ def all_schedules() -> dict[str, Schedule]:
 
 def may_lack_schedules() -> bool:
     """Return whether a module that may declare schedules cannot be imported."""
-    return bool(broken_modules()) or any(kind.has_broken_modules() for kind in get_kinds())
+    return bool(broken_modules()) or any(
+        extension.may_lack_schedules() for extension in extensions.values()
+    )

@@ -1,6 +1,6 @@
 """System checks of an entry of TASKS with this backend."""
 
-from collections.abc import Iterator, Set
+from collections.abc import Iterator
 from typing import Any, Protocol
 
 from django.apps import apps
@@ -27,7 +27,7 @@ class Backend(Protocol):
     def result_ttl_ms(self) -> int: ...
 
     @property
-    def served_queues(self) -> Set[str]: ...
+    def served_queues(self) -> set[str]: ...
 
     def flag(self, name: str) -> bool: ...
 

@@ -15,10 +15,9 @@ from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
 from .. import timing
-from ..extensions import role_extensions
+from ..extensions import extensions_of
 from ..handlers.discovery import task_modules
 from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
-from ..message.task_properties import ROLE
 from ..message.typed_json import plain_value
 from ..task_facts import CallFacts, TaskFacts, task_facts
 from .compat import (
@@ -100,9 +99,9 @@ def readable_result(message: "Message") -> "MqliteTaskResult":
     except UnknownTask as error:
         task = _task_as_stored(message, facts, error)
     result = result_from(facts, task)
-    if ROLE in (message.properties or ()):
-        for app in role_extensions():
-            object.__setattr__(result, "batch", app.batch_of(message))
+    for extension in extensions_of(message):
+        if (batch := extension.batch_of(message)) is not None:
+            object.__setattr__(result, "batch", batch)
     if facts.typed_result is not None:
         with suppress(Exception):  # raised again when it is read
             _ = result.return_value  # here, because a coroutine that reads it cannot query

@@ -18,7 +18,7 @@ from django.dispatch import receiver
 
 from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
-from ..extensions import role_extensions
+from ..extensions import extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, decode_own_json, encode_json, timeout_ms_of
@@ -154,9 +154,10 @@ def handler_of(message: "Message") -> Handler:
 
 
 def _extended(message: "Message", handler: Handler) -> Handler:
-    for app in (installed := role_extensions()):
-        handler = app.handler_of(message, handler)
-    return handler if installed else Handler(queue=message.queue, function=_raise_missing_app)
+    for extension in extensions.values():
+        if wrapped := extension.wrap_handler(message, handler):
+            return wrapped
+    return Handler(queue=message.queue, function=_raise_missing_app)
 
 
 def _raise_missing_app(message: "Message") -> None:

@@ -5,6 +5,7 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 import psutil
 from asgiref.sync import sync_to_async
@@ -33,7 +34,7 @@ class Waiting:
 
     def __init__(
         self,
-        result: TaskResult,
+        result: "TaskResult[Any]",
         timeout: Duration | None,
         *,
         backend: object,

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from ..conf import get_settings
-from ..handlers import get_known_tasks, kind_of
-from ..message import CELERY, TASK, encode_json
-from ..message.task_properties import CELERY_OWN, ROLE
+from ..extensions.tasks import extension_for, get_known_tasks, type_and_name_of
+from ..message import TASK, encode_json
+from ..message.task_properties import ROLE
 from ..models import Message, Queue
 from ..types import State
 from ..utils.foreign_code import safe_repr
@@ -42,7 +42,9 @@ def assert_enqueued(
         raise TypeError("assert_enqueued() needs a queue or a task")
     _check_call(task, args, kwargs)
     if queue is None:
-        queue = str(get_known_tasks()[task.name].queue if _is_celery(task) else task.queue_name)
+        queue = str(
+            task.queue_name if hasattr(task, "module_path") else get_known_tasks()[task.name].queue
+        )
     # count=0 would always hold for a misspelled name.
     Queue.objects.db_manager(using).named(queue)
     waiting = _waiting(queue, using)
@@ -60,18 +62,12 @@ def assert_enqueued(
     )
 
 
-def _is_celery(task: object) -> bool:
-    return hasattr(task, "apply_async")
-
-
 def _check_call(task: Any, args: object, kwargs: object) -> None:
-    if _is_celery(task):
-        if task.name not in get_known_tasks():
-            raise TypeError(
-                f"{task.name!r} is not a task of a Celery app with the broker mqlite://"
-            )
-    elif task is not None and not hasattr(task, "module_path"):
-        raise TypeError(f"task must be a function with @task, not {safe_repr(task)}")
+    if task is not None:
+        if (named := type_and_name_of(task)) is None:
+            raise TypeError(f"task must be a function with @task, not {safe_repr(task)}")
+        if named[0] != TASK and named[1] not in get_known_tasks():
+            raise TypeError(f"{named[1]!r} is not a task of a Celery app with the broker mqlite://")
     is_list = isinstance(args, Iterable) and not isinstance(args, str | bytes | Mapping)
     if not (args is ANYTHING or is_list):
         raise TypeError(f"args must be a list, not {safe_repr(args)}")
@@ -92,27 +88,14 @@ def _waiting(queue: str, using: str | None) -> list[Message]:
 def _is_call(
     message: Message, task: Any, args: Sequence[object], kwargs: Mapping[str, object]
 ) -> bool:
-    if task is not None:
-        named = (CELERY, task.name) if _is_celery(task) else (TASK, task.module_path)
-        if (message.content_type, message.subject) != named:
-            return False
-    if (call := _call_of(message)) is None:
+    if task is not None and (message.content_type, message.subject) != type_and_name_of(task):
+        return False
+    extension = extension_for(message.content_type)
+    if extension is None or (call := extension.call_of(message)) is None:
         return False
     return (args is ANYTHING or _equals(call["args"], list(args))) and (
         kwargs is ANYTHING or _equals(call["kwargs"], dict(kwargs))
     )
-
-
-def _call_of(message: Message) -> Mapping[str, Any] | None:
-    if message.content_type != TASK:
-        kind = kind_of(message.content_type or "")
-        is_call = message.reply_to not in CELERY_OWN
-        return kind.call_of(message) if kind and kind.call_of and is_call else None
-    # Imported only now: without tasks, the tasks framework need not be installed.
-    from ..task_backend.results import readable_result  # noqa: PLC0415
-
-    result = readable_result(message)
-    return {"args": result.args, "kwargs": result.kwargs}
 
 
 def _equals(stored: object, expected: object) -> bool:

@@ -6,7 +6,8 @@ from contextlib import contextmanager
 from django.db.models import Min, Q
 
 from ..exceptions import TransactionRefused
-from ..handlers import Handler, get_handlers, kind_content_types, open_queues, queues_of_tasks
+from ..extensions.tasks import open_queues, queues_of_tasks, task_content_types
+from ..handlers import Handler, get_handlers
 from ..handlers.periodic import all_schedules
 from ..message import CELERY_RETRY
 from ..models import Message, Queue
@@ -119,7 +120,7 @@ def _served_queues(handlers: Mapping[str, Handler], using: str) -> tuple[str, ..
 def _with_tasks(queues: set[str], using: str) -> list[str]:
     """Return the queues that contain unfinished tasks. A worker would serve them too."""
     tasks = Message.objects.using(using).filter(
-        queue__in=queues, state__in=UNFINISHED, content_type__in=list(kind_content_types)
+        queue__in=queues, state__in=UNFINISHED, content_type__in=task_content_types()
     )
     return list(tasks.order_by("queue").values_list("queue", flat=True).distinct())
 

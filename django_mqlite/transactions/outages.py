@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from django.db import OperationalError, connections
 
-from . import BY_VENDOR, close_broken_connection, is_lock_conflict, postgresql
+from . import BY_VENDOR, close_broken_connection, is_lock_conflict
 from .own_connections import own_settings
 
 LOCK_TIMEOUT = 5
@@ -54,7 +54,7 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
     is_pooled = connection.settings_dict["OPTIONS"].get("pool")
     with (
         nullcontext() if is_pooled else own_settings(connection),
-        postgresql.borrowed_connection(connection, lock_timeout),
+        BY_VENDOR["postgresql"].borrowed_connection(connection, lock_timeout),
     ):
         yield
 

@@ -12,7 +12,7 @@ from .. import signals, timing
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
 from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
-from ..extensions import role_extensions
+from ..extensions import extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
 from ..signals import send_count_after_commit
@@ -392,7 +392,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     @verb(retries=True)
     def _purge_batch(self, ids: Sequence[int]) -> BulkCount:
-        for app in role_extensions():
+        for app in extensions.values():
             app.before_purge(self.database, ids)
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
@@ -426,13 +426,13 @@ def _moved_on(
     ids = [redelivery.id for redelivery in redeliveries]
     return {
         id
-        for app in role_extensions()
+        for app in extensions.values()
         for id in app.before_redrive(connection.alias, ids, in_place=into is None)
     }
 
 
 def _check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
-    for app in role_extensions():
+    for app in extensions.values():
         app.check_new_ids(connection.alias, ids)
 
 

@@ -11,9 +11,12 @@ from .. import timing
 from ..conf import check_consistent, get_settings, queue_columns, queue_config
 from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
-from ..handlers import kind_content_types, queues_of_backends, queues_of_kinds
+from ..extensions import extensions
+from ..extensions.tasks import (
+    queue_settings,
+    required_queues,
+)
 from ..limits import QueueLimits, Rate
-from ..message import CELERY
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import (
@@ -30,7 +33,7 @@ from ..utils.validation import checked_integer, checked_name, checked_text
 from .statistics.delivery_stats import delivery_times, periods
 from .statistics.slots import BusySlots, slots_for
 from .statistics.workers import counted_deliveries, live_workers
-from .support.base import M, Verbs, get_model, require_queue
+from .support.base import M, Verbs, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
 
@@ -135,10 +138,10 @@ class QueueVerbs(Verbs[M]):
                 "it is declared in MQLITE['QUEUES'], and `migrate` would create it again; remove "
                 "the declaration first",
             )
-        if name in queues_of_kinds():
-            user = "a backend in TASKS" if name in queues_of_backends() else "a Celery route"
+        if setting := queue_settings().get(name):
             raise QueueNotDeletable(
-                name, f"{user} uses it, and `migrate` would create it again; remove it there first"
+                name,
+                f"it is in {setting}, and `migrate` would create it again; remove it there first",
             )
         connection = self.connection
         if self._store.topics.name_owner(name) == "a subscription":
@@ -156,7 +159,7 @@ class QueueVerbs(Verbs[M]):
             for_connection(connection).schema.write_schema_token(now=now)
         declared = get_settings().queues
         existing = self._store.queues.queue_names()
-        missing = queues_of_kinds() - declared.keys() - set(existing)
+        missing = required_queues() - declared.keys() - set(existing)
         configs = {**declared, **{name: QueueConfig() for name in sorted(missing)}}
         return [name for name, config in configs.items() if self.declare(name, config)]
 
@@ -320,19 +323,12 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
                 store.queues.lock_queue(name)
             if keep_work and store.queues.has_work(name):
                 return 0, 0
-            if CELERY in kind_content_types:
-                _discard_running_celery_tasks(using, name)
+            for extension in extensions.values():
+                extension.before_deleting_queue(using, name)
             deleted = store.queues.empty_queue(name, limit=size)
         return deleted, deleted
 
     repeat_step(using, step)
-
-
-def _discard_running_celery_tasks(using: str, queue: str) -> None:
-    """Let Celery learn of their end: the deletion of a locked message counts as its completion."""
-    messages = get_model("Message").objects.db_manager(using)
-    running = messages.filter(queue=queue, state="locked", content_type=CELERY)
-    messages.discard_many(list(running.values_list("pk", flat=True)))
 
 
 def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int) -> bool:

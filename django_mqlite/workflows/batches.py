@@ -160,7 +160,7 @@ def batch_of(message: Message) -> Batch | None:
 
 
 @retrying_database_errors()
-def admits_callback(message: Message) -> bool:
+def may_call_back(message: Message) -> bool:
     """Return whether all members have ended; if not, suspend the batch again. Raises Cancelled."""
     journal = Journal(message)
     step = journal.retrying(partial(journal.steps.find, message.pk, BATCH))

@@ -125,7 +125,13 @@ def _is_begun_run(message: Message) -> bool:
     return role == "batch" or (role == "run" and (any(counts) or message.errors is not None))
 
 
-def delete_orphans(using: str) -> None:
+def load_message(*, instance: Message, raw: bool, using: str, **_: Any) -> None:
+    """Pass a fixture's message to its load. A receiver of pre_save."""
+    if raw and instance.pk is not None and (load := RunLoad.current(using)):
+        load.add_message(instance)
+
+
+def delete_orphans(using: str, **_: Any) -> None:
     """Delete the steps that an earlier release loaded without runs."""
     if connections[using].vendor == "postgresql" and has_table(using, RunLoad.table):
         run: QuerySet[Message] = QuerySet(Message).filter(pk=OuterRef("run"))

@@ -2,7 +2,6 @@
 
 import inspect
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
@@ -17,7 +16,7 @@ from ..task_backend.compat import InvalidTask, Task, task
 from ..task_backend.options import options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
-from .batches import admits_callback
+from .batches import may_call_back
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
@@ -107,8 +106,16 @@ def extended(message: Message, handler: Handler) -> Handler:
     if is_run(message) and "imported_from" in message.properties:
         return Handler(queue=message.queue, function=_refuse_imported)
     if message.properties[ROLE] == "batch":
-        return replace(handler, admits=admits_callback)
+        return handler
     return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
+
+
+def precondition_of(message: Message) -> Callable[[], bool] | None:
+    """Return the check that holds back the callback of a batch."""
+    properties = message.properties
+    if is_run(message) and properties[ROLE] == "batch" and "imported_from" not in properties:
+        return partial(may_call_back, message)
+    return None
 
 
 def _refuse_imported(message: Message) -> None:

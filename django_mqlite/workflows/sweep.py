@@ -10,6 +10,7 @@ from typing import Any
 from django.db import connections
 
 from ..doorbell import ring_after_commit
+from ..extensions import Extension
 from ..models import Message
 from ..transactions import write_transaction
 from ..transactions.outages import limited_waits
@@ -70,3 +71,12 @@ def discard_unstarted(using: str, run: int, *, limit: int) -> int:
     """Discard children that a cancellation keeps from starting. Requires a write transaction."""
     children = steps_of(connections[using]).lock_unstarted(run, limit=limit)
     return Message.objects.db_manager(using).discard_many(children)
+
+
+class StepsExtension(Extension):
+    """The part of WorkflowsExtension that works without the tasks framework."""
+
+    label = "mqlite_workflows"
+    tables: Mapping[str, tuple[str, ...]] = {"mqlite_steps": ("run", "name", "position")}
+
+    sweep = staticmethod(sweep)

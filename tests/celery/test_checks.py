@@ -14,7 +14,7 @@ from kombu.common import Broadcast
 from django_mqlite import models
 from django_mqlite.celery.settings import EFFECTIVE, NAMES, ineffective_settings
 from django_mqlite.exceptions import QueueNotDeletable
-from django_mqlite.handlers import queues_of_backends, queues_of_kinds
+from django_mqlite.extensions.tasks import queues_of_backends, required_queues
 
 
 def messages(databases=()):
@@ -215,7 +215,7 @@ def test_queue_of_a_route_is_not_attributed_to_tasks(project):
 def test_celery_queues_do_not_make_tasks_of_another_backend_look_served(app, settings):
     settings.TASKS = {}
 
-    assert (queues_of_kinds(), queues_of_backends()) == ({"celery"}, set())
+    assert (required_queues(), queues_of_backends()) == ({"celery"}, set())
 
 
 @pytest.mark.parametrize(

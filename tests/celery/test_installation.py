@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import MigrationRequired
 from django_mqlite.celery.models import Record
-from django_mqlite.extensions import extensions
+from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.worker.claiming.startup import check_writable
@@ -125,7 +125,7 @@ class TestMove:
         ):
             for alias in (ALIAS, "old"):
                 settings.MQLITE = {"DATABASE": alias}
-                for app in ("django_mqlite", *extensions):
+                for app in ("django_mqlite", *optional_apps()):
                     call_command("migrate", app, database=alias, verbosity=0)
             yield
         postgresql.drop_database(name)

@@ -7,13 +7,13 @@ import pytest
 from celery import chain, chord, group
 from django.contrib.auth.models import Permission
 
-from django_mqlite import handlers
 from django_mqlite.admin.messages.content import ContentView
 from django_mqlite.admin.messages.masking import MASK
 from django_mqlite.celery.sweep import sweep
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
+from tests.support.extensions import without_tasks
 
 SECRET = "§!x"
 """Too short to be searched for in texts, so each place has to be masked by its structure."""
@@ -99,7 +99,7 @@ def test_positional_arguments_of_an_unknown_task_are_masked(app, login, monkeypa
     assert json.loads(shown(newest()))["args"] == [MASK, MASK]
 
     login.delay("ann", SECRET)
-    monkeypatch.delitem(handlers._kinds, CELERY)  # the app has been removed
+    without_tasks(monkeypatch, CELERY)  # the app has been removed
     assert json.loads(shown(newest()))["args"] == [MASK, MASK]
 
 

@@ -10,8 +10,7 @@ from celery.exceptions import Reject
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite import handlers
-from django_mqlite.handlers import get_known_tasks
+from django_mqlite.extensions.tasks import get_known_tasks
 from django_mqlite.http.metrics import DatabaseCollector
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.models import DeadLetter, Message, Schedule
@@ -19,6 +18,7 @@ from django_mqlite.testing import assert_enqueued, drain
 from django_mqlite.verbs.upkeep.sweeps import release_worker
 from tests.integration.mqlite_command.calls import answer, mqlite
 from tests.support import plans
+from tests.support.extensions import without_tasks
 from tests.support.task_runs import new_entry
 
 pytestmark = pytest.mark.usefixtures("app")
@@ -109,7 +109,7 @@ def test_runs_are_counted_by_name_and_a_retry_is_no_success(clock, flaky, add, t
 
 @pytest.mark.parametrize("name", NAMES)
 def test_task_is_selected_by_its_name_whatever_its_form(task, name, admin_client, monkeypatch):
-    monkeypatch.delitem(handlers._kinds, TASK, raising=False)  # a project without TASKS
+    without_tasks(monkeypatch, TASK)  # a project without TASKS
     tasks = {name: named(task, name) for name in NAMES}
     for each in tasks.values():
         each.delay("ann")
@@ -137,7 +137,7 @@ def test_task_is_selected_by_its_name_whatever_its_form(task, name, admin_client
 
 
 def test_search_finds_a_task_by_its_short_name_and_by_its_id(app, admin_client, monkeypatch):
-    monkeypatch.delitem(handlers._kinds, TASK, raising=False)
+    without_tasks(monkeypatch, TASK)
     result = app.send_task("elsewhere.tasks.mail")
     id = newest().pk
 

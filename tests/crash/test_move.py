@@ -7,7 +7,7 @@ import pytest
 from django.apps import apps
 from django.core.management import CommandError, call_command
 
-from django_mqlite.extensions import extensions
+from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
 from django_mqlite.store import move as store
@@ -29,7 +29,7 @@ old, new = Message.objects.db_manager(OLD), Message.objects.db_manager(ALIAS)
 @pytest.fixture(autouse=True)
 def source(database, tmp_path, monkeypatch):
     """A SQLite database with the queue `jobs`, without optional apps. Batches have two rows."""
-    for label in list(extensions):
+    for label in optional_apps():
         monkeypatch.delitem(extensions, label)
     monkeypatch.setattr(store, "BATCH_ROWS", 2)
     database.rows("DELETE FROM mqlite_queues WHERE name <> 'jobs'")

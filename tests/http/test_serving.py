@@ -13,7 +13,7 @@ import pytest
 from django.core.management import call_command
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions import extensions
+from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
@@ -121,7 +121,7 @@ def test_every_message_that_was_acknowledged_before_a_stop_is_stored(start, data
 @pytest.fixture
 def never_listens(monkeypatch):
     """Fail the test if runbroker gets as far as opening its port."""
-    for label in list(extensions):  # the workers' project lacks the apps
+    for label in optional_apps():  # the workers' project lacks the apps
         monkeypatch.delitem(extensions, label)
     monkeypatch.setattr(HttpServer, "run_until_shutdown", lambda server: pytest.fail("it started"))
 

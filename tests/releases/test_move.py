@@ -8,7 +8,7 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_mqlite import DuplicateConflict
-from django_mqlite.extensions import extensions
+from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
 from tests.releases.releases import DIRECTORY, FORMAT_1
 from tests.support import engines
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.postgresql_only("moves to PostgreSQL"), pytest.mark.ru
 @pytest.fixture
 def source(database, tmp_path, monkeypatch):
     """A file of format 1 at the alias `old`, of a project without optional apps."""
-    for label in list(extensions):
+    for label in optional_apps():
         monkeypatch.delitem(extensions, label)
     name = str(tmp_path / "old.sqlite3")
     with closing(sqlite3.connect(name)) as driver:

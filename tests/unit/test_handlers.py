@@ -12,6 +12,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django_mqlite import handler, handlers
 from django_mqlite.delivery import Delivery
 from django_mqlite.exceptions import HandlersNotImported, NoHandler
+from django_mqlite.extensions import Extension, extensions, tasks
+from tests.support.extensions import without_tasks
 
 
 @pytest.fixture(autouse=True)
@@ -253,17 +255,21 @@ def test_generator_function_is_refused(function):
 
 
 @pytest.fixture
-def kind(monkeypatch):
-    """Register a kind of message, text/x-letter in the queue `letters`."""
+def letters(monkeypatch):
+    """Register an extension for text/x-letter in the queue `letters`."""
     letter = handlers.Handler(queue="letters", function=print)
-    made = handlers.MessageKind(
-        content_type="text/x-letter",
-        handler_of=lambda message: letter,
-        queues=lambda: ["letters"],
-        prepare_call=lambda schedule: lambda using, properties: None,
-    )
-    monkeypatch.setattr(handlers, "_kinds", {})
-    handlers.register_kind(made)
+
+    class Letters(Extension):
+        content_type = "text/x-letter"
+
+        def handler_of(self, message):
+            return letter
+
+        def queues(self):
+            return ["letters"]
+
+    without_tasks(monkeypatch)
+    monkeypatch.setitem(extensions, "letters", Letters())
     return SimpleNamespace(handler=letter)
 
 
@@ -273,18 +279,18 @@ def message(content_type, queue="orders"):
     )
 
 
-def test_message_of_a_kind_is_handled_by_the_kind(kind):
+def test_message_of_an_extension_is_handled_by_the_extension(letters):
     registered = {"orders": handlers.Handler(queue="orders", function=print)}
 
     for queue in ("orders", "nowhere"):
-        assert handlers.handler_of(message("text/x-letter", queue), registered) is kind.handler
+        assert tasks.handler_of(message("text/x-letter", queue), registered) is letters.handler
     for content_type in ("application/json", "", None):
-        assert handlers.handler_of(message(content_type), registered) is registered["orders"]
-    assert handlers.queues_of_kinds() == {"letters"}
+        assert tasks.handler_of(message(content_type), registered) is registered["orders"]
+    assert tasks.required_queues() == {"letters"}
 
 
-def test_message_without_a_handler_raises_no_handler(kind):
-    nothing = handlers.handler_of(message("application/json", "letters"), {})
+def test_message_without_a_handler_raises_no_handler(letters):
+    nothing = tasks.handler_of(message("application/json", "letters"), {})
 
     with pytest.raises(NoHandler, match=r"'letters' has no handler.*application/json"):
         nothing.function(message("application/json", "letters"))

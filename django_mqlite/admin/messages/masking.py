@@ -20,7 +20,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 
 from ...exceptions import MqliteError
-from ...handlers import kind_of
+from ...extensions.tasks import extension_for
 from ...message import CELERY
 from ...utils.foreign_code import signature_of
 from ...utils.json_walk import walk
@@ -170,9 +170,9 @@ def _parameters_of_task(path: str) -> list[Parameter]:
 
 def _celery_parameters(name: str) -> list[Parameter]:
     """Return the parameters of a Celery task; none if the task is not known."""
-    kind = kind_of(CELERY)
+    extension = extension_for(CELERY)
     with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
-        if kind and kind.signature_named and (signature := kind.signature_named(name)):
+        if extension and (signature := extension.signature_named(name)):
             return list(signature.parameters.values())
     return []
 

@@ -17,7 +17,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import QueueNotFound
-from ...extensions import role_extensions
+from ...extensions import extensions
 from ...models import Message
 from ...types import Page
 from ...utils.validation import MAX_INTEGER, clamped
@@ -43,7 +43,7 @@ from .filters import (
     read_time,
 )
 from .forms import enqueue, may_enqueue, redrive_edited
-from .page import sequence_number
+from .page import admin_hooks, sequence_number
 from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
 
@@ -115,10 +115,10 @@ class BaseMessageAdmin(MessageColumns):
 
     def extension_view(self, request: HttpRequest, id: int, label: str, name: str) -> HttpResponse:
         """Pass the request to the optional app that has added a button to the page."""
-        apps = {app.label: app for app in role_extensions()}
+        apps = admin_hooks(extensions.values())
         if label not in apps:
             raise Http404
-        return apps[label].admin_view(self, request, id, name)
+        return apps[label].view(self, request, id, name)
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None

@@ -1,5 +1,7 @@
 """The page of a message: its permissions, its download, and the answer for one that is gone."""
 
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from contextlib import closing
 from itertools import islice
 from typing import Any
@@ -7,9 +9,10 @@ from typing import Any
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.module_loading import import_string
 from django.utils.translation import gettext
 
-from ...extensions import extensions_of
+from ...extensions import Extension, extensions_of
 from ...models import Message
 from ..formatting import with_links
 from .actions import ACTIONS
@@ -151,8 +154,8 @@ class MessagePage(MessageRows):
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
             context["edit_url"] = self.url("edit", message.pk)
-        for app in extensions_of(message):
-            context |= app.admin_panel(self, request, message)
+        for hooks in admin_hooks(extensions_of(message)).values():
+            context |= hooks.panel(self, request, message)
         response: Any = super().render_change_form(request, context, *args, **options)
         response.context_data |= {"has_change_permission": False, "has_delete_permission": False}
         return response  # type: ignore[no-any-return]
@@ -200,3 +203,20 @@ def _downloaded(message: Message) -> bytes:
     if content.is_unmasked:
         return bytes(message.body)
     return (content.body() or "").encode(errors="backslashreplace")
+
+
+class AdminHooks(ABC):
+    """The hooks through which an extension adds to the page of a message with a ROLE."""
+
+    @abstractmethod
+    def panel(self, page: MessagePage, request: HttpRequest, message: Message) -> dict[str, Any]:
+        """Return additional context for the page; its key `panel` names a template."""
+
+    @abstractmethod
+    def view(self, page: MessagePage, request: HttpRequest, id: int, name: str) -> HttpResponse:
+        """Answer a request for `page.url("extension", id, label, name)`."""
+
+
+def admin_hooks(extensions: Iterable[Extension]) -> dict[str, AdminHooks]:
+    """Return the hooks of those extensions that have any, by label."""
+    return {app.label: import_string(app.admin_hooks)() for app in extensions if app.admin_hooks}

@@ -15,7 +15,7 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import MqliteError
-from ...handlers import get_known_tasks
+from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import broken_modules
 from ...message import TASK
 from ...models import Message, Schedule

@@ -10,7 +10,7 @@ from django.core.signals import setting_changed
 from django.dispatch import receiver
 
 from ...exceptions import DuplicateConflict
-from ...handlers import get_known_tasks
+from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import Enqueue, KnownTask
 from ...message import FROM_OUTSIDE, ORIGIN, TASK
 from ...models import Message

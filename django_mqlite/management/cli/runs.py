@@ -5,12 +5,13 @@ from argparse import ArgumentParser
 
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions import RoleExtension, role_extensions
+from django_mqlite.extensions import extensions
 from django_mqlite.message.task_properties import ROLE
 from django_mqlite.models import Message
 from django_mqlite.types import State
 
 from .arguments import Options, Subcommand, add_yes, sequence_number
+from .hooks import CommandHooks, command_hooks
 from .output import Output, as_command_error
 
 
@@ -60,8 +61,8 @@ def _caveat(run: Message) -> str:
     return "; redrive it to continue" if run.state == State.DEAD_LETTERED else ""
 
 
-def _find_run(options: Options) -> tuple[RoleExtension, Message]:
-    if not (apps := role_extensions()):
+def _find_run(options: Options) -> tuple[CommandHooks, Message]:
+    if not (apps := command_hooks(extensions.values())):
         raise CommandError("This command needs 'django_mqlite.workflows' in INSTALLED_APPS.")
     messages = Message.objects.db_manager(options["database"])
     id = sequence_number(messages, options["id"])

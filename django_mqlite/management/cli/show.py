@@ -27,6 +27,7 @@ from django_mqlite.utils.validation import MAX_TEXT
 
 from . import schedules
 from .arguments import Options, Subcommand, add_id, sequence_number
+from .hooks import command_hooks
 from .message_formats import document, explanation_document
 from .output import Output, cell, lines
 
@@ -47,7 +48,7 @@ def _show(options: Options, output: Output) -> None:
         "why": explanation_document(explanation),
     }
     text = list(_full_text(message, explanation))
-    for app in extensions_of(message):
+    for app in command_hooks(extensions_of(message)):
         keys, more = app.show(message)
         full_document |= keys
         text += more

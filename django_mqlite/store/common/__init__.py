@@ -6,7 +6,6 @@ mypy refuses a store that lacks one of them or gives it another signature.
 A method performs one complete operation. The verbs choose the transaction and the time.
 """
 
-from functools import cached_property
 from typing import Protocol
 
 from ..statement import Connection
@@ -79,22 +78,22 @@ class PartOfStore:
     def __init__(self, store: Store) -> None:
         self.store, self.connection = store, store.connection
 
-    @cached_property
+    @property
     def key_usage(self) -> KeyUsage:
         return self.store.key_usage
 
-    @cached_property
+    @property
     def limits(self) -> Limits:
         return self.store.limits
 
-    @cached_property
+    @property
     def lines(self) -> Lines:
         return self.store.lines
 
-    @cached_property
+    @property
     def queues(self) -> Queues:
         return self.store.queues
 
-    @cached_property
+    @property
     def turns(self) -> Turns:
         return self.store.turns

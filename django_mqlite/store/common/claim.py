@@ -1,6 +1,7 @@
 """Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
 
 import json
+from abc import abstractmethod
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from itertools import zip_longest
@@ -19,8 +20,13 @@ FIRST_NEWER_COLUMN = MessageRow._fields.index("limit_key")
 
 
 class Claim(Subject, Protocol):
-    limits: Limits
-    turns: Turns
+    @property
+    @abstractmethod
+    def limits(self) -> Limits: ...
+
+    @property
+    @abstractmethod
+    def turns(self) -> Turns: ...
 
     CLAIM: Statement
     CLAIM_DEFERRED: Statement

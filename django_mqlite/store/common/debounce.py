@@ -6,6 +6,7 @@ this to redrives: one has the latest id of a series, and the other marks an id a
 """
 
 import json
+from abc import abstractmethod
 from hashlib import sha256
 from typing import Protocol
 
@@ -58,7 +59,9 @@ def series_of(message: NewMessage) -> str:
 
 
 class Debounce(Subject, Protocol):
-    lines: Lines
+    @property
+    @abstractmethod
+    def lines(self) -> Lines: ...
 
     REPLACE: Statement
     REPLACE_BLOCKED: Statement

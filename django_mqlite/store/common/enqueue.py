@@ -19,7 +19,9 @@ INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
 
 
 class Enqueue(Subject, Protocol):
-    queues: Queues
+    @property
+    @abstractmethod
+    def queues(self) -> Queues: ...
 
     ENQUEUE: Statement
     QUEUE_RULES: Statement

@@ -3,6 +3,7 @@
 Nothing here relies on which messages are admitted, because a key's note may not have been handled.
 """
 
+from abc import abstractmethod
 from typing import Protocol
 
 from ...limits import KeyLimits
@@ -42,7 +43,9 @@ BUSIEST = f"""
 
 
 class KeyUsage(Subject, Protocol):
-    turns: Turns
+    @property
+    @abstractmethod
+    def turns(self) -> Turns: ...
 
     BUSIEST: Statement
 

@@ -30,7 +30,9 @@ RECENT_MS = 3_600_000
 
 
 class Queues(Subject, Protocol):
-    key_usage: KeyUsage
+    @property
+    @abstractmethod
+    def key_usage(self) -> KeyUsage: ...
 
     DECLARE_QUEUE: Statement
     QUEUE_STATS: Statement

@@ -12,7 +12,7 @@ from django.db.models import Q
 
 from ...doorbell import ring_after_commit
 from ...exceptions import ScheduleExists, ScheduleNotFound
-from ...handlers import get_known_tasks
+from ...extensions.tasks import get_known_tasks
 from ...handlers.periodic import all_schedules
 from ...schedules import Schedule
 from ...store import for_connection

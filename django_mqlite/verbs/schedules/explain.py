@@ -9,7 +9,7 @@ from ...formatting import format_time, state_label
 from ...schedules import Schedule
 from ...timing import iso
 from ...types import Explanation, ScheduleRecord
-from ..inspection.explain.context import ExplainContext, reaper_runs, reaper_text
+from ..inspection.explain.context import ExplainContext, reaper_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,7 +37,7 @@ def explain_schedule(
         "position": _time(record.position if record else None, context),
         "skipped": _time(record.skipped_tick if record else None, context),
         "state_label": state_label(context.unfinished or ""),
-        **reaper_text(context),
+        **reaper_text(context.reaper_runs),
     }
     text = text % (facts | words)
     del facts["next_ms"]
@@ -98,7 +98,7 @@ def _facts(
         "last_tick": iso(record.last_tick) if record else None,
         "skipped_tick": iso(record.skipped_tick) if record else None,
         "error": record.error or None if record else None,
-        "reaper_runs": reaper_runs(context),
+        "reaper_runs": context.reaper_runs,
     }
 
 

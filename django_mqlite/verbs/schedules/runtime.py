@@ -12,8 +12,8 @@ from django.conf import settings
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...conf import get_settings
+from ...extensions.tasks import get_known_tasks
 from ...formatting import printable
-from ...handlers import get_known_tasks
 from ...handlers.known_tasks import KnownTask
 from ...handlers.middleware import Context, current_context
 from ...message import LAST_VISIBLE_AT, encode_json, new_message

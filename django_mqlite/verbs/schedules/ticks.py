@@ -9,7 +9,7 @@ from django.db import InterfaceError, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
-from ...handlers import prepare_task
+from ...extensions.tasks import prepare_task
 from ...handlers.known_tasks import Enqueue
 from ...handlers.middleware import without_middleware
 from ...schedules import Schedule, properties_of

@@ -9,7 +9,7 @@ from django.db import connections
 
 from ... import timing
 from ...exceptions import MqliteError
-from ...handlers import get_known_tasks
+from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import KnownTask
 from ...store import for_connection
 from .task_counts import TaskCounts, from_json, merged

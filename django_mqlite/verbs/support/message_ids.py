@@ -6,13 +6,11 @@ from contextlib import suppress
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...handlers import kind_content_types
-from ...message import CELERY
+from ...extensions import extensions
 from ...store import for_connection
 from ...types import State
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_id, checked_text
-from .base import get_model
 from .batches import BATCH
 
 MAX_LISTED = 10
@@ -36,7 +34,7 @@ def sequence_numbers(
 
     An int is a sequence number. A str is a message id, even if it consists of digits; it is left
     out unless a message in one of `states` and in `queue` has it. Raises ValueError if several do.
-    The id of a Celery task, which its retries share, stands for the newest such message.
+    The id of a task whose retries are separate messages stands for the newest such message.
     """
     if isinstance(ids, str | bytes) or not isinstance(ids, Iterable):
         raise TypeError(f"ids must be a sequence of ints or message ids, not {safe_repr(ids)}")
@@ -74,8 +72,8 @@ def _look_up(
         rows = for_connection(connection).find.with_message_ids(batch, states, queue)
         for number, message_id, its_queue in rows:
             matches[message_id][number] = its_queue
-        if CELERY in kind_content_types and (others := set(batch) - matches.keys()):
-            matches |= _celery_messages(connection, others, states, queue)
+        if others := set(batch) - matches.keys():
+            matches |= _messages_of_tasks(connection, others, states, queue)
     for message_id, queues in matches.items():
         if len(queues) > 1:
             names = [f"#{number} of {name}" for number, name in queues.items()]
@@ -87,19 +85,16 @@ def _look_up(
     return {message_id: min(queues) for message_id, queues in matches.items()}
 
 
-def _celery_messages(
+def _messages_of_tasks(
     connection: BaseDatabaseWrapper,
     ids: Collection[str],
     states: Collection[str],
     queue: str | None,
 ) -> dict[str, dict[int, str]]:
-    """Return the newest message of each task. Only the index of correlation ids fits the query."""
-    messages = get_model("Message").objects.using(connection.alias).order_by()
-    rows = messages.filter(correlation_id__in=ids, content_type=CELERY)
+    """Return the newest message of each task."""
     return {
-        str(id): {number: its_queue}
-        for number, id, state, its_queue in sorted(
-            rows.values_list("pk", "correlation_id", "state", "queue")
-        )
+        id: {number: its_queue}
+        for extension in extensions.values()
+        for number, id, state, its_queue in extension.messages_of_ids(connection.alias, ids)
         if state in states and queue in (None, its_queue)
     }

@@ -9,7 +9,8 @@ from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.lookups import Exact
 
-from ...handlers import get_known_tasks, kind_content_types
+from ...extensions import extensions
+from ...extensions.tasks import get_known_tasks, task_content_types, type_and_name_of
 from ...message import CELERY, TASK
 from ...store import for_connection
 from ...utils.foreign_code import safe_repr
@@ -42,7 +43,7 @@ def searched_tasks(connection: BaseDatabaseWrapper, text: str | None) -> NamedTa
 
     A project without a task backend pays nothing for this.
     """
-    if not (text and is_dotted_path(text) and kind_content_types):
+    if not (text and is_dotted_path(text) and task_content_types()):
         return NamedTasks()
     find = for_connection(connection).find
     if "." in text:
@@ -75,16 +76,17 @@ def is_path(name: str) -> bool:
 
 
 def is_whole_name(connection: BaseDatabaseWrapper, name: str) -> bool:
-    """Return whether the name is a path, or that of a Celery task, which may be any text."""
-    if is_path(name) or CELERY not in kind_content_types:
+    """Return whether the name is a path, or that of a task whose name may be any text."""
+    if is_path(name) or all(extension.has_dotted_names for extension in extensions.values()):
         return is_path(name)
     stored, _ = for_connection(connection).find.task_paths(name, lowest=name, limit=1)
     return name in stored or name in get_known_tasks()
 
 
 def name_of(task: Any) -> Any:
-    """Return the path of a Task or the name of a Celery task; return other values unchanged."""
-    return task.name if hasattr(task, "apply_async") else getattr(task, "module_path", task)
+    """Return the name of a task object; return other values unchanged."""
+    named = type_and_name_of(task)
+    return named[1] if named else task
 
 
 def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> str | None:

@@ -7,7 +7,7 @@ all: a queue without a handler may belong to an HTTP client, whose messages woul
 import time
 from collections.abc import Callable, Container
 
-from ...handlers import kind_content_types
+from ...extensions.tasks import task_content_types
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from ..options import WorkerOptions
@@ -21,7 +21,7 @@ PEEK_INTERVAL = 1.0
 def next_is_task(using: str, queue: str) -> bool | None:
     """Return whether the queue's next message is a task; None if no message is waiting."""
     for message in Message.objects.db_manager(using).peek(queue, limit=1):
-        return message.content_type in kind_content_types
+        return message.content_type in task_content_types()
     return None
 
 

@@ -7,7 +7,8 @@ from collections.abc import Set as AbstractSet
 from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
-from ...handlers import Handler, open_queues, queues_of_tasks
+from ...extensions.tasks import open_queues, queues_of_tasks
+from ...handlers import Handler
 from ...models import Queue
 from ...schema import check_schema, missing_app_table, schema_differences
 from ...store import for_connection

@@ -15,7 +15,8 @@ from threading import Thread, get_ident
 from django.db import connections
 
 from ...delivery import Delivery
-from ...handlers import Handler, handler_of
+from ...extensions.tasks import handler_of
+from ...handlers import Handler
 from ...message import TASK, timeout_ms_of
 from ...models import Message
 from ...tracing import delivery_span

@@ -1,7 +1,7 @@
 """Call a handler: a function or a coroutine, inside the middleware and any transaction."""
 
 import inspect
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import cast
 
@@ -9,6 +9,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 from ...conf import get_settings
+from ...extensions import extensions_of
 from ...handlers import Handler, check_has_run
 from ...models import Message
 from ...types import HandlerResult, State
@@ -35,7 +36,7 @@ def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
 async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     """Await a coroutine handler; an exception becomes the error of the result."""
     try:
-        if handler.admits and not await sync_to_async(handler.admits)(message):
+        if (check := _precondition_of(message)) and not await sync_to_async(check)():
             returned = None
         elif get_settings().middleware:
             returned = await await_in_middleware(message, partial(_run_async, handler, message))
@@ -44,6 +45,13 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
         return delivery_result(message, returned)
     except BaseException as error:  # noqa: BLE001 - see handle()
         return failed(handler, message, error)
+
+
+def _precondition_of(message: Message) -> Callable[[], bool] | None:
+    for extension in extensions_of(message):
+        if message.delivery.read_error is None and (check := extension.precondition_of(message)):
+            return check
+    return None
 
 
 async def _run_async(handler: Handler, message: Message) -> object:
@@ -59,7 +67,7 @@ async def _call_async(handler: Handler, message: Message) -> object:
 def run_handler(handler: Handler, message: Message, using: str) -> object:
     """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
     try:
-        if handler.admits and not handler.admits(message):
+        if (check := _precondition_of(message)) and not check():
             return None
         run = partial(_run_atomic, using=using) if handler.atomic else call
         if get_settings().middleware:

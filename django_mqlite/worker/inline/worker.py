@@ -7,7 +7,8 @@ from datetime import timedelta
 from django.db.models import Q
 
 from ...exceptions import TransactionLeftOpen
-from ...handlers import Handler, get_handlers, handler_of
+from ...extensions.tasks import handler_of
+from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import CurrentMessage, current_message
 from ...message.task_properties import REPLY_TO, ROLE

@@ -67,8 +67,7 @@ def run_worker_process(
     """
     with contextlib.ExitStack() as apps:
         for extension in extensions.values():
-            if serving := getattr(extension, "serving", None):
-                apps.enter_context(serving(options.name, shutdown))
+            apps.enter_context(extension.serving(options.name, shutdown))
         return WorkerProcess(options, handlers, shutdown, shared).run()
 
 

@@ -8,7 +8,7 @@ from functools import cache
 from ... import timing
 from ...conf import get_settings
 from ...exceptions import HandlersNotImported
-from ...handlers import get_known_tasks
+from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import log_broken_modules
 from ...handlers.periodic import all_schedules, may_lack_schedules
 from ...schedules import Schedule

@@ -10,7 +10,7 @@ from functools import partial
 from django.db import Error
 
 from ... import timing
-from ...extensions import extensions
+from ...extensions import optional_apps
 from ...store.rows import LinePosition
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.foreign_code import get_logger
@@ -58,7 +58,7 @@ def urgent_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
     """Return core_sweeps() and the sweeps of the optional apps."""
     return {
         **core_sweeps(keep),
-        **{f"rows of {label} checked": app.sweep for label, app in extensions.items()},
+        **{f"rows of {label} checked": app.sweep for label, app in optional_apps().items()},
     }
 
 
@@ -163,7 +163,7 @@ class Reaper:
             self._repair_lines()
         until_sweep, until_created = next_events_in(self._using, self._window)
         waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
-        if sum(app.sweep(self._using, limit=BATCH) for app in extensions.values()) >= BATCH:
+        if sum(app.sweep(self._using, limit=BATCH) for app in optional_apps().values()) >= BATCH:
             waits.append(BATCH_PAUSE)
         self.late_leases.record_availability()
         return min(wait for wait in waits if wait is not None)

@@ -12,7 +12,7 @@ from functools import lru_cache
 
 from ... import timing
 from ...doorbell import database_path
-from ...handlers import kind_content_types
+from ...extensions.tasks import task_content_types
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State, Tallies, WorkerRecord
@@ -63,7 +63,9 @@ class WorkerEntry:
         """
         if message.delivery.is_suspended:
             return
-        task = (message.subject, message.id) if message.content_type in kind_content_types else None
+        task = (
+            (message.subject, message.id) if message.content_type in task_content_types() else None
+        )
         now = ended_ms or timing.now_ms()
         state = State.SCHEDULED if message.delivery.has_retry else message.state
         self._ended.append(

@@ -5,7 +5,7 @@ from itertools import chain
 from typing import Any
 
 from django.core.paginator import Paginator
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
 from django.utils.http import urlencode
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
@@ -13,7 +13,7 @@ from django.utils.translation import gettext_lazy as _
 from ...admin.formatting import preformatted, printable, time_with_age
 from ...admin.messages.actions import REDRIVE, is_permitted
 from ...admin.messages.content import ContentView, content_of, has_masks
-from ...admin.messages.page import MessagePage
+from ...admin.messages.page import AdminHooks, MessagePage
 from ...admin.messages.single_actions import offered_actions
 from ...admin.tasks.runs import MAX_BODY_BYTES
 from ...formatting import format_precise_duration
@@ -26,7 +26,7 @@ from ..models import Step
 from ..redrives import Family, has_ended
 from ..runs import is_run
 from ..store import BATCH, CANCEL
-from .admin_actions import CANCEL_RUN, RESUME, may_send
+from .admin_actions import CANCEL_RUN, RESUME, act, may_send
 from .timeline import (
     Timeline,
     awaited_events,
@@ -180,3 +180,11 @@ class Panel:
 
 def _label(step: Step) -> str:
     return str(NAMES.get(step.name, name_of(step)))
+
+
+class RunAdminHooks(AdminHooks):
+    def panel(self, page: MessagePage, request: HttpRequest, message: Message) -> dict[str, Any]:
+        return Panel(page, request, message).context()
+
+    def view(self, page: MessagePage, request: HttpRequest, id: int, name: str) -> HttpResponse:
+        return act(page, request, id, name)

@@ -8,14 +8,14 @@ from ...formatting import format_time
 from ...store.rows import MessageStatus
 from ...timing import epoch_ms, iso
 from ...types import UNFINISHED, Explanation, State
-from ...verbs.inspection.explain.context import ExplainContext, reaper_runs, reaper_text
+from ...verbs.inspection.explain.context import reaper_text
 from ..models import Step
 from ..store import BATCH, CANCEL, Counts
 from .timeline import Timeline, awaited_events
 
 
 def explain(
-    using: str, message: MessageStatus, context: ExplainContext, usual: Explanation
+    using: str, message: MessageStatus, usual: Explanation, *, now: int, reaper_runs: bool
 ) -> Explanation:
     """Return what the run waits for, or `usual` if it waits for nothing but the queue."""
     if message.state not in UNFINISHED:
@@ -48,8 +48,8 @@ def explain(
         if step.kind == "gather":
             facts |= {"total": sum(counts), "pending": counts.open}
             facts |= {"succeeded": counts.done, "failed": counts.failed}
-    facts = {**usual.facts, **facts, "reaper_runs": reaper_runs(context)}
-    words = {"usual": usual.text, "due": format_time(due, now=context.now), **reaper_text(context)}
+    facts = {**usual.facts, **facts, "reaper_runs": reaper_runs}
+    words = {"usual": usual.text, "due": format_time(due, now=now), **reaper_text(reaper_runs)}
     words["events"] = _("” or “").join(facts.get("events", ()))
     return Explanation(code=code, text=text % (facts | words), facts=facts)
 

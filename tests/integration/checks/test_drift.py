@@ -7,11 +7,14 @@ from django.db import connection
 
 from django_mqlite import handlers
 from django_mqlite.exceptions import NameConflict
-from django_mqlite.handlers import MessageKind, queues_of_kinds
+from django_mqlite.extensions import extensions
+from django_mqlite.extensions.tasks import required_queues
 from django_mqlite.models import Message, Queue, Subscription
+from django_mqlite.task_backend.extension import TaskExtension
 from django_mqlite.types import WorkerRecord
 from django_mqlite.verbs.statistics.workers import register
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from tests.support.extensions import without_tasks
 from tests.support.verbs import dead_letter
 
 pytestmark = pytest.mark.django_db
@@ -21,7 +24,7 @@ DRIFT = ("mqlite.E012", "mqlite.E013", "mqlite.W016", "mqlite.W017")
 
 @pytest.fixture(autouse=True)
 def _no_tasks(settings, monkeypatch):
-    monkeypatch.setattr(handlers, "_kinds", {})
+    without_tasks(monkeypatch)
     monkeypatch.setattr(handlers, "_handlers", {})
     monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
 
@@ -95,17 +98,14 @@ def test_declared_queue_that_is_missing_is_reported(declare, queue):
 
 
 def test_queue_of_tasks_that_is_missing_is_reported(declare, queue, monkeypatch):
-    kind = MessageKind(
-        content_type="x", handler_of=None, queues=lambda: {"tasks"},
-        prepare_call=None,
-    )  # fmt: skip
-    monkeypatch.setattr(handlers, "_kinds", {"x": kind})
+    monkeypatch.setitem(extensions, TaskExtension.label, TaskExtension())
+    monkeypatch.setattr(TaskExtension, "queues", lambda self: {"tasks"})
 
     assert [text for _, text, _ in found()] == [
         "Queue 'tasks' is in TASKS, but not in database 'default'."
     ]
     Subscription.objects.subscribe("prices", "tasks")
-    assert queues_of_kinds() == {"tasks"}
+    assert required_queues() == {"tasks"}
     assert found() == []  # tasks may use the queue of a subscription
 
 

@@ -89,7 +89,7 @@ def test_numbers_in_queues_are_part_of_the_threads(options_of):
 @in_process
 def test_declared_queue_without_a_known_task_gets_threads(options_of, settings, monkeypatch):
     settings.MQLITE = {"QUEUES": {"mail-c": {}}}
-    monkeypatch.setattr(handlers, "queues_of_kinds", lambda: {"jobs"})
+    monkeypatch.setattr("django_mqlite.extensions.tasks.required_queues", lambda: {"jobs"})
 
     worker = options_of("--queues=mail-*:2")
 

@@ -23,7 +23,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_mqlite import MessageTooLarge
-from django_mqlite.handlers import get_known_tasks
+from django_mqlite.extensions.tasks import get_known_tasks
 from django_mqlite.models import Message
 from django_mqlite.task_backend import catalog
 from django_mqlite.task_backend.codec import encoded_call

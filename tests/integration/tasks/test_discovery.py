@@ -10,13 +10,15 @@ from django.core.management import call_command
 
 from django_mqlite import handlers
 from django_mqlite.exceptions import HandlersNotImported
-from django_mqlite.handlers import get_handlers, get_known_tasks
+from django_mqlite.extensions.tasks import get_known_tasks
+from django_mqlite.handlers import get_handlers
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, Schedule
 from django_mqlite.task_backend.compat import BaseTaskBackend, task
 from django_mqlite.testing import drain
 from django_mqlite.verbs.schedules.records import stored_schedules
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from tests.support.extensions import without_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -244,7 +246,7 @@ def test_modules_of_the_urlconf_are_discovered_without_the_checks(deploy, settin
 
 
 def test_task_modules_are_discovered_without_the_backend(deploy, monkeypatch):
-    monkeypatch.setattr(handlers, "_kinds", {})
+    without_tasks(monkeypatch)
     deploy({"store_app/tasks": PING})
 
     assert (list(get_handlers()), list(all_schedules())) == (["jobs"], ["ping"])

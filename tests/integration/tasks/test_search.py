@@ -12,6 +12,7 @@ from django_mqlite.store.postgresql import find as postgresql_find
 from django_mqlite.types import Page
 from django_mqlite.verbs.support import batches, task_names
 from tests.support.engines import execute
+from tests.support.extensions import without_tasks
 
 from . import calls
 
@@ -126,7 +127,7 @@ def test_search_reports_that_it_may_omit_tasks(monkeypatch, known):
 
 def test_project_without_tasks_does_not_search_for_them(monkeypatch):
     monkeypatch.setattr(task_names, "MAX_SUBJECTS", 1)
-    monkeypatch.setattr(task_names, "kind_content_types", ())
+    without_tasks(monkeypatch)
     ids = tuple(stored(f"order {number}", content_type=None) for number in range(2))
 
     assert Message.objects.find(text="order") == Page(ids=ids, next=None)

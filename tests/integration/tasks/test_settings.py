@@ -14,7 +14,8 @@ from django.core.management import call_command
 from django_mqlite import handlers
 from django_mqlite.apps import imported_backends
 from django_mqlite.conf import get_settings
-from django_mqlite.handlers import Handler, queues_of_kinds
+from django_mqlite.extensions.tasks import required_queues
+from django_mqlite.handlers import Handler
 from django_mqlite.models import Queue
 from django_mqlite.task_backend import Draft
 from django_mqlite.task_backend.compat import task_backends
@@ -95,10 +96,10 @@ def test_queues_of_every_entry_with_this_backend_are_served(use, settings):
     entries = {"default": (BACKEND, ["a"]), "other": (BACKEND, ["b"]), "dummy": (dummy(), ["c"])}
 
     use({alias: {"BACKEND": path, "QUEUES": queues} for alias, (path, queues) in entries.items()})
-    assert queues_of_kinds() == {"a", "b"}
+    assert required_queues() == {"a", "b"}
 
     use(QUEUES=[])
-    assert queues_of_kinds() == {"mails", "reports"}
+    assert required_queues() == {"mails", "reports"}
 
 
 def test_entries_that_share_a_queue_have_their_own_options(use, make_queue, run_all, message_of):
@@ -140,10 +141,21 @@ def run_python(subprocesses):
 
 def test_backend_is_loaded_when_the_app_is_ready(run_python):
     process = run_python(
-        "import django; django.setup(); from django_mqlite.handlers import _kinds; print(*_kinds)"
+        "import django; django.setup(); from django_mqlite.extensions import tasks; "
+        "print(*tasks.task_content_types())"
     )
 
     assert "application/vnd.django-mqlite.task+json" in process.stdout.split(), process.stderr
+
+
+def test_workflows_app_starts_without_the_framework(run_python):
+    process = run_python(
+        "import sys, django; sys.modules['django_tasks'] = None; from django.conf import settings; "
+        "settings.configure(INSTALLED_APPS=['django_mqlite', 'django_mqlite.workflows']); "
+        "django.setup(); from django_mqlite import extensions; print(*extensions.optional_apps())"
+    )
+
+    assert process.stdout.split() == ["mqlite_workflows"], process.stderr
 
 
 def test_missing_framework_names_the_package_to_install(run_python):
@@ -204,7 +216,7 @@ def test_broken_entry_of_tasks_does_not_affect_other_entries(use, run_all, entry
     calls.note.using(queue_name="mails").enqueue()
     deliveries = drain()
 
-    assert queues_of_kinds() == {"mails"}
+    assert required_queues() == {"mails"}
     assert [delivery.state for delivery in deliveries] == ["completed"]
 
 

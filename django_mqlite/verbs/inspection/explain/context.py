@@ -36,16 +36,16 @@ class ExplainContext:
             worker for worker in self.workers if queue in worker.queues and self.is_live(worker)
         ]
 
+    @property
+    def reaper_runs(self) -> bool:
+        return any(worker.reaps and self.is_live(worker) for worker in self.workers)
+
     def is_live(self, worker: WorkerRecord) -> bool:
         return is_live(worker, now=self.now)
 
 
-def reaper_runs(context: ExplainContext) -> bool:
-    return any(worker.reaps and context.is_live(worker) for worker in context.workers)
-
-
-def reaper_text(context: ExplainContext) -> dict[str, Any]:
-    if reaper_runs(context):
+def reaper_text(reaper_runs: bool) -> dict[str, Any]:
+    if reaper_runs:
         return {"reaper": _("a reaper is running")}
     return {
         "reaper": _("no reaper is running: start `manage.py runworker` or `manage.py runreaper`")

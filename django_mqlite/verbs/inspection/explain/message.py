@@ -9,8 +9,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 
 from .... import timing
-from ....extensions import role_extensions
-from ....handlers import get_handlers, kind_content_types, open_queues, queues_of_tasks
+from ....extensions import extensions
+from ....extensions.tasks import open_queues, queues_of_tasks, task_content_types
+from ....handlers import get_handlers
 from ....limits import UNLIMITED
 from ....store import for_connection
 from ....store.rows import MessageStatus
@@ -39,8 +40,14 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
             message = _without_error_texts(message)
         context = _read_context(connection, message, quote_errors)
         explanation = explain_status(message, context)
-        for app in role_extensions() if message.has_role else ():
-            explanation = app.explain(connection.alias, message, context, explanation)
+        for app in extensions.values() if message.has_role else ():
+            explanation = app.explain(
+                connection.alias,
+                message,
+                explanation,
+                now=context.now,
+                reaper_runs=context.reaper_runs,
+            )
         return explanation
     before, after = store.explain.neighbours(stored_id)
     deleted = DeletedMessage(
@@ -103,5 +110,5 @@ def _has_handler(using: str, message: MessageStatus) -> bool:
             return True
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
-    tasks = get_model("Message").objects.using(using).filter(content_type__in=[*kind_content_types])
+    tasks = get_model("Message").objects.using(using).filter(content_type__in=task_content_types())
     return message.queue in open_queues() and tasks.filter(pk=message.id).exists()

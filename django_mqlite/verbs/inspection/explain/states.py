@@ -8,7 +8,7 @@ from ....formatting import format_duration, format_time, short_error
 from ....store.rows import MessageStatus
 from ....timing import iso
 from ....types import Explanation, State
-from .context import ExplainContext, explanation_of, reaper_runs, reaper_text
+from .context import ExplainContext, explanation_of, reaper_text
 from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
 
 
@@ -43,8 +43,8 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
             "its lease, held by %(holder)s, expired at %(until)s and waits for the reaper; "
             "%(reaper)s"
         )
-        words |= reaper_text(context)
-        runs = reaper_runs(context)
+        words |= reaper_text(context.reaper_runs)
+        runs = context.reaper_runs
         return explanation_of(message, "lease_expired", text, words, **facts, reaper_runs=runs)
     text = _(
         "locked by %(holder)s until %(until)s, delivery %(delivery_count)d of "

@@ -10,7 +10,7 @@ from ....store.rows import MessageStatus
 from ....timing import iso
 from ....types import Explanation
 from ...statistics.slots import slots_for
-from .context import ExplainContext, explanation_of, reaper_runs, reaper_text
+from .context import ExplainContext, explanation_of, reaper_text
 from .limit_keys import Reason, debounce_reason, format_ahead
 
 
@@ -62,7 +62,7 @@ def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
 def _held_by_key(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
     workers = len(context.serving(message.queue))
     text = reason.text + ("" if workers else _("; no live worker serves the queue"))
-    words = reason.words | reaper_text(context)
+    words = reason.words | reaper_text(context.reaper_runs)
     return explanation_of(message, reason.code, text, words, **reason.facts, workers=workers)
 
 
@@ -77,9 +77,12 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
         message,
         "due",
         _("has been due since %(due)s and waits for the reaper; %(reaper)s"),
-        {"due": format_time(message.visible_at, now=context.now), **reaper_text(context)},
+        {
+            "due": format_time(message.visible_at, now=context.now),
+            **reaper_text(context.reaper_runs),
+        },
         visible_at=iso(message.visible_at),
-        reaper_runs=reaper_runs(context),
+        reaper_runs=context.reaper_runs,
     )
 
 
@@ -213,7 +216,10 @@ def explain_expired(message: MessageStatus, context: ExplainContext) -> Explanat
         message,
         "expired",
         text,
-        {"at": format_time(message.expires_at, now=context.now), **reaper_text(context)},
+        {
+            "at": format_time(message.expires_at, now=context.now),
+            **reaper_text(context.reaper_runs),
+        },
         expires_at=iso(message.expires_at),
-        reaper_runs=reaper_runs(context),
+        reaper_runs=context.reaper_runs,
     )

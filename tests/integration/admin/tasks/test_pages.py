@@ -13,7 +13,6 @@ from django.urls import reverse
 from django.utils import translation
 from django.utils.html import strip_tags
 
-from django_mqlite import handlers
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.admin.tasks.model_admin import TaskAdmin
@@ -22,6 +21,7 @@ from django_mqlite.task_backend import catalog
 from tests.integration.admin.conftest import VIEW
 from tests.integration.admin.pages import MESSAGES, QUEUES, text_of
 from tests.integration.tasks import calls
+from tests.support.extensions import without_tasks
 from tests.support.task_runs import (
     PLANTED,
     SIX_TASKS,
@@ -233,7 +233,7 @@ def test_removed_task_is_listed_for_thirty_days(reader, clock):
 
 
 def test_pages_need_no_tasks_backend(reader, two_runs, monkeypatch):
-    monkeypatch.setattr(handlers, "_kinds", {})
+    without_tasks(monkeypatch)
 
     assert len(rows(reader.get(TASKS))) == 1
     assert 'to="<ann>"' in rows(reader.get(page_of("shop.mail")))[0]

@@ -9,7 +9,7 @@ from django.core.management import call_command
 from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.extensions import extensions
+from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
 from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.verbs.upkeep.retention import Retention
@@ -148,7 +148,7 @@ def test_run_all_sweeps_and_counts_everything_due(queue, clock):
     nothing = dict.fromkeys(
         [
             *core_sweeps(),
-            *(f"rows of {app} checked" for app in extensions),
+            *(f"rows of {app} checked" for app in optional_apps()),
             *housekeeping(Retention()),
         ],
         0,

@@ -1,0 +1,66 @@
+"""The hooks through which the core runs Celery's tasks."""
+
+from collections.abc import Collection, Mapping
+from contextlib import AbstractContextManager
+from typing import Any
+
+from ..extensions.base import Extension, ShutdownEvents
+from ..handlers import Handler
+from ..message import CELERY
+from ..message.task_properties import CELERY_OWN
+from ..models import Message
+from ..schedules import Schedule
+from .beat import read_entries
+from .catalog import known_tasks, signature_named
+from .envelope import request_of
+from .lifecycle import serving
+from .project import celery_app, import_tasks, is_broker_of, routed_queues
+
+
+class CeleryExtension(Extension):
+    label = "mqlite_celery"
+    tables: Mapping[str, tuple[str, ...]] = {"mqlite_celery": ("kind", "name", "member")}
+    content_type = CELERY
+    queue_setting = "Celery's routes"
+    has_dotted_names = False
+
+    queues = staticmethod(routed_queues)
+    known_tasks = staticmethod(known_tasks)
+    signature_named = staticmethod(signature_named)
+
+    def handler_of(self, message: Message) -> Handler:
+        from .handler import handler_of  # noqa: PLC0415 - it imports both workers
+
+        return handler_of(message)
+
+    def call_of(self, message: Message) -> Mapping[str, Any] | None:
+        is_call = message.reply_to not in CELERY_OWN
+        return request_of(bytes(message.body), message.queue) if is_call else None
+
+    def name_of(self, task: Any) -> str | None:
+        return task.name if hasattr(task, "apply_async") else None
+
+    def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
+        """Sort in Python, so that only the index of correlation ids fits the query."""
+        tasks = Message.objects.using(using).filter(correlation_id__in=ids, content_type=CELERY)
+        return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
+
+    def schedules(self) -> list[Schedule]:
+        return read_entries(celery_app())[0]
+
+    def may_lack_schedules(self) -> bool:
+        return is_broker_of(app := celery_app()) and bool(import_tasks(app))
+
+    def before_deleting_queue(self, using: str, queue: str) -> None:
+        """Discard running tasks: the deletion of a locked message would count as its completion."""
+        messages = Message.objects.db_manager(using)
+        running = messages.filter(queue=queue, state="locked", content_type=CELERY)
+        messages.discard_many(list(running.values_list("pk", flat=True)))
+
+    def sweep(self, using: str, *, limit: int) -> int:
+        from .sweep import sweep  # noqa: PLC0415 - it imports both workers
+
+        return sweep(using, limit=limit)
+
+    def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
+        return serving(worker, shutdown)

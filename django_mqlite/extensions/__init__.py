@@ -1,0 +1,30 @@
+"""The registry of extensions. The core calls their hooks, and never imports them."""
+
+from typing import TYPE_CHECKING
+
+from ..message.task_properties import ROLE
+from .base import Extension
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+__all__ = ["Extension", "extensions", "extensions_of", "optional_apps", "register_extension"]
+
+extensions: dict[str, Extension] = {}
+"""The extensions by label."""
+
+
+def register_extension(extension: Extension) -> None:
+    """Add an extension. An optional app does this in ready()."""
+    extensions[extension.label] = extension
+
+
+def optional_apps() -> dict[str, Extension]:
+    """Return the extensions that have tables, by the label of their app."""
+    return {label: extension for label, extension in extensions.items() if extension.tables}
+
+
+def extensions_of(message: "Message") -> list[Extension]:
+    """Return all extensions if the message has the property ROLE, and otherwise none."""
+    has_role = isinstance(message.properties, dict) and ROLE in message.properties
+    return list(extensions.values()) if has_role else []

@@ -1,0 +1,140 @@
+"""The base class through which the task backend and the optional apps extend the core."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from inspect import Signature
+from typing import TYPE_CHECKING, Any, Protocol
+
+from ..handlers import Handler
+from ..handlers.known_tasks import Enqueue, KnownTask
+from ..schedules import Schedule
+from ..store.rows import MessageStatus
+from ..types import Explanation
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+
+class ShutdownEvents(Protocol):
+    """The part of a worker's shutdown that an extension can observe."""
+
+    failed: bool
+
+    def on_request(self, wake: Callable[[], None]) -> None: ...
+
+
+class Extension:
+    """The hooks of the core. A subclass overrides those that it needs."""
+
+    label: str
+    """A unique name. For an extension with tables, it is the label of their app."""
+
+    tables: Mapping[str, tuple[str, ...]] = {}
+    """The primary key of each of its tables, which are in the database of the queue."""
+
+    content_type: str | None = None
+    """The content type of its tasks, if it has any. The subject of such a message names a task."""
+
+    queue_setting = ""
+    """The place where a project names the queues of these tasks, for error messages."""
+
+    has_dotted_names = True
+    """False if the name of a task may be any text instead of an import path."""
+
+    admin_hooks: str | None = None
+    """The path of a subclass of AdminHooks, which is in `admin/messages/page.py`."""
+
+    command_hooks: str | None = None
+    """The path of a subclass of CommandHooks, which is in `management/cli/hooks.py`."""
+
+    # The tasks of its content type
+
+    def handler_of(self, message: "Message") -> Handler:
+        """Return the handler of a task. For a bad message, the handler raises, not this method."""
+        raise NotImplementedError
+
+    def call_of(self, message: "Message") -> Mapping[str, Any] | None:
+        """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
+        return None
+
+    def name_of(self, task: Any) -> str | None:
+        """Return the name of one of its task objects, unless that is a Task of Django's."""
+        return None
+
+    def queues(self) -> Iterable[str]:
+        """Return the queues that its tasks need. A worker serves them by default."""
+        return ()
+
+    def known_tasks(self) -> Iterable[KnownTask]:
+        """Return the tasks that can be called by name."""
+        return ()
+
+    def signature_named(self, name: str) -> Signature | None:
+        """Return the signature of a known task whose name is not an import path."""
+        return None
+
+    def messages_of_ids(
+        self, using: str, ids: Collection[str]
+    ) -> Iterable[tuple[int, str, str, str]]:
+        """Find tasks whose ids are not message ids; return (number, id, state, queue) in order."""
+        return ()
+
+    def prepare_call(self, schedule: Schedule) -> Enqueue:
+        """Check the call of a schedule without an `enqueue_call`; return its enqueue function."""
+        raise NotImplementedError
+
+    def schedules(self) -> Iterable[Schedule]:
+        """Return the schedules that it declares, each with its `enqueue_call`."""
+        return ()
+
+    def may_lack_schedules(self) -> bool:
+        """Return whether a module that may declare schedules could not be imported."""
+        return False
+
+    # Messages with the property WORKFLOW_ROLE
+
+    def wrap_handler(self, message: "Message", handler: Handler) -> Handler | None:
+        """Return the handler to run instead of the task's; None if the message is not its own."""
+        return None
+
+    def precondition_of(self, message: "Message") -> Callable[[], bool] | None:
+        """Return a check that runs before the middleware and any transaction, if there is one.
+
+        If the check returns False, it has settled the message, and the handler does not run.
+        """
+        return None
+
+    def batch_of(self, message: "Message") -> Any:
+        """Return the `batch` of the message's result, or None."""
+        return None
+
+    def explain(
+        self, using: str, message: MessageStatus, usual: Explanation, *, now: int, reaper_runs: bool
+    ) -> Explanation:
+        """Return the explanation of the message: `usual`, or a better one."""
+        return usual
+
+    # Operations on all messages
+
+    def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
+        """Raise RedriveRefused if one of these dead letters must keep its id."""
+
+    def before_redrive(self, using: str, ids: Sequence[int], *, in_place: bool) -> list[int]:
+        """Return the dead letters that a bulk redrive must skip. Runs in its transaction."""
+        return []
+
+    def before_purge(self, using: str, ids: Sequence[int]) -> None:
+        """Finish the work that the sweep could not do without these dead letters."""
+
+    def before_deleting_queue(self, using: str, queue: str) -> None:
+        """Prepare for the deletion of a batch of the queue's messages. Runs in its transaction."""
+
+    # Workers
+
+    def sweep(self, using: str, *, limit: int) -> int:
+        """Sweep one batch of its tables; return the number of changes. Only reads while idle."""
+        return 0
+
+    def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
+        """Return a context manager in which each worker process runs. drain() does not enter it."""
+        return nullcontext()

@@ -1,0 +1,115 @@
+"""The tasks of all extensions: their names, their queues and their handlers."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from django.core.exceptions import ImproperlyConfigured
+
+from ..conf import get_settings
+from ..exceptions import NoHandler
+from ..handlers import Handler
+from ..handlers.known_tasks import Enqueue, KnownTask
+from ..handlers.retries import postpone
+from ..message import TASK
+from ..schedules import Schedule
+from . import Extension, extensions
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+
+def task_content_types() -> list[str]:
+    """Return the content types of the tasks that this project can run."""
+    return [extension.content_type for extension in extensions.values() if extension.content_type]
+
+
+def extension_for(content_type: str | None) -> Extension | None:
+    """Return the extension that runs the messages of this content type, if there is one."""
+    for extension in extensions.values():
+        if content_type and extension.content_type == content_type:
+            return extension
+    return None
+
+
+def type_and_name_of(task: object) -> tuple[str | None, str] | None:
+    """Return the content type and the subject of a task's messages; None for any other object."""
+    for extension in extensions.values():
+        if (name := extension.name_of(task)) is not None:
+            return extension.content_type, name
+    path = getattr(task, "module_path", None)  # TASKS need not name this package's backend
+    return None if path is None else (TASK, path)
+
+
+def _by_precedence() -> list[Extension]:
+    """Return the extensions with the task backend last, so that its names win in a dict."""
+    return sorted(extensions.values(), key=lambda extension: extension.content_type == TASK)
+
+
+def queue_settings() -> dict[str, str]:
+    """Return the queues that the extensions need, each with the setting that names it."""
+    return {
+        queue: extension.queue_setting
+        for extension in _by_precedence()
+        for queue in extension.queues()
+    }
+
+
+def queues_of_backends() -> set[str]:
+    """Return the queues that the backends in TASKS need."""
+    backend = extension_for(TASK)
+    return set(backend.queues() if backend else ())
+
+
+def prepare_task(schedule: Schedule) -> Enqueue:
+    """Return the function that enqueues the schedule's task, after checking the call.
+
+    Raises ImproperlyConfigured if there is no tasks backend, or the backend's error.
+    """
+    extension = extension_for(TASK)
+    if extension is None:
+        raise ImproperlyConfigured(
+            f"Schedule {schedule.name!r} names a task, and no entry of TASKS uses "
+            "django_mqlite.task_backend.MqliteBackend."
+        )
+    return extension.prepare_call(schedule)
+
+
+def get_known_tasks() -> dict[str, KnownTask]:
+    """Return the tasks of the task modules by path, after importing these modules."""
+    return {task.path: task for extension in _by_precedence() for task in extension.known_tasks()}
+
+
+def required_queues() -> set[str]:
+    """Return the queues that the extensions need."""
+    return set(queue_settings())
+
+
+def queues_of_tasks() -> set[str]:
+    """Return the queues that the extensions need, and the declared ones that known tasks name."""
+    named = {task.queue for task in get_known_tasks().values()}
+    return required_queues() | (named & open_queues())
+
+
+def open_queues() -> set[str]:
+    """Return the declared queues, which a call of a task may name; none if there are no tasks."""
+    return set(get_settings().queues) if required_queues() else set()
+
+
+def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
+    """Return the handler of the message, or one that raises NoHandler if there is none."""
+    if message.delivery.read_error is not None:
+        return Handler(queue=message.queue, function=_raise_read_error)
+    extension = extension_for(message.content_type)
+    if extension is not None:
+        return extension.handler_of(message)
+    return handlers.get(message.queue) or Handler(queue=message.queue, function=_raise_no_handler)
+
+
+def _raise_no_handler(message: "Message") -> None:
+    postpone(message)
+    raise NoHandler(message.queue, message.content_type)
+
+
+def _raise_read_error(message: "Message") -> None:
+    assert message.delivery.read_error is not None  # noqa: S101 - the caller checked it
+    raise message.delivery.read_error

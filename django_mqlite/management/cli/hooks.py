@@ -1,0 +1,31 @@
+"""The hooks through which an extension adds to the commands."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Any
+
+from django.utils.module_loading import import_string
+
+from django_mqlite.extensions import Extension
+from django_mqlite.models import Message
+
+
+class CommandHooks(ABC):
+    """The operations on a message with the property ROLE."""
+
+    @abstractmethod
+    def show(self, message: Message, /) -> tuple[dict[str, Any], list[str]]:
+        """Return the keys and the lines that `mqlite show` adds."""
+
+    @abstractmethod
+    def send_event(self, run: Message, name: str, value: object, /, *, append: bool) -> bool:
+        """Send an event to a run; return False if it is not stored. Raises ValueError."""
+
+    @abstractmethod
+    def cancel_run(self, run: Message, /) -> bool:
+        """Cancel a run; return False if nothing has changed. Raises ValueError."""
+
+
+def command_hooks(extensions: Iterable[Extension]) -> list[CommandHooks]:
+    """Return the hooks of those extensions that have any."""
+    return [import_string(app.command_hooks)() for app in extensions if app.command_hooks]

@@ -1,0 +1,39 @@
+"""The hooks through which the core runs the tasks of this backend."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from ..apps import imported_backends
+from ..extensions import Extension
+from ..message import TASK
+from .backend import MqliteBackend, prepare_call
+from .catalog import known_tasks
+from .compat import task_backends
+from .results import readable_result
+from .runner import handler_of
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+
+class TaskExtension(Extension):
+    label = "django_mqlite.task_backend"
+    content_type = TASK
+    queue_setting = "TASKS"
+
+    handler_of = staticmethod(handler_of)
+    known_tasks = staticmethod(known_tasks)
+    prepare_call = staticmethod(prepare_call)
+
+    def call_of(self, message: "Message") -> Mapping[str, Any]:
+        result = readable_result(message)
+        return {"args": result.args, "kwargs": result.kwargs}
+
+    def queues(self) -> set[str]:
+        """Return the queues of every entry of TASKS with this backend."""
+        backends: list[Any] = [
+            task_backends[alias]
+            for alias, backend in imported_backends().items()
+            if isinstance(backend, type) and issubclass(backend, MqliteBackend)
+        ]
+        return {queue for backend in backends for queue in backend.served_queues}

@@ -1,0 +1,18 @@
+"""The hooks through which the core runs, redrives and explains workflows and batches."""
+
+from . import batches, redrives, runs
+from .display.explain import explain
+from .sweep import StepsExtension
+
+
+class WorkflowsExtension(StepsExtension):
+    admin_hooks = "django_mqlite.workflows.display.admin_page.RunAdminHooks"
+    command_hooks = "django_mqlite.workflows.display.commands.RunCommandHooks"
+
+    wrap_handler = staticmethod(runs.extended)
+    precondition_of = staticmethod(runs.precondition_of)
+    batch_of = staticmethod(batches.batch_of)
+    explain = staticmethod(explain)
+    check_new_ids = staticmethod(runs.check_new_ids)
+    before_redrive = staticmethod(redrives.prepare_redrive)
+    before_purge = staticmethod(runs.discard_open_children)
