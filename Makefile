@@ -14,7 +14,7 @@ NOX = PYENV_VERSION=$$(pyenv versions --bare 2>/dev/null | paste -sd: -) $(BIN)/
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test rule test-all nox serve lint docs links model fuzz crash soak screenshots clean
+.PHONY: help demo test rule test-all nox serve lint docs schema links model fuzz crash soak screenshots clean
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile | expand -t 20
@@ -49,6 +49,10 @@ lint: $(INSTALLED) ## Check style, types and layers
 docs: $(INSTALLED) ## Build the manual as a website; warnings and broken internal links are errors
 	$(BIN)/python -m sphinx -W --keep-going -q -d build/doctrees -b html docs build/html
 	@echo "Open build/html/index.html"
+
+schema: $(INSTALLED) ## Rewrite the SQL in schema/ from the migrations; needs PostgreSQL
+	$(BIN)/python -m tests.migrations.write_golden_schema
+	MQLITE_TEST_ENGINE=postgresql $(BIN)/python -m tests.migrations.write_golden_schema
 
 links: $(INSTALLED) ## Check the external links of the documentation over the network
 	$(BIN)/python -m sphinx -q -d build/doctrees -b linkcheck docs build/links

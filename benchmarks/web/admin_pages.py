@@ -14,7 +14,7 @@ from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
 from django_mqlite.transactions import write_transaction
-from django_mqlite.verbs.statistics.task_counter import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskCounter
 
 ROWS = 1_000_000
 QUEUES = 5
@@ -111,7 +111,7 @@ def fill(count: int) -> None:
 
 def count_runs(task: str, minutes_ago: Sequence[int], now: int) -> None:
     """Count a run of the task at each of these times; the last 20 have a message."""
-    random, tally = Random(task), TaskTally()
+    random, tally = Random(task), TaskCounter()
     options = {"content_type": TASK, "subject": task}
     body = b'{"args": [17], "kwargs": {"size": "large"}}'
     ids = [Message.objects.enqueue("queue-0", body, **options).pk for _ in range(20)]

@@ -23,7 +23,7 @@ from ..models import Message
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from . import envelope
-from .runs import Run, current_run, read, records, write_records
+from .runs import TaskRun, current_run, read, records, write_records
 from .store import Records
 
 logger = get_logger("django_mqlite.worker")
@@ -143,7 +143,7 @@ def enqueue_own(
     without_middleware(Message.objects).enqueue(queue, new)
 
 
-def join(run: Run, app: Any) -> None:
+def join(run: TaskRun, app: Any) -> None:
     """Send the body of a chord whose members have all ended, or fail it."""
     request, backend = run.request, app.backend
     body, name = signature(request["chain"][0], app=app), request["group"]
@@ -163,7 +163,7 @@ def join(run: Run, app: Any) -> None:
 
 
 def _call_body(
-    body: Any, parts: list[tuple[Any, ...]], nested: str | None, backend: BaseBackend, run: Run
+    body: Any, parts: list[tuple[Any, ...]], nested: str | None, backend: BaseBackend, run: TaskRun
 ) -> None:
     try:
         try:

@@ -19,7 +19,7 @@ from ..transactions import after_commit
 from ..utils.foreign_code import get_logger
 from ..verbs.delivery.under_lease import holds_lease
 from .backend import ResultBackend
-from .runs import Abort, Run, current_run, read, records, write, write_records
+from .runs import CommitFailed, TaskRun, current_run, read, records, write, write_records
 
 logger = get_logger("django_mqlite.worker")
 
@@ -51,7 +51,7 @@ def record(backend: Any, call: Callable[[], object]) -> None:
         _record_externally(run, call)
 
 
-def _record_externally(run: Run, call: Callable[[], object]) -> None:
+def _record_externally(run: TaskRun, call: Callable[[], object]) -> None:
     run.is_collecting = False  # the backend forgets a chord once it has sent the body
     try:
         call()
@@ -59,7 +59,7 @@ def _record_externally(run: Run, call: Callable[[], object]) -> None:
         raise
     except Exception as error:
         if run.request.get("chord"):  # the delivery fails, because the chord would wait forever
-            raise Abort(error) from error
+            raise CommitFailed(error) from error
         logger.exception("the result backend has not stored the end of message #%s", run.message.pk)
     finally:
         run.is_collecting = True

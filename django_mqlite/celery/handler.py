@@ -20,7 +20,7 @@ from ..utils.foreign_code import is_interrupt
 from . import chords, envelope
 from .limits import is_postponed
 from .project import celery_app, import_tasks
-from .runs import Abort, Run, read, records, running
+from .runs import CommitFailed, TaskRun, read, records, running
 from .sweep import report
 from .time_limits import hard_limit_ms, update_limits
 from .tracer import trace_run
@@ -41,7 +41,7 @@ def handle(message: Message) -> HandlerResult:
     """Run the message's task, or end its chord, or report its failure."""
     app = celery_app()
     import_tasks(app)
-    run = Run(message, _request(message))
+    run = TaskRun(message, _request(message))
     try:
         with running(run):
             if message.reply_to == envelope.JOIN:
@@ -51,7 +51,7 @@ def handle(message: Message) -> HandlerResult:
             elif _may_start(run, app):
                 return _run_task(run)
             return run.result()
-    except Abort as abort:
+    except CommitFailed as abort:
         raise abort.reason from None
     finally:
         run.is_collecting = False  # a thread that the task has started may still send
@@ -66,7 +66,7 @@ def _request(message: Message) -> dict[str, Any]:
     return request
 
 
-def _may_start(run: Run, app: Any) -> bool:
+def _may_start(run: TaskRun, app: Any) -> bool:
     """Return whether the task starts now. If it does not, set the outcome."""
     message, request = run.message, run.request
     task = run.task = app.tasks.get(request.get("task"))
@@ -104,7 +104,7 @@ def _unfinished_delivery(message: Message) -> Mapping[str, Any] | None:
     return None
 
 
-def _refusal(run: Run, app: Any, unfinished: Mapping[str, Any] | None) -> Rejection | None:
+def _refusal(run: TaskRun, app: Any, unfinished: Mapping[str, Any] | None) -> Rejection | None:
     """Return the reason why the task must not start. The sweep passes it on to Celery."""
     message, request = run.message, run.request
     if unfinished is not None:
@@ -133,13 +133,13 @@ def _lost(cause: str) -> Rejection:
     )
 
 
-def _run_task(run: Run) -> HandlerResult:
+def _run_task(run: TaskRun) -> HandlerResult:
     run.has_state = bool(run.request.get("retries")) or run.message.errors is not None
     try:
         _trace(run)
         return run.result()
     except BaseException as raised:
-        error = raised.reason if isinstance(raised, Abort) else raised
+        error = raised.reason if isinstance(raised, CommitFailed) else raised
         if run.message.delivery.is_settled or is_interrupt(error):
             raise
         return HandlerResult(outcome=_outcome_of(error, run.task), error=error)
@@ -153,10 +153,10 @@ def _outcome_of(error: BaseException, task: Any) -> Outcome:
     return Abandonment() if _is_repeatable(task) else _lost(cause)
 
 
-def _trace(run: Run) -> None:
+def _trace(run: TaskRun) -> None:
     try:
         info = trace_run(run).info
-    except Abort:
+    except CommitFailed:
         raise
     except Reject:  # by a hook, after the commit
         return

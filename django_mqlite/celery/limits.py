@@ -12,7 +12,7 @@ from ..types import Abandonment, Completion
 from ..verbs.delivery.settle import Settlement, restoring_states
 from ..verbs.delivery.under_lease import holds_lease, retrying
 from ..verbs.support.decorator import verb
-from .runs import Run
+from .runs import TaskRun
 from .store import Records
 
 TOLERANCE = 100_000
@@ -22,7 +22,7 @@ LONGEST_WAIT = 3_600_000_000
 """Microseconds until a message tries again: the limit may be raised, or its backlog deleted."""
 
 
-def is_postponed(run: Run) -> bool:
+def is_postponed(run: TaskRun) -> bool:
     """Take a token of the task's rate limit. If none is left, postpone the message."""
     task = run.task
     if not task.rate_limit or task.app.conf.worker_disable_rate_limits:
@@ -39,7 +39,7 @@ def is_postponed(run: Run) -> bool:
 
 
 @verb(retries=True)
-def _postpone(using: str, run: Run, interval: int) -> bool:
+def _postpone(using: str, run: TaskRun, interval: int) -> bool:
     message, name = run.message, run.task.name
     run.outcome = Completion()  # an earlier attempt may have been rolled back
     unchanged = restoring_states([Settlement(message, run.outcome)])

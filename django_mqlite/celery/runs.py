@@ -31,12 +31,12 @@ T = TypeVar("T")
 Write = Callable[[], object]
 
 
-class Abort(Reject):  # type: ignore[misc]
+class CommitFailed(Reject):  # type: ignore[misc]
     """The run cannot be committed; `reason` is the error. Celery's tracer lets only Reject pass."""
 
 
 @dataclass(slots=True, eq=False)
-class Run:
+class TaskRun:
     """One delivery of a task."""
 
     message: Message
@@ -54,7 +54,7 @@ class Run:
     """True if the table may have an earlier state of the task, such as STARTED."""
     outcome: Outcome = field(default_factory=Completion)
     error: BaseException | None = None
-    abort: Abort | None = None
+    abort: CommitFailed | None = None
     """The failure of the commit. It is final, or the tracer would commit it as the task's own."""
 
     @property
@@ -73,7 +73,7 @@ class Run:
         return is_open and task_id == self.request["id"]
 
     def commit(self) -> None:
-        """Make the writes and settle the message, or do neither. Raises Abort."""
+        """Make the writes and settle the message, or do neither. Raises CommitFailed."""
         writes, self.successors, self.writes = [*self.successors, *self.writes], [], []
         self.is_collecting = False
         if self.abort is not None:
@@ -83,7 +83,7 @@ class Run:
             _refuse_open_transactions(self.using)
             commit(settlement, partial(_write_end, settlement, writes))
         except (Error, MqliteError) as error:
-            self.abort = Abort(error)
+            self.abort = CommitFailed(error)
             raise self.abort from error
 
     def result(self) -> HandlerResult:
@@ -128,11 +128,11 @@ def _is_open(connection: BaseDatabaseWrapper, using: str) -> bool:
     return is_in_transaction(connection) and connection.is_usable()
 
 
-current_run: ContextVar[Run | None] = ContextVar("mqlite_celery_run", default=None)
+current_run: ContextVar[TaskRun | None] = ContextVar("mqlite_celery_run", default=None)
 
 
 @contextmanager
-def running(run: Run | None) -> Iterator[None]:
+def running(run: TaskRun | None) -> Iterator[None]:
     """Make the run the current one."""
     token = current_run.set(run)
     try:

@@ -24,7 +24,7 @@ from ..verbs.support.decorator import verb
 from . import chords, envelope
 from .foreign import is_external, record
 from .project import celery_app, import_tasks, is_broker_of
-from .runs import Run, Write, running, write, write_records
+from .runs import TaskRun, Write, running, write, write_records
 from .store import Records
 from .tracer import commit_with_errbacks
 
@@ -104,7 +104,7 @@ def _prepare(using: str, app: Any, note: str, body: bytes) -> list[Write]:
     if not Queue.objects.using(using).filter(name=facts["queue"]).exists():
         facts["queue"] = app.conf.task_default_queue
     for readable in (_unchanged, _without_arguments, _only_the_id):
-        run = Run(Message(queue=facts["queue"]), {"id": None}, is_collecting=True)
+        run = TaskRun(Message(queue=facts["queue"]), {"id": None}, is_collecting=True)
         run.message._state.db = using
         try:
             with running(run):
@@ -173,7 +173,7 @@ def _error(facts: Facts) -> Exception:
     return error
 
 
-def report(run: Run, app: Any) -> None:
+def report(run: TaskRun, app: Any) -> None:
     """Pass on the part of a task's end that the sweep has left to a worker."""
     request, facts = Context(run.request), run.message.properties
     task, backend = app.tasks.get(request.get("task")), _backend_of(request, app)

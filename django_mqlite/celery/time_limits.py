@@ -25,7 +25,7 @@ from ..worker.delivery.interrupts import (
     try_to_raise,
 )
 from .envelope import TASK_LIMITS, TIME_LIMITS
-from .runs import Run
+from .runs import TaskRun
 
 logger = get_logger("django_mqlite.worker")
 
@@ -52,7 +52,7 @@ def _milliseconds(seconds: float | None) -> int | None:
     return math.ceil(seconds * 1000) if seconds else None
 
 
-def update_limits(run: Run) -> None:
+def update_limits(run: TaskRun) -> None:
     """Put the task's current limits into its request, from which retry() copies them."""
     if copied := _copied_limits(run.message):
         sent = zip(TIME_LIMITS, run.request["timelimit"], strict=True)
@@ -63,7 +63,7 @@ def _copied_limits(message: Message) -> list[str]:
     return str((message.properties or {}).get(TASK_LIMITS, "")).split()
 
 
-def call_within_limits(run: Run, body: Callable[[], Any]) -> Any:
+def call_within_limits(run: TaskRun, body: Callable[[], Any]) -> Any:
     """Call the body. Raises TimeLimitExceeded if it ends after the hard limit, however it ends."""
     message, delivery = run.message, run.message.delivery
     sent = list(run.request.get("timelimit") or (None, None))

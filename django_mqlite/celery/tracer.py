@@ -21,7 +21,7 @@ from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
 from .foreign import is_external, record
 from .lifecycle import Worker
-from .runs import Run, current_run, write_records
+from .runs import TaskRun, current_run, write_records
 from .time_limits import call_within_limits
 
 logger = get_logger("django_mqlite.worker")
@@ -34,7 +34,7 @@ REJECTED_DELAY_MS = 1_000
 _building = Lock()
 
 
-def trace_run(run: Run) -> Any:
+def trace_run(run: TaskRun) -> Any:
     """Run the task in Celery's tracer and return the tracer's report."""
     task, request = run.task, run.request
     backend = task.backend
@@ -48,7 +48,7 @@ def trace_run(run: Run) -> Any:
     return _tracer_of(task)(request["id"], request["args"], request["kwargs"], request)
 
 
-def _send_received(run: Run) -> None:
+def _send_received(run: TaskRun) -> None:
     request, app = run.request, run.task.app
     embed = {name: request.get(name) for name in ("callbacks", "errbacks", "chain", "chord")}
     received = Request(
@@ -153,7 +153,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
         return None
 
 
-def _ending(task_id: str) -> Run | None:
+def _ending(task_id: str) -> TaskRun | None:
     run = current_run.get()
     if run is None or not run.ends_with(task_id):
         return None
@@ -212,7 +212,7 @@ def mark_as_failure(
 
 
 def commit_with_errbacks(
-    run: Run, backend: Any, request: Any, error: BaseException, traceback: Any
+    run: TaskRun, backend: Any, request: Any, error: BaseException, traceback: Any
 ) -> None:
     """Commit the run together with the errbacks that are sent, then call the inline ones."""
 

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from ..message.task_properties import ROLE
+from ..message.task_properties import WORKFLOW_ROLE
 from .base import Extension
 
 if TYPE_CHECKING:
@@ -25,6 +25,6 @@ def optional_apps() -> dict[str, Extension]:
 
 
 def extensions_of(message: "Message") -> list[Extension]:
-    """Return all extensions if the message has the property ROLE, and otherwise none."""
-    has_role = isinstance(message.properties, dict) and ROLE in message.properties
-    return list(extensions.values()) if has_role else []
+    """Return all extensions if the message has the property WORKFLOW_ROLE, and otherwise none."""
+    has_workflow_role = isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
+    return list(extensions.values()) if has_workflow_role else []

@@ -25,7 +25,7 @@ from django.utils.module_loading import import_string
 
 from ..conf import get_settings
 from ..message import MAX_PROPERTIES, ORIGIN, encode_json
-from ..message.task_properties import ROLE
+from ..message.task_properties import WORKFLOW_ROLE
 from ..types import NewMessage
 from ..utils.error_text import text_of
 from ..utils.foreign_code import safe_repr
@@ -38,7 +38,7 @@ HOOKS = ("on_enqueue", "around_delivery")
 
 RESERVED_PROPERTIES = frozenset((
     ORIGIN, "backend", "options", "run_after", "timeout_ms", "schedule", "scheduled_for",
-    "imported_from", "redriven_from", ROLE,
+    "imported_from", "redriven_from", WORKFLOW_ROLE,
 ))  # fmt: skip
 """The properties that the tasks backend, the broker, schedules, redrives and so on write."""
 

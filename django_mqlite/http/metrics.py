@@ -33,7 +33,7 @@ from ..transactions import service_connection
 from ..types import QueueStats, ScheduleStatus
 from ..utils.foreign_code import get_logger
 from ..verbs.schedules.statuses import declared_statuses
-from ..verbs.statistics.client_counts import Completions
+from ..verbs.statistics.client_counts import ClientCounts
 from ..verbs.statistics.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
 from ..verbs.statistics.task_stats import counted_runs, stats_by_task
 from ..verbs.statistics.workers import busy_slots, counted_deliveries, live_workers
@@ -80,7 +80,7 @@ class ProcessCounts(Collector):
             registry=None,
         )
         self._histogram_of = cache(self._rpcs.labels)
-        self.completions = Completions()
+        self.completions = ClientCounts()
 
     def collect(self) -> Iterator[Metric]:
         """Yield the durations, without the time at which each series began, which mqlite lacks."""

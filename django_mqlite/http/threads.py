@@ -39,14 +39,14 @@ class Threads:
         self._waiters = ThreadPoolExecutor(READERS, thread_name_prefix="mqlite-http-waiter")
 
     async def run(self, rpc: Rpc, request: Any, context: Context) -> Any:
-        """Run the RPC in its lane, and return its response.
+        """Run the RPC in its threads, and return its response.
 
         Long work and filters have their own threads, so that they delay neither reads nor writes.
         """
         call = partial(rpc.call, request, context)
-        if rpc.lane == "read":
+        if rpc.threads == "read":
             return await self.read(call)
-        if rpc.lane == "slow" or count_items(request) > BULK:
+        if rpc.threads == "slow" or count_items(request) > BULK:
             return await self._run_in(self._slow, call)
         context.shares_writer = True
         merge = Merge(send_together, request.queue) if can_send_together(request, context) else None

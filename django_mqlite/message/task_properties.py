@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 ORIGIN, FROM_OUTSIDE = "origin", "http"
 """The property, and its value, with which the broker marks a task that a client has sent."""
 
-ROLE = "mqlite.workflow"
+WORKFLOW_ROLE = "mqlite.workflow"
 """The property of a task that needs the workflows app: "run", "batch" or "child"."""
 
 STORES_STARTS = "mqlite.stores_starts"

@@ -154,8 +154,8 @@ class MessageStatus(NamedTuple):
     """The columns of a message and of its queue that decide when the message runs.
 
     `max_delivery_count` is the message's own limit or the queue's. The error is that of the last
-    failed delivery; `has_failed` is also true for a redriven message. `has_role` is true if the
-    properties mention ROLE. `debounce_until` is 0 once the message has lost its unique key.
+    failed delivery; `has_failed` is also true for a redriven message. `has_workflow_role` is true if the
+    properties mention WORKFLOW_ROLE. `debounce_until` is 0 once the message has lost its unique key.
     """
 
     id: int
@@ -182,7 +182,7 @@ class MessageStatus(NamedTuple):
     dead_letter_on_expire: int
     kept_until: int
     uncounted_retries: int
-    has_role: int
+    has_workflow_role: int
     limit_key: str | None
     turn: int | None
     debounce_until: int

@@ -24,7 +24,7 @@ from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import TASK, encode_json, new_message
-from ..message.task_properties import ROLE, STORES_STARTS
+from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..schedules import Schedule
 from ..timing import milliseconds
 from ..transactions import after_commit
@@ -294,7 +294,7 @@ class MqliteBackend(BaseTaskBackend):
         """Return the facts without a column that a worker or a result needs."""
         properties = {"backend": self.alias}
         if role := getattr(task.func, "mqlite_role", None):
-            properties |= {ROLE: role, STORES_STARTS: "true"}
+            properties |= {WORKFLOW_ROLE: role, STORES_STARTS: "true"}
         if task.run_after is not None:
             properties["run_after"] = _aware(task.run_after).isoformat()
         if options.timeout is not None:

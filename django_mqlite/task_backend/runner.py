@@ -22,7 +22,7 @@ from ..extensions import extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, decode_own_json, encode_json, timeout_ms_of
-from ..message.task_properties import ROLE
+from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
@@ -148,7 +148,7 @@ def handler_of(message: "Message") -> Handler:
             raise
         # run() raises what is wrong.
         handler = Handler(queue=message.queue, function=run, timeout_ms=timeout_ms_of(message))
-    if message.properties and ROLE in message.properties:
+    if message.properties and WORKFLOW_ROLE in message.properties:
         return _extended(message, handler)
     return handler
 

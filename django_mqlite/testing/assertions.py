@@ -7,7 +7,7 @@ from typing import Any
 from ..conf import get_settings
 from ..extensions.tasks import extension_for, get_known_tasks, type_and_name_of
 from ..message import TASK, encode_json
-from ..message.task_properties import ROLE
+from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..types import State
 from ..utils.foreign_code import safe_repr
@@ -81,7 +81,7 @@ def _waiting(queue: str, using: str | None) -> list[Message]:
     return [
         message
         for message in messages.filter(queue=queue, state__in=states).order_by("pk")
-        if message.state != State.DEFERRED or ROLE in (message.properties or {})
+        if message.state != State.DEFERRED or WORKFLOW_ROLE in (message.properties or {})
     ]
 
 

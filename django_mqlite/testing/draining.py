@@ -78,14 +78,14 @@ def drain(
     for name in queues:
         Queue.objects.db_manager(using).named(name)
     served = queues or _served_queues(handlers, manager.database)
-    standby = set() if queues else open_queues().difference(served)
+    dormant = set() if queues else open_queues().difference(served)
     deliveries: list[Message] = []
     with _fake_clock() as clock:
         if schedules:
             _dispatch(all_schedules(), manager.database)
         while (
             queue := _next_queue(
-                (*served, *_with_tasks(standby, manager.database)),
+                (*served, *_with_tasks(dormant, manager.database)),
                 clock,
                 manager.database,
                 retries=retries,

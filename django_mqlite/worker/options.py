@@ -30,12 +30,12 @@ class WorkerOptions:
     `supervised` is true, the process is a supervisor's child; with `in_main_thread`, it runs one
     handler at a time, in its main thread.
     `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
-    `standby_queues` are served too, once a task is next in them.
+    `dormant_queues` are served too, once a task is next in them.
     """
 
     using: str
     queues: tuple[str, ...]
-    standby_queues: tuple[str, ...] = ()
+    dormant_queues: tuple[str, ...] = ()
     round_robin: bool = False
     threads: int = DEFAULT_THREADS
     queue_threads: Mapping[str, int] = field(default_factory=dict)

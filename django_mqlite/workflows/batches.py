@@ -8,7 +8,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.db import connections
 
-from ..message.task_properties import ROLE
+from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..task_backend import Call
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
@@ -156,7 +156,7 @@ def _without_callback(calls: Any) -> Call:
 
 def batch_of(message: Message) -> Batch | None:
     """Return the batch whose callback the message is, or None."""
-    return _counted(message) if (message.properties or {}).get(ROLE) == "batch" else None
+    return _counted(message) if (message.properties or {}).get(WORKFLOW_ROLE) == "batch" else None
 
 
 @retrying_database_errors()

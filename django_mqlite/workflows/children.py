@@ -9,7 +9,7 @@ from typing import cast
 from django.db import connections
 
 from ..message import decode_own_json, encode_json
-from ..message.task_properties import REPLY_TO, ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..message.typed_json import TYPES
 from ..models import Message
 from ..store.rows import Stored
@@ -51,8 +51,8 @@ def _marked(draft: NewMessage, role: str) -> NewMessage:
 @lru_cache(maxsize=64)  # the calls of a task share their properties
 def _with_role(text: str | None, role: str) -> str:
     properties = json.loads(text or "{}")
-    if role == "batch" or ROLE not in properties:
-        properties[ROLE] = role
+    if role == "batch" or WORKFLOW_ROLE not in properties:
+        properties[WORKFLOW_ROLE] = role
     return encode_json(properties, "properties")
 
 

@@ -13,7 +13,7 @@ from .. import timing
 from ..doorbell import ring_after_commit
 from ..exceptions import LockLost, MqliteError
 from ..handlers import retries
-from ..message.task_properties import ROLE, STORES_STARTS
+from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.options import options_of
@@ -96,7 +96,7 @@ class Journal:
     @repeatable
     def mark_as_run(self) -> None:
         """Give the role to a call that was enqueued before its task became a workflow."""
-        properties = {**(self.message.properties or {}), ROLE: "run"}
+        properties = {**(self.message.properties or {}), WORKFLOW_ROLE: "run"}
         properties.pop("imported_from", None)  # it had no steps to lose
         with write_transaction(self.using):
             QuerySet(Message, using=self.using).filter(pk=self.run).update(properties=properties)

@@ -12,7 +12,7 @@ from django.db import connections
 from django.db.models import Exists, OuterRef, QuerySet
 
 from .. import timing
-from ..message.task_properties import REPLY_TO, ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import Message
 from ..types import State
 from ..utils.foreign_code import get_logger
@@ -120,7 +120,7 @@ def _steps(using: str) -> "QuerySet[Step]":
 
 def _is_begun_run(message: Message) -> bool:
     """Return whether the message is a batch, or a run that has been delivered."""
-    role = message.properties.get(ROLE) if isinstance(message.properties, dict) else None
+    role = message.properties.get(WORKFLOW_ROLE) if isinstance(message.properties, dict) else None
     counts = message.delivery_count, message.interruptions, message.uncounted_retries
     return role == "batch" or (role == "run" and (any(counts) or message.errors is not None))
 

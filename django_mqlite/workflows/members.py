@@ -9,7 +9,7 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from ..handlers import Handler
-from ..message.task_properties import ROLE
+from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..task_backend import Call
 from ..task_backend.runner import send_succeeded
@@ -32,7 +32,7 @@ class Member(Batch):
     def __init__(self, message: Message) -> None:
         super().__init__(message)
         self.siblings: list[Children] = []
-        self._can_add = message.properties[ROLE] == "child"
+        self._can_add = message.properties[WORKFLOW_ROLE] == "child"
 
     def __enter__(self) -> Self:
         self._message.delivery.batch = self

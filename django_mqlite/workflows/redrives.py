@@ -6,7 +6,7 @@ from functools import cache
 from django.db import connections
 from django.db.models import Max, Q, QuerySet
 
-from ..message.task_properties import REPLY_TO, ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import Message
 from ..types import UNFINISHED, State
 from ..verbs.support.batches import BATCH as QUERY_SIZE
@@ -75,7 +75,7 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
     for id, properties, reason, reply_to in letters.values_list(
         "pk", "properties", "dead_letter_reason", "reply_to"
     ):
-        role = properties.get(ROLE) if isinstance(properties, dict) else None
+        role = properties.get(WORKFLOW_ROLE) if isinstance(properties, dict) else None
         if in_place and role in ("run", "batch") and reason in OUTCOMES and has_ended(using, id):
             ended.append(id)  # under other code, a replay could ship a refunded order
         elif role and (reply_to or "").startswith(REPLY_TO):

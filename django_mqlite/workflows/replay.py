@@ -33,7 +33,7 @@ class Suspension(BaseException):
     """The end of a delivery, because the run waits. Workflows must not catch it."""
 
 
-class Abort(BaseException):
+class DeliveryAborted(BaseException):
     """The end of a delivery that has failed. Workflows must not catch it."""
 
 
@@ -98,12 +98,12 @@ class Replay:
     def _call(self, function: Callable[[], object]) -> object:
         try:
             value = function()
-        except (Suspension, Abort) as stop:
+        except (Suspension, DeliveryAborted) as stop:
             if self._error is not None:
                 _prepend_traceback(self._error, stop)
             return None
         except Exception:
-            if self._error is None:  # otherwise the workflow has replaced an Abort
+            if self._error is None:  # otherwise the workflow has replaced an DeliveryAborted
                 raise
             return None
         if self._waits_at is not None:
@@ -162,7 +162,7 @@ class Replay:
             step = self._checked_step(name, kind)
             self._running = name
             yield step
-        except (Suspension, Abort):
+        except (Suspension, DeliveryAborted):
             raise
         except BaseException as error:  # noqa: BLE001 - run() raises it
             raise self.abort(error) from None
@@ -292,15 +292,15 @@ class Replay:
             self._waits_at = step
             raise Suspension
 
-    def abort(self, error: BaseException) -> Abort:
+    def abort(self, error: BaseException) -> DeliveryAborted:
         """Fail the delivery with the error; return the exception that unwinds the workflow."""
         self._error = error
-        return Abort()
+        return DeliveryAborted()
 
     def raise_if_ending(self) -> None:
         """Raise the end of the delivery again, in case the project's code has caught it."""
         if self._error is not None:
-            raise Abort
+            raise DeliveryAborted
         if self._waits_at is not None:
             raise Suspension
 

@@ -9,7 +9,7 @@ from django.db import connections
 
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
-from ..message.task_properties import REPLY_TO, ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import DeadLetter, Message
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask, Task, task
@@ -98,14 +98,14 @@ def _has_started(message: Message) -> bool:
 def is_run(message: Message) -> bool:
     """Return whether the message is a run of a workflow, or a batch."""
     properties = message.properties if isinstance(message.properties, dict) else {}
-    return is_task(message) and properties.get(ROLE) in ("run", "batch")
+    return is_task(message) and properties.get(WORKFLOW_ROLE) in ("run", "batch")
 
 
 def extended(message: Message, handler: Handler) -> Handler:
-    """Return the handler of a task's message that has the property ROLE."""
+    """Return the handler of a task's message that has the property WORKFLOW_ROLE."""
     if is_run(message) and "imported_from" in message.properties:
         return Handler(queue=message.queue, function=_refuse_imported)
-    if message.properties[ROLE] == "batch":
+    if message.properties[WORKFLOW_ROLE] == "batch":
         return handler
     return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
 
@@ -113,7 +113,11 @@ def extended(message: Message, handler: Handler) -> Handler:
 def precondition_of(message: Message) -> Callable[[], bool] | None:
     """Return the check that holds back the callback of a batch."""
     properties = message.properties
-    if is_run(message) and properties[ROLE] == "batch" and "imported_from" not in properties:
+    if (
+        is_run(message)
+        and properties[WORKFLOW_ROLE] == "batch"
+        and "imported_from" not in properties
+    ):
         return partial(may_call_back, message)
     return None
 

@@ -8,7 +8,7 @@ from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Task
 from django_mqlite.types import Completion
-from django_mqlite.verbs.statistics.task_counter import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from tests.support.task_runs import PLANTED, SIX_TASKS, json_call, write
 
 from .site import ALIAS, QUEUE
@@ -25,7 +25,7 @@ PAGE = f"{TASKS}{PLANTED}/change/"
 def shop(site, log_in):
     """A day of six tasks, of which one has been slow and failing for 20 minutes."""
     log_in(site.make_superuser())
-    random, tally, now = Random(1), TaskTally(), timing.now_ms()
+    random, tally, now = Random(1), TaskCounter(), timing.now_ms()
 
     def count(task, ago, usual_ms, *, id=0, failed=False):
         waited, ran = (round(ms * random.lognormvariate(0, 0.4)) for ms in (12, usual_ms))

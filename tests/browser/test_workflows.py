@@ -4,7 +4,7 @@ import pytest
 from django.utils import timezone
 
 from django_mqlite.message import TASK
-from django_mqlite.message.task_properties import ROLE
+from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.workflows.models import Step
 from tests.support.task_runs import json_call
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.xdist_group("browser")
 
 def test_phone_shows_the_progress_of_a_run_and_sends_its_event(page, site, log_in):
     log_in(site.make_superuser())
-    run = site.enqueue(json_call(1), content_type=TASK, properties={ROLE: "run"})
+    run = site.enqueue(json_call(1), content_type=TASK, properties={WORKFLOW_ROLE: "run"})
     steps = [
         Step(name="load", kind="gather", state="failed", ordinal=1),
         Step(name="load", kind="child", state="done", position=1, child=-1),

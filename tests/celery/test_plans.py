@@ -14,12 +14,12 @@ from django_mqlite.testing import drain
 from tests.support.engines import execute
 from tests.support.plans import accesses, analyzed_database, empty_database, plan_of
 from tests.support.reads import reads
-from tests.support.schema import MIGRATIONS
+from tests.support.schema import SCHEMAS
 from tests.support.statements import statements_of
 
 STATEMENTS = {name: statement.sql for name, statement in statements_of(store).items()}
 
-SCHEMA = (MIGRATIONS / "golden_celery_sqlite.sql").read_text(encoding="utf-8")
+SCHEMA = (SCHEMAS / "sqlite/celery.sql").read_text(encoding="utf-8")
 
 TRIGGERS = {
     f"{name}[{number}]": re.sub(r"\b(NEW|OLD)\.(\w+)", r":\2", sql)

@@ -10,7 +10,7 @@ from django_mqlite import enqueue, schema
 from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.models import Message, Queue
 from example_project.postgresql import find_binaries
-from tests.store.postgresql.round_trips import exchange, states
+from tests.store.postgresql.round_trips import round_trip, states
 from tests.support import postgresql
 from tests.support.engines import execute
 from tests.support.schema import golden, schema_of
@@ -36,12 +36,12 @@ def test_reversal_keeps_the_messages_and_requires_migrate_again(queue, migrate):
     enqueue("jobs", None)
 
     migrate(BEFORE)
-    for verb in (lambda: enqueue("jobs", None), exchange):
+    for verb in (lambda: enqueue("jobs", None), round_trip):
         with pytest.raises(MigrationRequired):
             verb()
     migrate()
 
-    assert len(exchange()[1]) == 1
+    assert len(round_trip()[1]) == 1
 
 
 def test_doctor_names_a_missing_function_and_migrating_again_restores_it(queue, migrate, capsys):
@@ -64,7 +64,7 @@ def test_overload_of_a_later_release_requires_no_migration(db):
 
 def test_functions_use_the_tables_on_the_search_path(queue, migrate):
     enqueue("jobs", "public")
-    (public,) = exchange()[1]
+    (public,) = round_trip()[1]
     migrations = schema.package_migrations("django_mqlite")
     execute(connection, "CREATE SCHEMA other; SET search_path = other")
     try:
@@ -72,12 +72,12 @@ def test_functions_use_the_tables_on_the_search_path(queue, migrate):
             execute(connection, statement)
         Queue.objects.create_queue("jobs")
         enqueue("jobs", "other")
-        (other,) = exchange()[1]
-        assert (other.data, exchange([public, other])[0]) == ("other", [False, True])
+        (other,) = round_trip()[1]
+        assert (other.data, round_trip([public, other])[0]) == ("other", [False, True])
     finally:
         execute(connection, "RESET search_path; DROP SCHEMA other CASCADE")
 
-    assert (exchange([public])[0], states()) == ([True], [])
+    assert (round_trip([public])[0], states()) == ([True], [])
 
 
 @pytest.mark.exhaustive
@@ -85,14 +85,14 @@ def test_dump_can_be_restored_over_the_tables(queue, migrate, subprocesses):
     binaries, name = find_binaries(), connection.settings_dict["NAME"]
     login = [f"--host={postgresql.socket_directory()}", "--username=mqlite", f"--dbname={name}"]
     enqueue("jobs", 1)
-    claimed = exchange()[1]
+    claimed = round_trip()[1]
 
     dump = subprocess.check_output([binaries / "pg_dump", *login, "--format=custom"])
     restore = [binaries / "pg_restore", *login, "--clean", "--exit-on-error"]
     subprocess.run(restore, input=dump, check=True)
     enqueue("jobs", 2)
 
-    assert exchange(claimed) == ([True], [Message.objects.get(pk=2)])
+    assert round_trip(claimed) == ([True], [Message.objects.get(pk=2)])
     # A restore parses each constraint again, which flattens `(a AND b) AND c`.
     between = "(key_rate_period_ms >= 0) AND (key_rate_period_ms <= '31622400000'::bigint)"
     pinned = golden(connection).read_text(encoding="utf-8")

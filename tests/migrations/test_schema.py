@@ -1,6 +1,6 @@
 """The schema in the file is the golden one, and the models match it.
 
-After an intended change, run `python -m tests.migrations.write_golden_schema` and review the diff.
+After an intended change, run `make schema` and review the diff.
 """
 
 import re

@@ -10,8 +10,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, Task
 from django_mqlite.store import for_connection
-from django_mqlite.verbs.statistics import task_counter as task_tally
-from django_mqlite.verbs.statistics.task_counter import OTHER, TaskTally
+from django_mqlite.verbs.statistics import task_counter
+from django_mqlite.verbs.statistics.task_counter import OTHER, TaskCounter
 from django_mqlite.verbs.statistics.task_counts import DAY, HOUR, LAST_RUNS
 from django_mqlite.verbs.statistics.task_stats import counted_runs, task_stats
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
@@ -31,7 +31,7 @@ def totals():
 
 
 def tally_of(clock, *tasks):
-    tally = TaskTally()
+    tally = TaskCounter()
     for task in tasks:
         tally.add(task, "jobs", (clock.now_ms(), 1, "completed", 0, 1))
     return tally
@@ -147,7 +147,7 @@ def test_jump_ends_when_its_day_has_passed(clock):
 
 def test_jump_within_one_minute_shows_and_outlasts_the_merging_of_periods(clock):
     clock.advance(3_600 - clock.now_ms() % 3_600_000 / 1000)
-    tally, now = TaskTally(), clock.now_ms()
+    tally, now = TaskCounter(), clock.now_ms()
     for at, ms in [(now, 20)] * 30 + [(now + 2_000, 800)] * 60:
         tally.add("shop.mail", "jobs", (at, 1, "completed", 0, ms))
     clock.advance(15)
@@ -184,7 +184,7 @@ def test_row_of_a_busy_task_stays_small():
 
 
 def test_write_is_bounded_and_tasks_take_turns(clock, monkeypatch):
-    monkeypatch.setattr(task_tally, "ROWS_PER_WRITE", 2)
+    monkeypatch.setattr(task_counter, "ROWS_PER_WRITE", 2)
     tally = tally_of(clock, *"abcd")
 
     write(tally, is_last=False)
@@ -196,7 +196,7 @@ def test_write_is_bounded_and_tasks_take_turns(clock, monkeypatch):
 
 
 def test_tasks_beyond_the_limit_are_counted_together(clock, monkeypatch):
-    monkeypatch.setattr(task_tally, "MAX_TASKS", 2)
+    monkeypatch.setattr(task_counter, "MAX_TASKS", 2)
 
     write(tally_of(clock, "a", "b", "c", "a"))
     write(tally_of(clock, "d", "b"))
@@ -205,7 +205,7 @@ def test_tasks_beyond_the_limit_are_counted_together(clock, monkeypatch):
 
 
 def test_task_that_was_idle_for_a_day_makes_room(clock, monkeypatch):
-    monkeypatch.setattr(task_tally, "MAX_TASKS", 2)
+    monkeypatch.setattr(task_counter, "MAX_TASKS", 2)
     write(tally_of(clock, "a", "b"))
     clock.advance(86_400)
 

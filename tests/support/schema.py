@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-MIGRATIONS = Path(__file__).resolve().parents[1] / "migrations"
+SCHEMAS = Path(__file__).resolve().parents[2] / "schema"
 
 _SQLITE = """
     SELECT sql FROM sqlite_master
@@ -55,7 +55,7 @@ _POSTGRESQL = f"""
 _OBJECTS = {"sqlite": _SQLITE, "postgresql": _POSTGRESQL}
 
 
-GOLDEN = MIGRATIONS / "golden_schema_sqlite.sql"
+GOLDEN = SCHEMAS / "sqlite/core.sql"
 
 
 APP_TABLES = {"workflows": "mqlite_steps", "celery": "mqlite_celery"}
@@ -63,7 +63,7 @@ APP_TABLES = {"workflows": "mqlite_steps", "celery": "mqlite_celery"}
 
 def golden(connection, app=None) -> Path:
     """Return the file with the schema that the migrations of the core or of an app create."""
-    return MIGRATIONS / f"golden_{app or 'schema'}_{connection.vendor}.sql"
+    return SCHEMAS / connection.vendor / f"{app or 'core'}.sql"
 
 
 def schema_of(connection, app=None) -> str:

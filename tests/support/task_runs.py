@@ -9,7 +9,7 @@ from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
-from django_mqlite.verbs.statistics.task_counter import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 
@@ -45,7 +45,7 @@ def deliver(
     return message
 
 
-def write(tally: TaskTally, *, using: str = "default", is_last: bool = True) -> None:
+def write(tally: TaskCounter, *, using: str = "default", is_last: bool = True) -> None:
     with write_transaction(using) as (connection, _now):
         tally.write(connection, now=timing.now_ms(), is_last=is_last)
 
@@ -54,7 +54,7 @@ def record(
     task: str, runs: Iterable[tuple[int, int, bool]], *, queue: str = "jobs", using: str = "default"
 ) -> None:
     """Count runs without messages. A run is: minutes ago, milliseconds, and whether it failed."""
-    tally, now = TaskTally(), timing.now_ms()
+    tally, now = TaskCounter(), timing.now_ms()
     for ago, ms, failed in runs:
         tally.add(
             task, queue, (now - ago * 60_000, 0, "scheduled" if failed else "completed", 5, ms)

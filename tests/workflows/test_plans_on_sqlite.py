@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.workflows.store.sqlite import SQLiteSteps
 from tests.support.plans import accesses, analyzed_database, empty_database, plan_of
-from tests.support.schema import MIGRATIONS
+from tests.support.schema import SCHEMAS
 from tests.support.statements import statements_of
 
 pytestmark = [
@@ -15,7 +15,7 @@ pytestmark = [
     pytest.mark.xdist_group("steps"),
 ]
 
-SCHEMA = (MIGRATIONS / "golden_workflows_sqlite.sql").read_text(encoding="utf-8")
+SCHEMA = (SCHEMAS / "sqlite/workflows.sql").read_text(encoding="utf-8")
 
 # For 2,000 values of n: the run, name, position, kind, state, child and unseen of a row.
 POPULATIONS = {

@@ -206,7 +206,7 @@ def _downloaded(message: Message) -> bytes:
 
 
 class AdminHooks(ABC):
-    """The hooks through which an extension adds to the page of a message with a ROLE."""
+    """The hooks through which an extension adds to the page of a message with a WORKFLOW_ROLE."""
 
     @abstractmethod
     def panel(self, page: MessagePage, request: HttpRequest, message: Message) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from ...message.typed_json import plain_value
 from ...models import Message
 from ...timing import moment
 from ...utils.error_text import stored_failures
-from ...verbs.statistics.task_counts import Run
+from ...verbs.statistics.task_counts import EndedAttempt
 from ...verbs.statistics.task_stats import TaskStats
 from ..formatting import age, failed_deliveries, printable
 from ..messages.page import MessagePage
@@ -75,7 +75,7 @@ def runs_of(
         runs = [run for run in runs if run.id in messages]
         failure = failure if failure and failure.id in messages else None
 
-    def row(run: Run) -> dict[str, Any]:
+    def row(run: EndedAttempt) -> dict[str, Any]:
         if (message := messages.get(run.id)) is None:
             return {**_row(run), "id": run.id, "note": gettext("The message has been deleted.")}
         url = message_admin.url("change", run.id)
@@ -90,7 +90,7 @@ def runs_of(
 
 
 def _with_small_bodies(
-    request: HttpRequest, message_admin: MessagePage, task: str, runs: Sequence[Run]
+    request: HttpRequest, message_admin: MessagePage, task: str, runs: Sequence[EndedAttempt]
 ) -> dict[int, Message]:
     """Return the messages of the runs; a large body stays deferred."""
     is_small = LessThanOrEqual(Length("body"), MAX_BODY_BYTES)
@@ -103,7 +103,7 @@ def _with_small_bodies(
     return messages
 
 
-def _row(run: Run) -> dict[str, Any]:
+def _row(run: EndedAttempt) -> dict[str, Any]:
     return {
         "ended": age(moment(run.ended_at)),
         "outcome": RETRIED if run.outcome == "retried" else state_label(run.outcome),

@@ -24,7 +24,7 @@ class RedriveResponse(Response):
     ADMIN_SERVICE + "Redrive",
     "manage",
     names=["queue", "target"],
-    lane="slow",
+    threads="slow",
     example={**ORDERS, "max": 100},
 )
 def redrive(request: RedriveRequest, context: Context) -> RedriveResponse:
@@ -58,7 +58,10 @@ class PurgeResponse(Response):
 
 
 @rpc(
-    ADMIN_SERVICE + "Purge", "manage", lane="slow", example={**ORDERS, "older_than_ms": 86_400_000}
+    ADMIN_SERVICE + "Purge",
+    "manage",
+    threads="slow",
+    example={**ORDERS, "older_than_ms": 86_400_000},
 )
 def purge(request: PurgeRequest, context: Context) -> PurgeResponse:
     """Delete dead letters."""

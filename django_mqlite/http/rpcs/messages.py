@@ -28,7 +28,7 @@ class PeekRequest(Request):
     max: Integer = 0
 
 
-@rpc(QUEUE_SERVICE + "Peek", "listen", lane="read", example={**ORDERS, "state": "dead_lettered"})
+@rpc(QUEUE_SERVICE + "Peek", "listen", threads="read", example={**ORDERS, "state": "dead_lettered"})
 def peek(request: PeekRequest, context: Context) -> MessagesResponse:
     """Return messages by number, without a lease; none for an unknown queue or state."""
     if not request.queue or (request.state and request.state not in set(State)):
@@ -94,7 +94,7 @@ class GetMessageResponse(Response):
     message: StoredMessage
 
 
-@rpc(OWN_SERVICE + "GetMessage", "listen", lane="read", example={**ORDERS, "seq_number": 2})
+@rpc(OWN_SERVICE + "GetMessage", "listen", threads="read", example={**ORDERS, "seq_number": 2})
 def get_message(request: MessageRequest, context: Context) -> GetMessageResponse:
     """Return a message of any state with its body, without a lease."""
     queue = queue_of(request)
@@ -137,7 +137,7 @@ class WhyResponse(Response):
     facts: dict[str, Any]
 
 
-@rpc(OWN_SERVICE + "Why", "listen", lane="read", example={**ORDERS, "seq_number": 1})
+@rpc(OWN_SERVICE + "Why", "listen", threads="read", example={**ORDERS, "seq_number": 1})
 def why(request: MessageRequest, context: Context) -> WhyResponse:
     """Explain why a message has not run, what holds it, or how it ended.
 
@@ -202,7 +202,7 @@ class DiscardQueueResponse(Response):
     discarded: int
 
 
-@rpc(OWN_SERVICE + "DiscardQueue", "manage", lane="slow", example={**ORDERS, "max": 100})
+@rpc(OWN_SERVICE + "DiscardQueue", "manage", threads="slow", example={**ORDERS, "max": 100})
 def discard_queue(request: DiscardQueueRequest, context: Context) -> DiscardQueueResponse:
     """Discard the unfinished messages of a queue, in batches that are one transaction each.
 

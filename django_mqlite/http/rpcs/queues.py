@@ -94,7 +94,7 @@ class ListQueuesResponse(Response):
     queues: list[QueueInfo]
 
 
-@rpc(ADMIN_SERVICE + "ListQueues", "manage", or_right="monitor", names=[], lane="read")
+@rpc(ADMIN_SERVICE + "ListQueues", "manage", or_right="monitor", names=[], threads="read")
 def list_queues(request: None, context: Context) -> ListQueuesResponse:
     """List the queues that the key may manage or monitor, sorted by name."""
     return ListQueuesResponse(
@@ -131,7 +131,7 @@ class StatsResponse(Response):
     oldest_message_age_ms: int
 
 
-@rpc(QUEUE_SERVICE + "Stats", "listen", or_right="monitor", lane="read", example=ORDERS)
+@rpc(QUEUE_SERVICE + "Stats", "listen", or_right="monitor", threads="read", example=ORDERS)
 def stats(request: QueueRequest, context: Context) -> StatsResponse:
     """Count the messages of a queue."""
     queue = queue_of(request)
@@ -183,7 +183,7 @@ class DeleteQueueRequest(Request):
     OWN_SERVICE + "DeleteQueue",
     "manage",
     names=["name"],
-    lane="slow",
+    threads="slow",
     example={"name": "orders", "everything": True},
 )
 def delete_queue(request: DeleteQueueRequest, context: Context) -> OkResponse:

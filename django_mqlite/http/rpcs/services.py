@@ -28,7 +28,7 @@ SERVICES = (QUEUE_SERVICE, ADMIN_SERVICE, OWN_SERVICE)
 ORDERS = {"queue": "orders"}
 """The queue of the examples."""
 
-Lane = Literal["write", "read", "slow"]
+ThreadGroup = Literal["write", "read", "slow"]
 """Short writes share commits. Reads have their own threads, and so has work that may take long."""
 
 Function = TypeVar("Function", bound=Callable[[Any, Context], Response])
@@ -50,7 +50,7 @@ class Rpc:
     names: Sequence[str | None]
     """The fields of the request that name a queue, a topic or a task; None means every queue."""
 
-    lane: Lane
+    threads: ThreadGroup
     max_items: int
     example: Mapping[str, object] | None
     """A request for the OpenAPI document."""
@@ -82,7 +82,7 @@ def rpc(
     *,
     or_right: Right | None = None,
     names: Sequence[str | None] = ("queue",),
-    lane: Lane = "write",
+    threads: ThreadGroup = "write",
     max_items: int = MAX_ITEMS,
     example: Mapping[str, object] | None = None,
 ) -> Callable[[Function], Function]:
@@ -101,7 +101,7 @@ def rpc(
             right=right,
             or_right=or_right,
             names=names,
-            lane=lane,
+            threads=threads,
             max_items=max_items,
             example=example,
         )

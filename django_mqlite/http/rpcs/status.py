@@ -26,7 +26,7 @@ class StatusResponse(Response):
     auth: bool
 
 
-@rpc(ADMIN_SERVICE + "Status", "manage", or_right="monitor", names=[None], lane="read")
+@rpc(ADMIN_SERVICE + "Status", "manage", or_right="monitor", names=[None], threads="read")
 def status(request: None, context: Context) -> StatusResponse:
     """Describe the broker and its database."""
     started = time.perf_counter()

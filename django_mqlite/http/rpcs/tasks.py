@@ -189,7 +189,7 @@ class GetTaskResultRequest(Request):
     OWN_SERVICE + "GetTaskResult",
     "call",
     names=(),
-    lane="read",
+    threads="read",
     example={"id": "019b7a52-…"},
 )
 def get_task_result(request: GetTaskResultRequest, context: Context) -> TaskResult:

@@ -33,7 +33,7 @@ class SubscribeRequest(Request):
     ADMIN_SERVICE + "Subscribe",
     "manage",
     names=["topic", "name"],
-    lane="slow",
+    threads="slow",
     example={"topic": "events", "name": "audit", "filter": {"expr": 'subject startsWith "order."'}},
 )
 def subscribe(request: SubscribeRequest, context: Context) -> EmptyResponse:
@@ -58,7 +58,9 @@ class UnsubscribeRequest(Request):
     name: str = ""
 
 
-@rpc(OWN_SERVICE + "Unsubscribe", "manage", names=["name"], lane="slow", example={"name": "audit"})
+@rpc(
+    OWN_SERVICE + "Unsubscribe", "manage", names=["name"], threads="slow", example={"name": "audit"}
+)
 def unsubscribe(request: UnsubscribeRequest, context: Context) -> OkResponse:
     """Delete a subscription, and its queue with all messages."""
     name = queue_of(request, "name")
@@ -77,7 +79,7 @@ class ListSubscriptionsResponse(Response):
     subscriptions: list[SubscriptionInfo]
 
 
-@rpc(ADMIN_SERVICE + "ListSubscriptions", "manage", or_right="monitor", names=[], lane="read")
+@rpc(ADMIN_SERVICE + "ListSubscriptions", "manage", or_right="monitor", names=[], threads="read")
 def list_subscriptions(request: None, context: Context) -> ListSubscriptionsResponse:
     """List the subscriptions that the key may manage or monitor, sorted by topic and name."""
     rows = context.subscriptions.order_by("topic", "subscription")
@@ -108,7 +110,7 @@ class TestFilterResponse(Response, omit_defaults=True):
     ADMIN_SERVICE + "TestFilter",
     "manage",
     names=[],
-    lane="slow",
+    threads="slow",
     example={"expr": "body_size > 10", "message": HELLO},
 )
 def test_filter(request: TestFilterRequest, context: Context) -> TestFilterResponse:

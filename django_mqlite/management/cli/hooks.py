@@ -11,7 +11,7 @@ from django_mqlite.models import Message
 
 
 class CommandHooks(ABC):
-    """The operations on a message with the property ROLE."""
+    """The operations on a message with the property WORKFLOW_ROLE."""
 
     @abstractmethod
     def show(self, message: Message, /) -> tuple[dict[str, Any], list[str]]:

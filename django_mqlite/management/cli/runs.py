@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from django.core.management.base import CommandError
 
 from django_mqlite.extensions import extensions
-from django_mqlite.message.task_properties import ROLE
+from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message
 from django_mqlite.types import State
 
@@ -69,7 +69,10 @@ def _find_run(options: Options) -> tuple[CommandHooks, Message]:
     run = messages.using(messages.database).filter(pk=id).first()
     if run is None:
         raise CommandError(f"There is no message #{id}.")
-    if not isinstance(run.properties, dict) or run.properties.get(ROLE) not in ("run", "batch"):
+    if not isinstance(run.properties, dict) or run.properties.get(WORKFLOW_ROLE) not in (
+        "run",
+        "batch",
+    ):
         raise CommandError(f"#{id} is neither a workflow's run nor a batch.")
     return apps[0], run
 

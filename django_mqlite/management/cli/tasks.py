@@ -11,7 +11,7 @@ from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
 from django_mqlite.verbs.inspection.find import LastErrorText
-from django_mqlite.verbs.statistics.task_counts import WINDOWS, Period, Run, Window
+from django_mqlite.verbs.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
 from django_mqlite.verbs.statistics.task_jumps import Jump
 from django_mqlite.verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
 
@@ -104,7 +104,7 @@ def _period_document(period: Period) -> dict[str, Any]:
     }
 
 
-def _run_document(run: Run) -> dict[str, Any]:
+def _run_document(run: EndedAttempt) -> dict[str, Any]:
     return {**run._asdict(), "ended_at": iso(run.ended_at)}
 
 

@@ -19,7 +19,7 @@ from django_mqlite.logs import configure_default_logging
 from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.django_internals import check_before_next_query
 from django_mqlite.worker.claiming.queue_threads import threads_by_queue, total_threads
-from django_mqlite.worker.claiming.startup import check_writable, served_queues, standby_queues
+from django_mqlite.worker.claiming.startup import check_writable, dormant_queues, served_queues
 from django_mqlite.worker.options import DEFAULT_THREADS, MAX_PROCESSES, MAX_THREADS, WorkerOptions
 from django_mqlite.worker.processes import launch
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
@@ -160,14 +160,14 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
     # call_command() passes options without parsing them.
     included, excluded = list(given), queue_names(options["exclude"])
     queues = served_queues(using, handlers, included, excluded)
-    standby = standby_queues(handlers, included, excluded)
-    own = threads_by_queue((*queues, *standby), given)
+    dormant = dormant_queues(handlers, included, excluded)
+    own = threads_by_queue((*queues, *dormant), given)
     return WorkerOptions(
         using=using,
         queues=queues,
-        standby_queues=standby,
+        dormant_queues=dormant,
         round_robin=not given,
-        threads=total_threads((*queues, *standby), own, options["threads"]),
+        threads=total_threads((*queues, *dormant), own, options["threads"]),
         queue_threads=own,
         in_main_thread=options["pool"] == "processes",
         **{name: options[name] for name in OPTIONS},

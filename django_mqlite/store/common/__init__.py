@@ -27,7 +27,7 @@ from .lines import Lines
 from .queues import Queues
 from .references import References
 from .retention import Retention
-from .round_trip import Exchanges
+from .round_trip import RoundTrip
 from .schedules import Schedules
 from .schema import Schema
 from .settle import Settle
@@ -51,7 +51,7 @@ class Store(Protocol):
     discard: Discard
     duplicates: Duplicates
     enqueue: Enqueue
-    exchanges: Exchanges | None
+    round_trip: RoundTrip | None
     explain: Explain
     find: Find
     key_usage: KeyUsage

@@ -10,20 +10,20 @@ from typing import Protocol
 
 from ...limits import QueueLimits
 from ...types import Completion, Lease
-from ..claim_ranges import Declined, Demand, Exchange, Lane
+from ..lanes import ClaimRequest, Declined, Lane, RoundTripResult
 from .subject import Subject
 
 
-class Exchanges(Subject, Protocol):
+class RoundTrip(Subject, Protocol):
     @abstractmethod
     def complete_and_claim(
         self,
         completions: Mapping[Lease, Completion],
-        demand: Demand,
+        request: ClaimRequest,
         *,
         clock: int | None = None,
         timeouts: tuple[float, float] | None = None,
-    ) -> Exchange | Declined:
+    ) -> RoundTripResult | Declined:
         """Complete all of the leases and claim, in one statement.
 
         Declines if a lease is not held, another transaction uses its row or its line, or a queue

@@ -29,7 +29,7 @@ from .lines import Lines
 from .queues import Queues
 from .references import References
 from .retention import Retention
-from .round_trip import Exchanges
+from .round_trip import RoundTrip
 from .schedules import Schedules
 from .schema import Schema
 from .settle import Settle
@@ -55,7 +55,7 @@ class PostgreSQLStore(Store):
         self.discard = Discard(self)
         self.duplicates = Duplicates(self)
         self.enqueue = Enqueue(self)
-        self.exchanges = Exchanges(self)
+        self.round_trip = RoundTrip(self)
         self.explain = Explain(self)
         self.find = Find(self)
         self.key_usage = KeyUsage(self)

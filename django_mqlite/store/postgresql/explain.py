@@ -2,7 +2,7 @@
 
 import json
 
-from ...message.task_properties import ROLE
+from ...message.task_properties import WORKFLOW_ROLE
 from ..common import explain as common
 from ..rows import MessageStatus
 from ..statement import Statement
@@ -20,7 +20,7 @@ class Explain(PostgreSQL, common.Explain):
                (CASE jsonb_typeof(m.errors) WHEN 'array' THEN m.errors -> -1 ELSE m.errors END
                     -> 'message')::text,
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
-               strpos(m.properties::text, '"{ROLE}"') > 0, m.limit_key, m.turn,
+               strpos(m.properties::text, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
                m.content_type, m.reply_to
           FROM mqlite_messages AS m

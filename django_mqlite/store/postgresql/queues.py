@@ -1,6 +1,6 @@
 """Queue rows: declare, configure, pause and count."""
 
-from ...message.task_properties import ROLE
+from ...message.task_properties import WORKFLOW_ROLE
 from ..common import queues as common
 from ..common.limits import LIMIT_COLUMNS
 from ..common.queues import CONFIG_COLUMNS, CONFIG_VALUES, EXCLUDED_COLUMNS
@@ -89,7 +89,7 @@ class Queues(PostgreSQL, common.Queues):
         SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
                h.delivery_count + h.uncounted_retries = 0
                AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
-               AND strpos(h.properties::text, '"{ROLE}"') > 0
+               AND strpos(h.properties::text, '"{WORKFLOW_ROLE}"') > 0
           FROM mqlite_messages AS b
           JOIN mqlite_messages AS h ON h.queue = b.queue AND h.line = b.line
          WHERE b.id = ANY(%(ids)s::bigint[]) AND h.id <> b.id AND NOT h.blocked

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from ...limits import QueueLimits
 from ...types import Completion, Lease
-from ..claim_ranges import Declined, Demand, Exchange, Lane
 from ..common import round_trip as common
+from ..lanes import ClaimRequest, Declined, Lane, RoundTripResult
 from ..rows import MessageRow, in_claim_order
 from ..statement import Statement
 from .base import MESSAGE_COLUMNS, PostgreSQL
@@ -14,7 +14,7 @@ from .base import MESSAGE_COLUMNS, PostgreSQL
 REPORT = MessageRow._fields.index("errors")
 
 
-class Exchanges(PostgreSQL, common.Exchanges):
+class RoundTrip(PostgreSQL, common.RoundTrip):
     COMPLETE_AND_CLAIM = Statement(f"""
         SELECT {MESSAGE_COLUMNS} FROM mqlite_complete_and_claim(
             NULL::mqlite_messages, %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s,
@@ -24,28 +24,28 @@ class Exchanges(PostgreSQL, common.Exchanges):
     def complete_and_claim(
         self,
         completions: Mapping[Lease, Completion],
-        demand: Demand,
+        request: ClaimRequest,
         *,
         clock: int | None = None,
         timeouts: tuple[float, float] | None = None,
-    ) -> Exchange | Declined:
+    ) -> RoundTripResult | Declined:
         leases = {
             lease.id: (lease.lock_token, completion.retain_ms, completion.result, lease.queue)
             for lease, completion in completions.items()
         }
-        places = {queue: place for place, queue in enumerate(demand.shares, start=1)}
-        names = list(dict.fromkeys(lane.queue for lane in demand.lanes))
-        lanes = [(*lane, places.get(lane.queue) or places[None]) for lane in demand.lanes]
+        places = {queue: place for place, queue in enumerate(request.shares, start=1)}
+        names = list(dict.fromkeys(lane.queue for lane in request.lanes))
+        lanes = [(*lane, places.get(lane.queue) or places[None]) for lane in request.lanes]
         rows = self.COMPLETE_AND_CLAIM.all(
             self.connection,
             ids=_array(str(lease.id) for lease in completions),
             leases=json.dumps(leases),
             names=_array(map(_quoted, names)),
             lanes=json.dumps(lanes),
-            rooms=_array(map(str, demand.shares.values())),
-            total=demand.limit,
-            secret=demand.secret,
-            worker=demand.worker,
+            rooms=_array(map(str, request.shares.values())),
+            total=request.limit,
+            secret=request.secret,
+            worker=request.worker,
             clock=None if clock is None else str(clock),
             lock_wait=timeouts and f"{timeouts[0]}s",
             send_wait=timeouts and f"{timeouts[1]}s",
@@ -56,8 +56,8 @@ class Exchanges(PostgreSQL, common.Exchanges):
         claimed = in_claim_order(rows)
         if len(names) > 1:
             claimed.sort(key=lambda row: names.index(row.queue))
-        emptied = [demand.lanes[place] for place in report["emptied"]]
-        return Exchange(claimed, report["now"], report["read"], emptied, report["newest"])
+        emptied = [request.lanes[place] for place in report["emptied"]]
+        return RoundTripResult(claimed, report["now"], report["read"], emptied, report["newest"])
 
     CLAIMABLE = Statement("SELECT claimable, is_limited FROM mqlite_claimable(%(lanes)s, %(now)s)")
 

@@ -50,7 +50,7 @@ class SQLiteStore(Store):
         self.discard = Discard(self)
         self.duplicates = Duplicates(self)
         self.enqueue = Enqueue(self)
-        self.exchanges = None
+        self.round_trip = None
         self.explain = Explain(self)
         self.find = Find(self)
         self.key_usage = KeyUsage(self)

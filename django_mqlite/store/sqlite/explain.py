@@ -1,6 +1,6 @@
 """Read the facts that explain why a message has not run: its status, its line, its neighbours."""
 
-from ...message.task_properties import ROLE
+from ...message.task_properties import WORKFLOW_ROLE
 from ..common import explain as common
 from ..statement import Statement
 from .base import ERRORS, SQLite
@@ -15,7 +15,7 @@ class Explain(SQLite, common.Explain):
                m.errors IS NOT NULL, m.error_class,
                CAST(json_extract({ERRORS}, '$[#-1].message') AS TEXT),
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
-               instr(m.properties, '"{ROLE}"') > 0, m.limit_key, m.turn,
+               instr(m.properties, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
                m.content_type, m.reply_to
           FROM mqlite_messages AS m

@@ -1,6 +1,6 @@
 """Queue rows: declare, configure, pause and count."""
 
-from ...message.task_properties import ROLE
+from ...message.task_properties import WORKFLOW_ROLE
 from ..common import queues as common
 from ..common.limits import LIMIT_COLUMNS
 from ..common.queues import CONFIG_COLUMNS, CONFIG_VALUES, EXCLUDED_COLUMNS
@@ -75,7 +75,7 @@ class Queues(SQLite, common.Queues):
         SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
                h.delivery_count + h.uncounted_retries = 0
                AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
-               AND instr(h.properties, '"{ROLE}"') > 0
+               AND instr(h.properties, '"{WORKFLOW_ROLE}"') > 0
           FROM json_each(%(ids)s) AS chosen
          CROSS JOIN mqlite_messages AS b ON b.id = chosen.value
          CROSS JOIN mqlite_messages AS h ON h.queue = b.queue AND h.line = b.line

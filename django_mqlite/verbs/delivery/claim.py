@@ -12,7 +12,7 @@ from ...doorbell import ring_after_commit
 from ...exceptions import TransactionRefused
 from ...limits import QueueLimits
 from ...store import for_connection
-from ...store.claim_ranges import Demand, Lane
+from ...store.lanes import ClaimRequest, Lane
 from ...store.statement import NotUtf8
 from ...timing import Duration
 from ...transactions import in_callers_transaction, write_transaction
@@ -31,7 +31,7 @@ from .claim_rows import (
     most_per_statement,
 )
 from .round_trip import claim_from_positions, complete_and_claim
-from .scan_positions import Positions
+from .scan_positions import ScanPositions
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
 
 if TYPE_CHECKING:
@@ -41,9 +41,9 @@ Shares = Mapping[str | None, int]
 """The most messages to claim from each of these queues; None stands for all others together."""
 
 
-def _demand(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> Demand:
+def _request(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> ClaimRequest:
     limit = min(claim.limit, most_per_statement(claim.max_bytes))
-    return Demand(lanes, limit, shares, claim.secret or secrets.token_hex(16), claim.worker)
+    return ClaimRequest(lanes, limit, shares, claim.secret or secrets.token_hex(16), claim.worker)
 
 
 def _claim_in_order(
@@ -51,7 +51,7 @@ def _claim_in_order(
     queues: Sequence[str],
     claim: Claim,
     shares: Shares,
-    positions: Positions,
+    positions: ScanPositions,
     *,
     now: int,
 ) -> Iterator[Claimed]:
@@ -59,15 +59,15 @@ def _claim_in_order(
     total, left = claim.limit, dict(shares)
     for queue in queues:
         share = queue if queue in left else None
-        uses_lanes = for_connection(connection).exchanges and queue not in positions.declined
+        uses_lanes = for_connection(connection).round_trip and queue not in positions.declined
         if uses_lanes:  # otherwise later queues would get the rest of the limit out of turn
             total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
             continue
         part, rows = claim._replace(limit=limit), None
         if uses_lanes:
-            demand = _demand(positions.lanes([queue]), part, {None: limit})
-            rows = claim_from_positions(connection, demand, positions)
+            request = _request(positions.lanes([queue]), part, {None: limit})
+            rows = claim_from_positions(connection, request, positions)
         claimed = claim_rows(connection, queue, part, now=now) if rows is None else Claimed(rows)
         total -= len(claimed.rows)
         left[share] -= len(claimed.rows)
@@ -211,9 +211,9 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         If `lanes` are given, a database server reads only those ranges.
         """
         store = self._store
-        if lanes is None or store.exchanges is None:
+        if lanes is None or store.round_trip is None:
             return store.claim.claimable_queues(now=timing.now_ms())
-        return store.exchanges.claimable_queues(lanes, now=timing.now_ms())
+        return store.round_trip.claimable_queues(lanes, now=timing.now_ms())
 
     @verb(deletes=True)
     def settle_and_claim(
@@ -225,7 +225,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         worker: str,
         secret: str | None = None,
         shares: Shares | None = None,
-        positions: Positions | None = None,
+        positions: ScanPositions | None = None,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
@@ -240,7 +240,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         """
         claim = Claim(limit=limit, worker=worker, secret=secret, wait=False)
         return self._settle_and_claim(
-            settlements, list(queues), claim, shares or {None: limit}, positions or Positions()
+            settlements, list(queues), claim, shares or {None: limit}, positions or ScanPositions()
         )
 
     @verb(retries=True)
@@ -250,12 +250,14 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         queues: Sequence[str],
         claim: Claim,
         shares: Shares,
-        positions: Positions,
+        positions: ScanPositions,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         connection = self.connection
-        if for_connection(connection).exchanges and positions.declined.isdisjoint(queues):
-            demand = _demand(positions.lanes(queues), claim, shares)
-            if (rows := complete_and_claim(connection, settlements, demand, positions)) is not None:
+        if for_connection(connection).round_trip and positions.declined.isdisjoint(queues):
+            request = _request(positions.lanes(queues), claim, shares)
+            if (
+                rows := complete_and_claim(connection, settlements, request, positions)
+            ) is not None:
                 return [True] * len(settlements), self._readable(connection, Claimed(rows))
         with restoring_states(settlements), write_transaction(self.database) as (_, now):
             held = settle_or_postpone(connection, settlements, now=now)

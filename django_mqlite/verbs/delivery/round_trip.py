@@ -7,12 +7,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...store import for_connection
-from ...store.claim_ranges import Declined, Demand, Exchange
+from ...store.lanes import ClaimRequest, Declined, RoundTripResult
 from ...store.rows import MessageRow
 from ...transactions import one_statement, service_timeouts
 from ...types import Completion, Lease, State
 from .progress import has_unwritten
-from .scan_positions import Positions
+from .scan_positions import ScanPositions
 from .settle import Settlement, report_completed, restoring_states, ring_for_settled
 
 if TYPE_CHECKING:
@@ -22,16 +22,16 @@ if TYPE_CHECKING:
 def complete_and_claim(
     connection: BaseDatabaseWrapper,
     settlements: Sequence[Settlement],
-    demand: Demand,
-    positions: Positions,
+    request: ClaimRequest,
+    positions: ScanPositions,
 ) -> list[MessageRow] | None:
     """Complete the deliveries and claim, in a statement that commits; return the claimed rows.
 
     Returns None and changes nothing if the general statements are needed.
     """
-    exchanges = for_connection(connection).exchanges
+    round_trip = for_connection(connection).round_trip
     completions = _plain_completions(settlements)
-    if exchanges is None or completions is None or not connection.get_autocommit():
+    if round_trip is None or completions is None or not connection.get_autocommit():
         return None
     messages = [settlement.message for settlement in settlements]
     states = [message.state for message in messages]
@@ -39,8 +39,8 @@ def complete_and_claim(
     with restoring_states(settlements), one_statement(connection) as (_, now):
         _set_states(messages, [State.COMPLETED] * len(messages))  # or the renewer sees a lost lease
         sent_at = timing.machine_ms()
-        result = exchanges.complete_and_claim(
-            completions, demand, clock=now or None, timeouts=timeouts
+        result = round_trip.complete_and_claim(
+            completions, request, clock=now or None, timeouts=timeouts
         )
         if isinstance(result, Declined):
             _set_states(messages, states)
@@ -55,13 +55,13 @@ def complete_and_claim(
 
 
 def claim_from_positions(
-    connection: BaseDatabaseWrapper, demand: Demand, positions: Positions
+    connection: BaseDatabaseWrapper, request: ClaimRequest, positions: ScanPositions
 ) -> list[MessageRow] | None:
     """Claim in the open transaction; return None if the general statements are needed."""
-    exchanges = for_connection(connection).exchanges
-    result = exchanges and exchanges.complete_and_claim({}, demand)
-    if not isinstance(result, Exchange):
-        positions.declined.update(lane.queue for lane in demand.lanes)
+    round_trip = for_connection(connection).round_trip
+    result = round_trip and round_trip.complete_and_claim({}, request)
+    if not isinstance(result, RoundTripResult):
+        positions.declined.update(lane.queue for lane in request.lanes)
         return None
     positions.advance(result)
     return result.rows

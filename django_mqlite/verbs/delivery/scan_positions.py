@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Iterable
 
-from ...store.claim_ranges import Exchange, Lane
+from ...store.lanes import Lane, RoundTripResult
 
 MANY_ENTRIES = 5_000
 """Index entries per claim at which a worker starts to use positions. Below, the order is exact."""
@@ -32,7 +32,7 @@ MAX_LANES = 33
 BEGINNING = Lane("").first_id
 
 
-class Positions:
+class ScanPositions:
     """The first id to read in each queue and priority. It is empty while claims are cheap."""
 
     def __init__(self) -> None:
@@ -76,21 +76,21 @@ class Positions:
             lanes[:] = [lane._replace(first_id=BEGINNING) for lane in lanes]
         self._started_at, self._most_entries = math.inf, 0
 
-    def advance(self, exchange: Exchange) -> None:
+    def advance(self, result: RoundTripResult) -> None:
         """Move the positions past the messages that a claim has taken or found to be gone."""
-        if not self._lanes and exchange.entries_read < MANY_ENTRIES:
+        if not self._lanes and result.entries_read < MANY_ENTRIES:
             return
         self._started_at = min(self._started_at, time.monotonic())
-        self._most_entries = max(self._most_entries, exchange.entries_read)
-        last_ids = {(row.queue, row.priority): row.id for row in exchange.rows}
+        self._most_entries = max(self._most_entries, result.entries_read)
+        last_ids = {(row.queue, row.priority): row.id for row in result.rows}
         for (queue, priority), id in last_ids.items():
             self._highest_id = max(self._highest_id, id)
             self._separate(queue, priority)
             self._move(Lane(queue, priority, priority), id)
         newest_id = 0  # a position that stays behind also finds the messages that commit late
-        if exchange.entries_read > SOME_ENTRIES:
-            newest_id = exchange.newest_id or self._highest_id
-        for lane in exchange.emptied:
+        if result.entries_read > SOME_ENTRIES:
+            newest_id = result.newest_id or self._highest_id
+        for lane in result.emptied:
             if lane.queue not in self._lanes:
                 self._separate(lane.queue, 0)
             self._move(lane, newest_id)

@@ -7,7 +7,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import DuplicateConflict
 from ...message import LAST_VISIBLE_AT, TASK
-from ...message.task_properties import ROLE, split_models
+from ...message.task_properties import WORKFLOW_ROLE, split_models
 from ...store import for_connection
 from ...store.rows import MessageRow, Stored
 from ...types import NewMessage, State
@@ -115,7 +115,7 @@ def _replace_or_store(
         return replaced
     stored = _store_checked(connection, message, now=now)
     debounce.begin(stored.id, until=min(now + message.debounce_max_ms, LAST_VISIBLE_AT))
-    if ROLE in json.loads(message.properties or "{}"):
+    if WORKFLOW_ROLE in json.loads(message.properties or "{}"):
         return stored  # a workflow must finish what it has begun, and may wait without end
     return debounce.join_series(stored, message, now=now)
 

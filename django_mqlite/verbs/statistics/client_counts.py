@@ -22,7 +22,7 @@ logger = get_logger("django_mqlite.http")
 WRITE_INTERVAL_MS = 15_000
 
 
-class Completions:
+class ClientCounts:
     """The completions that this process has not written yet. Threads may share it."""
 
     def __init__(self) -> None:

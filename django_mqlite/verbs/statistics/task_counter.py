@@ -15,8 +15,8 @@ from .delivery_stats import OUTCOMES, duration_class
 from .task_counts import (
     CLASSES,
     LAST_RUNS,
+    EndedAttempt,
     Period,
-    Run,
     TaskCounts,
     aged,
     from_json,
@@ -106,12 +106,12 @@ def _outcome(state: str) -> str:
     return str(state) if state in OUTCOMES else "retried"
 
 
-def _as_run(ended: Ended) -> Run:
+def _as_run(ended: Ended) -> EndedAttempt:
     ended_at, id, state, waited_ms, ran_ms = ended
-    return Run(ended_at, id, _outcome(state), max(0, waited_ms), max(0, ran_ms))
+    return EndedAttempt(ended_at, id, _outcome(state), max(0, waited_ms), max(0, ran_ms))
 
 
-class TaskTally:
+class TaskCounter:
     """The runs of one worker that it has yet to write. The tally is truthy if there are any."""
 
     def __init__(self) -> None:

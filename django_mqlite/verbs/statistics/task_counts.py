@@ -47,7 +47,7 @@ KEPT = (Window(5_000, 9), Window(60_000, 6), HOUR, DAY)
 """Recent periods are short, so that a jump shows quickly."""
 
 
-class Run(NamedTuple):
+class EndedAttempt(NamedTuple):
     """An attempt that has ended. `id` is its message's sequence number."""
 
     ended_at: int
@@ -112,8 +112,8 @@ class TaskCounts:
     """
 
     periods: Sequence[Period] = ()
-    last_runs: Sequence[Run] = ()
-    last_failure: Run | None = None
+    last_runs: Sequence[EndedAttempt] = ()
+    last_failure: EndedAttempt | None = None
     outcomes: Sequence[int] = (0,) * len(OUTCOMES)
     wait_classes: Histogram = ()
     run_classes: Histogram = ()
@@ -232,13 +232,13 @@ def _unpacked_period(packed: Any) -> Period:
     return Period(began_ms, completed, failed, _unpacked(waits), _unpacked(runs))
 
 
-def _packed_run(run: Run) -> list[int]:
+def _packed_run(run: EndedAttempt) -> list[int]:
     return [run.ended_at, run.id, OUTCOMES.index(run.outcome), run.waited_ms, run.ran_ms]
 
 
-def _unpacked_run(packed: Any) -> Run:
+def _unpacked_run(packed: Any) -> EndedAttempt:
     ended_at, id, outcome, waited_ms, ran_ms = _numbers(packed)
-    return Run(ended_at, id, OUTCOMES[outcome], waited_ms, ran_ms)
+    return EndedAttempt(ended_at, id, OUTCOMES[outcome], waited_ms, ran_ms)
 
 
 def _numbers(values: list[int]) -> list[int]:

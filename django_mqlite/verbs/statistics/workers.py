@@ -13,7 +13,7 @@ from ...store import for_connection
 from ...transactions import write_transaction
 from ...types import Lease, Tallies, WorkerRecord
 from .delivery_stats import checked_tallies, merge_tallies, negated, of_queues
-from .task_counter import TaskTally
+from .task_counter import TaskCounter
 
 LIVE_WITHIN_MS = 60_000
 """A worker updates its record every 15 s, so a worker that is not live missed four updates."""
@@ -123,7 +123,7 @@ def register(
     deliveries: Tallies | None = None,
     *,
     previous: Tallies | None = None,
-    tasks: TaskTally | None = None,
+    tasks: TaskCounter | None = None,
     is_last: bool = False,
 ) -> None:
     """Write the record with the current time, and the deliveries that the worker has counted.

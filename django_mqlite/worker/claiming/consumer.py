@@ -27,7 +27,7 @@ from ..upkeep.registry import WorkerEntry
 from ..upkeep.sweep_timer import SweepTimer
 from ..upkeep.watchdogs import Memory
 from .pending_settles import PendingSettles
-from .poison_messages import Isolation, give_back
+from .poison_messages import PoisonMessages, give_back
 from .queue_choice import QueueChoice
 from .queue_threads import free_threads
 
@@ -70,13 +70,13 @@ class Consumer:
         self._status = status
         self._queues = QueueChoice(options)
         if entry is not None:
-            self._queues.standby.on_added = entry.set_queues
+            self._queues.dormant.on_added = entry.set_queues
         self._sweeps = SweepTimer(reaper)
         self._settles = PendingSettles(options, pool, entry=entry, on_retry=self._sweeps.run_soon)
         self.unsettled = self._settles.messages
         if reaper is not None:
             reaper.late_leases.own_tokens = self._tokens
-        self._isolation = Isolation()
+        self._poison_messages = PoisonMessages()
         self._memory = Memory(options.max_memory_mb)
         self._database_errors = DatabaseErrors(options.using)
         self._idle = False
@@ -198,7 +198,7 @@ class Consumer:
     @property
     def _free(self) -> int:
         quota = self._quota
-        if self._isolation.holds_back(is_busy=self._pool.is_busy):
+        if self._poison_messages.holds_back(is_busy=self._pool.is_busy):
             return 0
         return self._pool.free if quota is None else min(self._pool.free, quota)
 
@@ -213,7 +213,7 @@ class Consumer:
         """Return the queues that have no free thread because of the numbers in --queues."""
         if (free := self._shares) is None:
             return set()
-        queues = (*self._options.queues, *self._options.standby_queues)
+        queues = (*self._options.queues, *self._options.dormant_queues)
         return {queue for queue in queues if free.get(queue, free[None]) == 0}
 
     def poll(self, *, claim: bool = True) -> float:
@@ -337,7 +337,7 @@ class Consumer:
 
     def _accept(self, messages: list[Message]) -> list[Message]:
         """Start the claimed messages, except those that have to run alone; return the former."""
-        if suspects := self._isolation.set_aside(messages, is_busy=self._pool.is_busy):
+        if suspects := self._poison_messages.set_aside(messages, is_busy=self._pool.is_busy):
             self._settles.ready += map(give_back, suspects)
             messages = [message for message in messages if message not in suspects]
         self.claimed += len(messages)
@@ -366,7 +366,7 @@ class Consumer:
     def _claim_suspect(self) -> None:
         """Recall a message that has to run alone, once this worker holds no other lease."""
         while not (self._pool.is_busy or self._settles.ready):
-            if (suspect := self._isolation.next_suspect()) is None:
+            if (suspect := self._poison_messages.next_suspect()) is None:
                 return
             if recall(self._options.using, suspect.pk):
                 self._settle_and_claim([suspect.queue], limit=1)

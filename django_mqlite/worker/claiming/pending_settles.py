@@ -18,7 +18,7 @@ from ...types import Abandonment, Completion, Outcome, Rejection, State
 from ...utils.error_text import ErrorDetails
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.claim import Shares
-from ...verbs.delivery.scan_positions import Positions
+from ...verbs.delivery.scan_positions import ScanPositions
 from ...verbs.delivery.settle import POSTPONED_LEASE_MS, Settlement
 from ...verbs.upkeep.sweeps import interrupt
 from ..database_errors import concerns_some_rows, summary
@@ -87,7 +87,7 @@ class PendingSettles:
         *,
         limit: int = 0,
         shares: Shares | None = None,
-        positions: Positions | None = None,
+        positions: ScanPositions | None = None,
     ) -> list[Message]:
         """Write the ready settlements and claim in one transaction; return the claimed messages."""
         secret = new_secret()

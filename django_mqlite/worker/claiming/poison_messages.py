@@ -30,7 +30,7 @@ def give_back(suspect: Message) -> Settlement:
     return Settlement(suspect, uncounted, reason)
 
 
-class Isolation:
+class PoisonMessages:
     """Decide which claimed messages start, and hold back claims for a suspect.
 
     A suspect that cannot start is given back for MAX_WAIT, so that it stops no other worker, and

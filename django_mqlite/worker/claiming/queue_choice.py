@@ -10,11 +10,11 @@ from ... import timing
 from ...limits import UNLIMITED, QueueLimits
 from ...models import Message
 from ...store import for_connection
-from ...verbs.delivery.scan_positions import Positions
+from ...verbs.delivery.scan_positions import ScanPositions
 from ...verbs.delivery.turns import queues_waiting_for_keys
 from ..options import WorkerOptions
 from ..upkeep.reaper import MAX_POLL_INTERVAL
-from .standby_queues import StandbyQueues
+from .dormant_queues import DormantQueues
 
 EMPTY_CLAIM_PAUSE = 0.005
 MAX_EMPTY_CLAIM_PAUSE = 0.1
@@ -24,7 +24,7 @@ MAX_GUESSED_QUEUES = 16
 """A worker with more queues always queries which of them have messages."""
 
 GUESS_FOR = 2 * MAX_POLL_INTERVAL
-"""Seconds that a worker may guess after a query. Only a query finds tasks in standby queues."""
+"""Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
 
 class QueueChoice:
@@ -36,10 +36,10 @@ class QueueChoice:
         """The monotonic time at which queues that have reached a limit are checked again."""
         self.key_period = math.inf
         """The shortest period of a rate per key among the claimable queues, in seconds."""
-        self.standby = StandbyQueues(options)
-        self.positions = Positions()
+        self.dormant = DormantQueues(options)
+        self.positions = ScanPositions()
         self._options = options
-        self._has_exchanges = for_connection(connections[options.using]).exchanges is not None
+        self._has_round_trip = for_connection(connections[options.using]).round_trip is not None
         self._guess_until = 0.0
         self._version = -1
         self._rotation = 0
@@ -61,7 +61,7 @@ class QueueChoice:
 
     def waits_for_keys(self) -> bool:
         """Query whether a message of a served queue waits for a slot or a token of its key."""
-        return any(q in self.standby.served for q in queues_waiting_for_keys(self._options.using))
+        return any(q in self.dormant.served for q in queues_waiting_for_keys(self._options.using))
 
     @property
     def pause(self) -> float:
@@ -76,7 +76,7 @@ class QueueChoice:
         self._guess_until = time.monotonic() + GUESS_FOR
         version = self._messages.data_version()
         if version == self._version:
-            if any(map(self.positions.covers, self.standby.served)):
+            if any(map(self.positions.covers, self.dormant.served)):
                 self.may_have_work = True  # a message may wait behind a position
             return False
         self._version = version
@@ -91,23 +91,23 @@ class QueueChoice:
         it finds nothing.
         """
         return (
-            self._has_exchanges
+            self._has_round_trip
             and time.monotonic() < self._guess_until
-            and len(self.standby.served) <= MAX_GUESSED_QUEUES
-            and self.positions.declined.isdisjoint(self.standby.served)
+            and len(self.dormant.served) <= MAX_GUESSED_QUEUES
+            and self.positions.declined.isdisjoint(self.dormant.served)
         )
 
     def guess(self, full: Container[str]) -> list[str]:
         """Return the served queues in order, except the `full` ones, without a query."""
-        waiting = self.standby.waiting
+        waiting = self.dormant.waiting
         return [q for q in self._queues_in_order() if q not in full and q not in waiting]
 
     def record_guess(self, *, claimed: int, limit: int) -> None:
         """Record a guessed claim. If it fell short of its limit, the queues are empty.
 
-        After an empty claim, query if a standby queue may have a task or a burst may be over.
+        After an empty claim, query if a dormant queue may have a task or a burst may be over.
         """
-        if not claimed and (self.standby.waiting or self._options.burst):
+        if not claimed and (self.dormant.waiting or self._options.burst):
             self._guess_until = 0.0
         self.may_have_work = claimed == limit or not self.can_guess
         self._empty_claims = 0
@@ -120,11 +120,11 @@ class QueueChoice:
         Without this read, every idle worker would take the write lock for other queues' messages.
         """
         limits = self._claimable_limits()
-        self.standby.add_those_with_tasks(limits)
+        self.dormant.add_those_with_tasks(limits)
         waits = {
             queue: limits[queue].opens_at - timing.now_ms()
             for queue in self._queues_in_order()
-            if queue in limits and queue not in full and queue not in self.standby.waiting
+            if queue in limits and queue not in full and queue not in self.dormant.waiting
         }
         queues = [queue for queue, wait in waits.items() if wait <= 0]
         self.may_have_work = bool(queues)
@@ -135,15 +135,15 @@ class QueueChoice:
         return queues
 
     def _claimable_limits(self) -> dict[str, QueueLimits]:
-        if not self._has_exchanges:
+        if not self._has_round_trip:
             return self._messages.claimable_limits()
-        positions, own = self.positions, (*self.standby.served, *self.standby.waiting)
+        positions, own = self.positions, (*self.dormant.served, *self.dormant.waiting)
         lanes = positions.lanes(own)
         unread = {queue for queue in own if positions.is_at_beginning(queue)}  # a claim reads them
         limits = self._messages.claimable_limits(
             [lane for lane in lanes if lane.queue not in unread]
         )
-        may_end = self._options.burst and unread.union(limits).issubset(self.standby.waiting)
+        may_end = self._options.burst and unread.union(limits).issubset(self.dormant.waiting)
         if may_end and any(map(positions.covers, own)):
             limits = self._messages.claimable_limits()  # a message may be behind a position
             positions.start_again()
@@ -157,7 +157,7 @@ class QueueChoice:
         self.limits_open_at = time.monotonic() + seconds
 
     def _queues_in_order(self) -> Sequence[str]:
-        queues = self.standby.served
+        queues = self.dormant.served
         if not self._options.round_robin:
             return queues
         self._rotation = (self._rotation + 1) % len(queues)
@@ -170,7 +170,7 @@ class QueueChoice:
 
     def record_full_claim(self, last_queue: str) -> None:
         """Record a claim that filled every thread, and the queue of its last message."""
-        first, *others = self.standby.served
+        first, *others = self.dormant.served
         takes_turns = others and (self._options.round_robin or self._options.queue_threads)
         self._has_backlog = last_queue == first and not takes_turns
 

@@ -15,7 +15,7 @@ from ...store import for_connection
 from ...transactions import write_transaction
 from ...utils.foreign_code import get_logger
 from ..database_errors import advice
-from .standby_queues import next_is_task
+from .dormant_queues import next_is_task
 
 logger = get_logger("django_mqlite.worker")
 
@@ -95,10 +95,10 @@ def served_queues(
     return queues
 
 
-def standby_queues(
+def dormant_queues(
     handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
 ) -> tuple[str, ...]:
-    """Return the selected declared queues without a handler or known task; see StandbyQueues."""
+    """Return the selected declared queues without a handler or known task; see DormantQueues."""
     names = open_queues() - handlers.keys() - queues_of_tasks()
     selected = {name for pattern in included or ["*"] for name in fnmatch.filter(names, pattern)}
     left_out = {name for pattern in excluded for name in fnmatch.filter(names, pattern)}

@@ -11,7 +11,7 @@ from ...extensions.tasks import handler_of
 from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import CurrentMessage, current_message
-from ...message.task_properties import REPLY_TO, ROLE
+from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...timing import SystemClock, clock_in_use
 from ...tracing import delivery_span
@@ -75,7 +75,7 @@ class InlineWorker:
         """
         before, descendants = None, list[Message]()
         while message := finish(task_id, queue):
-            if message.state != State.DEFERRED or ROLE not in (message.properties or {}):
+            if message.state != State.DEFERRED or WORKFLOW_ROLE not in (message.properties or {}):
                 return [message]
             children = self._unfinished_children(message)
             if (now := (self.deliveries_left, children)) == before:

@@ -119,7 +119,7 @@ class Supervisor:
         self._burst_failed = False
         self._start_at = 0.0
         self._is_exiting = False
-        queues = (*options.queues, *options.standby_queues)
+        queues = (*options.queues, *options.dormant_queues)
         self._leases = SupervisedLeases(options.using, handlers, queues)
         self._database_errors = DatabaseErrors(options.using)
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()

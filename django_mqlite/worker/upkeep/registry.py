@@ -17,7 +17,7 @@ from ...models import Message
 from ...timing import epoch_ms
 from ...types import State, Tallies, WorkerRecord
 from ...verbs.statistics.delivery_stats import Tally
-from ...verbs.statistics.task_counter import TaskTally
+from ...verbs.statistics.task_counter import TaskCounter
 from ...verbs.statistics.workers import is_live, register, registered_workers, unregister
 from ...verbs.support.batches import BATCH
 from ...verbs.upkeep.sweeps import release_worker
@@ -48,7 +48,7 @@ class WorkerEntry:
         self._next_write = 0.0
         self._tally = Tally()
         self._written: Tallies = {}
-        self._tasks = TaskTally()
+        self._tasks = TaskCounter()
         self._ended: list[tuple[str, str, datetime | None, datetime, int, TaskMessage | None]] = []
 
     def set_queues(self, queues: tuple[str, ...]) -> None:

@@ -17,7 +17,7 @@ from ...admin.messages.page import AdminHooks, MessagePage
 from ...admin.messages.single_actions import offered_actions
 from ...admin.tasks.runs import MAX_BODY_BYTES
 from ...formatting import format_precise_duration
-from ...message.task_properties import ROLE
+from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
@@ -94,7 +94,7 @@ class Panel:
             actions.append(
                 (CANCEL_RUN, admin.url("extension", run.pk, WorkflowsConfig.label, "cancel"))
             )
-        if is_open and run.properties[ROLE] == "run" and may_send(admin, request, run):
+        if is_open and run.properties[WORKFLOW_ROLE] == "run" and may_send(admin, request, run):
             query = urlencode([("name", name) for step in steps for name in step["events"][:1]])
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")
             links.append((gettext("Send an event"), f"{url}?{query}" if query else url))

@@ -1,6 +1,6 @@
 """The parts of statements that both databases share."""
 
-from ...message.task_properties import ROLE
+from ...message.task_properties import WORKFLOW_ROLE
 from ...store.rules import IS_HELD
 from .rows import BATCH, CANCEL, STATE, Row
 
@@ -44,7 +44,7 @@ STOPS_CHILDREN = f"""(SELECT b.state FROM mqlite_steps AS b
 suspended has no state, so only its next delivery can decide that."""
 
 # As text, because the JSON operators of both databases raise errors for some stored values.
-IS_RUN = f"""replace(CAST(e.properties AS TEXT), ' ', '') LIKE '%%"{ROLE}":"run"%%'"""
+IS_RUN = f"""replace(CAST(e.properties AS TEXT), ' ', '') LIKE '%%"{WORKFLOW_ROLE}":"run"%%'"""
 
 IS_UNSTARTED = f"""(e.state || '' IN ('active', 'deferred', 'scheduled')
            AND CASE WHEN {IS_RUN} THEN e.delivery_count = 0 AND e.errors IS NULL

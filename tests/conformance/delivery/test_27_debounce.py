@@ -8,7 +8,7 @@ from django.db import transaction
 
 from django_mqlite import Draft, enqueue, enqueue_many, publish, timing
 from django_mqlite.message import TASK
-from django_mqlite.message.task_properties import ROLE
+from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import DeadLetter, Message, Subscription
 from tests.support.verbs import activate, claim_one, reap, row_of
 
@@ -310,7 +310,7 @@ def test_redrive_skips_superseded_messages(queue, make_queue, clock, into, group
 
 @pytest.mark.rule("27.12")
 def test_run_of_a_workflow_keeps_its_retries_and_can_be_resumed(queue, clock):
-    run = {"properties": {ROLE: "run"}}
+    run = {"properties": {WORKFLOW_ROLE: "run"}}
     delivered(clock, "old", **run).abandon(delay=1)
     delivered(clock, "new", **run).abandon(delay=0)
     (old := claim_one("jobs")).reject("Down")

@@ -1,4 +1,4 @@
-"""11 Storage; the golden schema is in tests/migrations, the plans are in tests/plans."""
+"""11 Storage; tests/migrations checks the schema, the plans are in tests/plans."""
 
 import pytest
 

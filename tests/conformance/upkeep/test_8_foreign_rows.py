@@ -235,7 +235,7 @@ READERS = {
     "claim": lambda client: Message.objects.claim("jobs", limit=1_000),
     "claim_deferred": lambda client: Message.objects.claim_deferred("jobs", ids()),
     "claim_and_delete": lambda client: Message.objects.claim_and_delete("jobs", limit=1_000),
-    "exchange": lambda client: Message.objects.settle_and_claim(
+    "round_trip": lambda client: Message.objects.settle_and_claim(
         [], ["jobs"], limit=1_000, worker="w"
     ),
     "worker": lambda client: drain(),
@@ -259,7 +259,7 @@ def test_foreign_row_breaks_no_reader(damaged, admin_client, subtests):
 
 CLAIMS = {
     "claim": lambda: Message.objects.claim("jobs", limit=3),
-    "exchange": lambda: Message.objects.settle_and_claim([], ["jobs"], limit=3, worker="w")[1],
+    "round_trip": lambda: Message.objects.settle_and_claim([], ["jobs"], limit=3, worker="w")[1],
 }
 
 

@@ -117,7 +117,7 @@ if connection.vendor == "sqlite":  # PostgreSQL refuses it
 
 CLAIMS = {
     "claim": lambda: Message.objects.claim("jobs", limit=3),
-    "exchange": lambda: Message.objects.settle_and_claim([], ["jobs"], limit=3, worker="w")[1],
+    "round_trip": lambda: Message.objects.settle_and_claim([], ["jobs"], limit=3, worker="w")[1],
     "drain": None,
 }
 

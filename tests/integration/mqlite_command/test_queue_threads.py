@@ -93,7 +93,7 @@ def test_declared_queue_without_a_known_task_gets_threads(options_of, settings, 
 
     worker = options_of("--queues=mail-*:2")
 
-    assert worker.standby_queues == ("mail-c",)
+    assert worker.dormant_queues == ("mail-c",)
     assert (worker.threads, worker.queue_threads.get("mail-c")) == (6, 2)
     with pytest.raises(CommandError, match="leaves none for queue 'mail-c'"):
         options_of("--queues=mail-a:4,mail-b:4,* --exclude=jobs,more")

@@ -4,7 +4,7 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.statistics.task_counter import TaskTally
+from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from django_mqlite.verbs.statistics.task_stats import task_stats
 from tests.releases.releases import check_out, manage
 from tests.support.task_runs import write
@@ -30,7 +30,7 @@ def test_processes_add_up_their_runs(database):
 
 @pytest.mark.postgresql_only("SQLite has one lock for all writers")
 def test_worker_keeps_its_runs_while_another_one_writes(database):
-    tally = TaskTally()
+    tally = TaskCounter()
     tally.add("shop.mail", "default", (0, 1, "completed", 0, 1))
 
     with database.other_program() as other:

@@ -10,7 +10,7 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.testing import drain
 from django_mqlite.verbs.statistics.workers import registered_workers
-from django_mqlite.worker.claiming.startup import NotReady, served_queues, standby_queues
+from django_mqlite.worker.claiming.startup import NotReady, dormant_queues, served_queues
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process
 from django_mqlite.worker.shutdown import Shutdown
@@ -33,8 +33,8 @@ def project(settings, monkeypatch):
 
 def work(*included):
     queues = served_queues("default", {}, included, ())
-    standby = standby_queues({}, included, ())
-    options = WorkerOptions(using="default", queues=queues, standby_queues=standby, burst=True)
+    standby = dormant_queues({}, included, ())
+    options = WorkerOptions(using="default", queues=queues, dormant_queues=standby, burst=True)
     run_worker_process(options, {}, Shutdown())
 
 
@@ -105,4 +105,4 @@ def test_worker_registers_for_a_queue_that_it_adds(monkeypatch):
     ],
 )
 def test_standby_queues_follow_the_command_line(included, excluded, expected):
-    assert standby_queues({}, included, excluded) == expected
+    assert dormant_queues({}, included, excluded) == expected

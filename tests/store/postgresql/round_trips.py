@@ -1,4 +1,4 @@
-"""Call a worker's exchange, and count its round trips."""
+"""Call a worker's round_trip, and count its round trips."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -11,7 +11,7 @@ from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
 
 
-def exchange(messages: Sequence[Message] = (), queues: Sequence[str] = ("jobs",), **options):
+def round_trip(messages: Sequence[Message] = (), queues: Sequence[str] = ("jobs",), **options):
     """Complete the messages and claim, as a worker does."""
     settlements = [Settlement(message, Completion()) for message in messages]
     options = {"limit": 8, "worker": "worker", **options}

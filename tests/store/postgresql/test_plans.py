@@ -8,7 +8,7 @@ from django.db import connection
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store import for_connection
-from django_mqlite.store.claim_ranges import Lane
+from django_mqlite.store.lanes import Lane
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
@@ -88,7 +88,7 @@ def add_a_few():
     enqueue_many("full", range(3))
 
 
-def exchange(
+def round_trip(
     claimed=(),
 ):
     settlements = [Settlement(m, Completion(retain_ms=m.pk % 2 * 1_000)) for m in claimed]
@@ -102,12 +102,12 @@ def use_functions():
     for n in range(8):
         enqueue("jobs", n, group_id="group")
         enqueue("jobs", n, unique_key=f"key {n}", priority=n % 3)
-    claimed = exchange()
+    claimed = round_trip()
     while claimed:
         messages.claimable_limits([Lane("jobs")])
         if retried := [m for m in claimed if m.group_id and m.delivery_count == 1]:
             retried[0].abandon(delay=0)
-        claimed = exchange([m for m in claimed if m not in retried])
+        claimed = round_trip([m for m in claimed if m not in retried])
 
 
 def use_statements(clock):

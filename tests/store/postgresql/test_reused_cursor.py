@@ -12,7 +12,7 @@ from django_mqlite import enqueue
 from django_mqlite.models import Message
 from django_mqlite.transactions import service_connection
 from django_mqlite.utils.validation import MAX_INTEGER
-from tests.store.postgresql.round_trips import exchange, states
+from tests.store.postgresql.round_trips import round_trip, states
 from tests.support.engines import Running, execute
 
 pytestmark = [
@@ -60,11 +60,11 @@ def test_messages_are_delivered_with_any_connection_options(options):
     with configured(OPTIONS=options, CONN_MAX_AGE=0):
         for priority in priorities:
             enqueue("jobs", priority, priority=priority, properties={"a": "b"})
-            delivered += exchange(delivered[-1:])[1]
+            delivered += round_trip(delivered[-1:])[1]
             if priority < 0:
                 connection.close()
                 connection.ensure_connection()
-        exchange(delivered[-1:])
+        round_trip(delivered[-1:])
 
     assert (tuple(message.data for message in delivered), states()) == (priorities, [])
 
@@ -133,7 +133,7 @@ def test_observers_see_the_statements_after_the_cursor_was_reused():
     with CaptureQueriesContext(connection) as logged:
         enqueue("jobs", None)
     with connection.execute_wrapper(wrapper):
-        exchange()
+        round_trip()
 
     assert ["mqlite_enqueue" in query["sql"] for query in logged] == [True]
     assert ["mqlite_complete_and_claim" in sql for sql in wrapped] == [True]
@@ -142,7 +142,7 @@ def test_observers_see_the_statements_after_the_cursor_was_reused():
 def test_cursor_does_not_keep_the_claimed_bodies():
     enqueue("jobs", None)
 
-    exchange()
+    round_trip()
 
     assert reused_cursor().cursor.pgresult.ntuples == 0
 
@@ -174,25 +174,25 @@ def test_threads_that_share_a_connection_get_their_own_ids(monkeypatch):
 PREPARED = "SELECT count(*) FROM pg_prepared_statements"
 
 
-def test_only_a_service_prepares_its_exchange():
+def test_only_a_service_prepares_its_round_trip():
     with configured():
         enqueue("jobs", None)
-        exchange()
+        round_trip()
         assert execute(connection, PREPARED) == [(0,)]
 
     with configured(), service_connection("default"):
         for _ in range(3):
-            exchange()
+            round_trip()
         assert execute(connection, PREPARED) == [(1,)]
         assert connection.connection.prepare_threshold is None
 
 
 def test_service_goes_on_after_a_rollback_has_dropped_its_prepared_statement():
     with configured(), service_connection("default"):
-        exchange()
+        round_trip()
         with transaction.atomic():
             enqueue("jobs", "rolled back")
             transaction.set_rollback(True)
         message = enqueue("jobs", "kept")
 
-        assert exchange()[1] == [message]
+        assert round_trip()[1] == [message]

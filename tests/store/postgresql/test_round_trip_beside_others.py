@@ -1,4 +1,4 @@
-"""A worker's exchange beside other transactions, the project's triggers, and errors."""
+"""A worker's round_trip beside other transactions, the project's triggers, and errors."""
 
 from functools import partial
 
@@ -8,14 +8,14 @@ from django.db import OperationalError, connection
 from django_mqlite import enqueue, enqueue_many, signals
 from django_mqlite.exceptions import MessageReferenced
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.claim_ranges import Exchange
+from django_mqlite.store.lanes import RoundTripResult
 from django_mqlite.store.postgresql.locks import LINES
-from django_mqlite.store.postgresql.round_trip import Exchanges
+from django_mqlite.store.postgresql.round_trip import RoundTrip
 from django_mqlite.transactions import is_lock_timeout, service_connection, short_lock_waits
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.scan_positions import MANY_ENTRIES, Positions
+from django_mqlite.verbs.delivery.scan_positions import MANY_ENTRIES, ScanPositions
 from django_mqlite.verbs.delivery.settle import Settlement
-from tests.store.postgresql.round_trips import exchange, round_trips, states
+from tests.store.postgresql.round_trips import round_trip, round_trips, states
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 
@@ -81,9 +81,9 @@ def test_enqueue_and_a_busy_cycle_take_one_round_trip_each(make_queue):
     with round_trips() as of_enqueue:
         enqueue("jobs", None, group_id="g")
     with service_connection("default"):
-        _, first = exchange()
+        _, first = round_trip()
         with round_trips() as of_cycle, short_lock_waits("default"):
-            held, second = exchange(first)
+            held, second = round_trip(first)
 
     assert (held, len(second)) == ([True] * 8, 8)
     assert (len(of_enqueue), len(of_cycle)) == (1, 1)
@@ -94,11 +94,11 @@ def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, settings):
     settings.MQLITE = {"MAX_BODY_BYTES": 32 * 1024 * 1024}  # three messages per statement
     for name in ("jobs", "limited"):
         enqueue_many(name, range(9))
-    positions = Positions()
-    positions.advance(Exchange([], 0, MANY_ENTRIES * 1_000, positions.lanes(["jobs"]), None))
+    positions = ScanPositions()
+    positions.advance(RoundTripResult([], 0, MANY_ENTRIES * 1_000, positions.lanes(["jobs"]), None))
 
-    _, alone = exchange()
-    _, beside_limits = exchange(queues=["jobs", "limited"], positions=positions)
+    _, alone = round_trip()
+    _, beside_limits = round_trip(queues=["jobs", "limited"], positions=positions)
 
     assert [message.queue for message in alone + beside_limits] == ["jobs"] * 6
 
@@ -118,7 +118,7 @@ def test_completion_waits_for_a_short_transaction(message, first, completed, hel
     first.begin()
     first.sql(HOLDS[held])
 
-    worker.start(partial(exchange, [message]))
+    worker.start(partial(round_trip, [message]))
     worker.wait_for_lock()
     assert_nothing_happened(message, completed)
     first.commit()
@@ -132,7 +132,7 @@ def test_completion_does_not_wait_long_for_a_line(message, first):
     first.sql(HOLDS["line"])
 
     with service_connection("default"):
-        held, claimed = exchange([message])
+        held, claimed = round_trip([message])
 
     assert (held, [message.pk for message in claimed]) == ([None], [2])
 
@@ -143,7 +143,7 @@ def test_claim_skips_a_row_that_another_transaction_holds(queue, first):
     first.sql("SELECT FROM mqlite_messages WHERE id = 1 FOR UPDATE")
 
     with short_lock_waits("default"):
-        _, claimed = exchange()
+        _, claimed = round_trip()
 
     assert [message.pk for message in claimed] == [2]
 
@@ -157,11 +157,11 @@ def test_claim_skips_a_row_that_another_transaction_holds(queue, first):
     ],
     ids=["pause", "max_in_flight", "rate"],
 )
-def test_restriction_applies_to_an_exchange_that_has_begun(message, project, first, restrict):
+def test_restriction_applies_to_a_round_trip_that_has_begun(message, project, first, restrict):
     on_delete("PERFORM pg_advisory_xact_lock(7)")
     worker = Caller()
     first.sql("SELECT pg_advisory_lock(7)")
-    worker.start(partial(exchange, [message]))
+    worker.start(partial(round_trip, [message]))
     worker.wait_for_lock()
 
     restrict()
@@ -177,34 +177,34 @@ def test_lock_timeout_applies_to_triggers(message, project, first, completed, ti
     first.sql("SELECT pg_advisory_lock(7)")
 
     with service_connection("default", lock_timeout=0.01), pytest.raises(OperationalError) as error:
-        exchange([message])
+        round_trip([message])
 
     assert is_lock_timeout(error.value)
     assert_nothing_happened(message, completed)
 
 
-def test_exchange_that_outlasts_the_patience_of_its_worker_claims_nothing(
+def test_round_trip_that_outlasts_the_patience_of_its_worker_claims_nothing(
     message, project, first, monkeypatch
 ):
     monkeypatch.setattr("django_mqlite.transactions.postgresql.ANSWER_TIMEOUT", 0.05)
     on_delete("PERFORM pg_advisory_xact_lock(7)")
     first.sql("SELECT pg_advisory_lock(7)")
     with service_connection("default", lock_timeout=600), pytest.raises(OperationalError):
-        exchange([message])
+        round_trip([message])
     connection.close()
 
     first.sql("SELECT pg_advisory_unlock(7)")
-    first.sql("BEGIN; LOCK TABLE mqlite_messages; COMMIT")  # waits for the end of the exchange
+    first.sql("BEGIN; LOCK TABLE mqlite_messages; COMMIT")  # waits for the end of the round_trip
 
     assert states() == ["locked", "active"]
 
 
-def test_settings_end_with_the_exchange(message):
+def test_settings_end_with_the_round_trip(message):
     settings = "SELECT name, setting FROM pg_settings UNION ALL SELECT 'now', mqlite_now() || ''"
     *before, _ = execute(connection, settings)
 
     with service_connection("default"):
-        exchange([message])
+        round_trip([message])
 
     *after, (_, now) = execute(connection, settings)
     assert after == before
@@ -212,12 +212,12 @@ def test_settings_end_with_the_exchange(message):
 
 
 @pytest.mark.parametrize("level", ["repeatable read", "serializable"])
-def test_exchange_does_not_run_in_a_stricter_default_isolation(message, project, level):
+def test_round_trip_does_not_run_in_a_stricter_default_isolation(message, project, level):
     on_delete("ASSERT current_setting('transaction_isolation') = 'read committed'")
     execute(connection, f"SET default_transaction_isolation = '{level}'")
     connection.connection.isolation_level = connection.isolation_level  # as OPTIONS would
     try:
-        held, claimed = exchange([message])
+        held, claimed = round_trip([message])
     finally:
         connection.close()
 
@@ -228,14 +228,14 @@ def test_exchange_does_not_run_in_a_stricter_default_isolation(message, project,
 
 
 @pytest.mark.parametrize("timing", ["NOT DEFERRABLE", "INITIALLY DEFERRED"])
-def test_foreign_key_undoes_the_whole_exchange(message, project, completed, timing):
+def test_foreign_key_undoes_the_whole_round_trip(message, project, completed, timing):
     execute(
         connection, f"CREATE TABLE project.notes (id BIGINT REFERENCES mqlite_messages {timing})"
     )
     execute(connection, "INSERT INTO project.notes VALUES (1)")
 
     with pytest.raises(MessageReferenced):
-        exchange([message])
+        round_trip([message])
 
     assert_nothing_happened(message, completed)
 
@@ -244,7 +244,7 @@ def test_deadlock_is_retried_and_signaled_once(message, project, completed):
     execute(connection, "CREATE SEQUENCE project.attempts")
     on_delete("IF nextval('project.attempts') = 1 THEN RAISE deadlock_detected; END IF")
 
-    held, (claimed,) = exchange([message])
+    held, (claimed,) = round_trip([message])
 
     assert (held, completed, claimed.delivery_count) == ([True], [1], 1)
     assert execute(connection, "SELECT last_value FROM project.attempts") == [(2,)]
@@ -252,7 +252,7 @@ def test_deadlock_is_retried_and_signaled_once(message, project, completed):
 
 @pytest.mark.parametrize("error", [OperationalError, KeyboardInterrupt])
 def test_completion_whose_response_is_lost_can_be_repeated(message, monkeypatch, error):
-    send = Exchanges.complete_and_claim
+    send = RoundTrip.complete_and_claim
 
     def lose_response(*arguments, **options):
         send(*arguments, **options)
@@ -260,12 +260,12 @@ def test_completion_whose_response_is_lost_can_be_repeated(message, monkeypatch,
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr(Exchanges, "complete_and_claim", lose_response)
+        patch.setattr(RoundTrip, "complete_and_claim", lose_response)
         with pytest.raises(error):
-            exchange([message])
+            round_trip([message])
 
     assert message.state == "locked"
-    assert exchange([message]) == ([True], [])
+    assert round_trip([message]) == ([True], [])
 
 
 def test_receiver_runs_after_the_commit_and_cannot_lose_the_claim(message, first):
@@ -277,7 +277,7 @@ def test_receiver_runs_after_the_commit_and_cannot_lose_the_claim(message, first
 
     signals.message_completed.connect(fail)
     try:
-        held, claimed = exchange([message])
+        held, claimed = round_trip([message])
     finally:
         signals.message_completed.disconnect(fail)
 
@@ -291,12 +291,12 @@ def test_functions_survive_columns_that_a_later_release_adds(message):
     variables = "now lane room total worker secret taken held deleted ids leases name key report"
     columns = [(table, name) for table in ("messages", "queues") for name in variables.split()]
     columns.remove(("queues", "name"))
-    _, claimed = exchange([message])
+    _, claimed = round_trip([message])
     for table, name in columns:
         execute(connection, f"ALTER TABLE mqlite_{table} ADD COLUMN {name} TEXT")
     try:
         enqueue("jobs", 3, unique_key="k")
-        limits = Message.objects.claimable_limits(Positions().lanes(["jobs"]))
+        limits = Message.objects.claimable_limits(ScanPositions().lanes(["jobs"]))
         kept = [Settlement(claimed[0], Completion(retain_ms=5))]
         held, (third,) = Message.objects.settle_and_claim(kept, ["jobs"], limit=1, worker="w")
     finally:
@@ -318,7 +318,7 @@ def test_user_with_table_rights_can_enqueue_and_work_beside_dead_rows(queue, fir
     try:
         enqueue("jobs", None, group_id="g", unique_key="k")
         with service_connection("default"):
-            held, _ = exchange(exchange()[1])
+            held, _ = round_trip(round_trip()[1])
     finally:
         execute(connection, "RESET ROLE; DROP OWNED BY clerk; DROP ROLE clerk")
 

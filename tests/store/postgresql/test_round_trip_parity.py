@@ -315,5 +315,5 @@ def outcome_of(arrange, *, is_general: bool) -> dict[str, Any]:
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("call", CALLS)
-def test_exchange_has_the_outcome_of_the_general_statements(unobserved, call):
+def test_round_trip_has_the_outcome_of_the_general_statements(unobserved, call):
     assert outcome_of(CALLS[call], is_general=False) == outcome_of(CALLS[call], is_general=True)

@@ -40,7 +40,7 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
             message = _without_error_texts(message)
         context = _read_context(connection, message, quote_errors)
         explanation = explain_status(message, context)
-        for app in extensions.values() if message.has_role else ():
+        for app in extensions.values() if message.has_workflow_role else ():
             explanation = app.explain(
                 connection.alias,
                 message,

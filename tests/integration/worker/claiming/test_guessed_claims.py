@@ -12,8 +12,9 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.doorbell import postgresql as doorbell
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery import scan_positions as positions
-from django_mqlite.worker.claiming import queue_choice, standby_queues
+from django_mqlite.verbs.delivery import scan_positions
+from django_mqlite.worker.claiming import dormant_queues as dormant_queues
+from django_mqlite.worker.claiming import queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
@@ -309,37 +310,37 @@ def test_deleted_queue_does_not_keep_guesses_failing(idle, make_queue, pool):
 
 
 @pytest.fixture
-def standby(idle, make_queue, monkeypatch):
-    """An idle consumer with the standby queue `spare`, in which every message counts as a task."""
-    monkeypatch.setattr(standby_queues, "next_is_task", lambda using, queue: True)
+def dormant(idle, make_queue, monkeypatch):
+    """An idle consumer with the dormant queue `spare`, in which every message counts as a task."""
+    monkeypatch.setattr(dormant_queues, "next_is_task", lambda using, queue: True)
     make_queue("spare")
-    return idle(standby_queues=("spare",))
+    return idle(dormant_queues=("spare",))
 
 
-def test_empty_guess_is_followed_by_a_query_for_standby_queues(standby, pool):
+def test_empty_guess_is_followed_by_a_query_for_dormant_queues(dormant, pool):
     messages = enqueue("spare", 1)
 
-    assert wake(standby) == 0
-    wake(standby)
+    assert wake(dormant) == 0
+    wake(dormant)
 
     assert pool.running_ids == ids(messages)
 
 
-def test_standby_queue_is_noticed_while_guesses_succeed(standby, pool, clock):
+def test_dormant_queue_is_noticed_while_guesses_succeed(dormant, pool, clock):
     enqueue("spare", 1)
 
     for _ in range(2):
         enqueue("jobs", 1)
-        wake(standby)
+        wake(dormant)
         pool.end(pool.running[0])
         clock.advance(GUESS_FOR)
 
-    assert standby._queues.standby.served == ("jobs", "spare")
+    assert dormant._queues.dormant.served == ("jobs", "spare")
 
 
 def test_idle_worker_finds_a_message_behind_its_position(idle, pool, clock, monkeypatch):
     for name, value in {"MANY_ENTRIES": 1, "OVERLAP": 0, "time": queue_choice.time}.items():
-        monkeypatch.setattr(positions, name, value)
+        monkeypatch.setattr(scan_positions, name, value)
     behind, ahead = enqueue("jobs", 2)
     (held,) = Message.objects.claim("jobs")
     consumer = idle()  # without a reaper, whose sweeps are followed by a query
@@ -347,7 +348,7 @@ def test_idle_worker_finds_a_message_behind_its_position(idle, pool, clock, monk
     poll_until_idle(consumer)
     assert pool.running_ids == [ahead.pk]
 
-    clock.advance(positions.MAX_SECONDS)
+    clock.advance(scan_positions.MAX_SECONDS)
     poll_until_idle(consumer)
 
     assert pool.running_ids == [ahead.pk, behind.pk]

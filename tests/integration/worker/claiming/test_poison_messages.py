@@ -6,8 +6,8 @@ import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.verbs.upkeep.sweeps import interrupt
-from django_mqlite.worker.claiming import poison_messages as isolation
-from django_mqlite.worker.claiming.poison_messages import MAX_WAIT, Isolation, is_suspect
+from django_mqlite.worker.claiming import poison_messages
+from django_mqlite.worker.claiming.poison_messages import MAX_WAIT, PoisonMessages, is_suspect
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.support.verbs import reap
 
@@ -41,7 +41,7 @@ def after(queue, clock):
 @pytest.fixture
 def seconds(monkeypatch):
     now = SimpleNamespace(at=100.0)
-    monkeypatch.setattr(isolation, "time", SimpleNamespace(monotonic=lambda: now.at))
+    monkeypatch.setattr(poison_messages, "time", SimpleNamespace(monotonic=lambda: now.at))
     return now
 
 
@@ -61,7 +61,7 @@ def test_message_is_a_suspect_after_two_deaths_in_a_row(after, ends, expected):
 
 
 def test_suspects_run_one_after_another_and_nothing_beside_them(after, seconds):
-    first, second, worker = after("died", "died"), after("died", "died"), Isolation()
+    first, second, worker = after("died", "died"), after("died", "died"), PoisonMessages()
 
     assert worker.set_aside([first, second], is_busy=False) == [second]
     assert worker.holds_back(is_busy=True)
@@ -74,7 +74,7 @@ def test_suspects_run_one_after_another_and_nothing_beside_them(after, seconds):
 
 
 def test_long_handler_holds_up_its_worker_only_for_a_limited_time(after, seconds):
-    suspect, worker = after("died", "died"), Isolation()
+    suspect, worker = after("died", "died"), PoisonMessages()
     assert worker.set_aside([suspect], is_busy=True) == [suspect]
 
     seconds.at += MAX_WAIT

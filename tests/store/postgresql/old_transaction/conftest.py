@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.doorbell.wakeup import Wakeup
-from django_mqlite.verbs.delivery import scan_positions as positions
+from django_mqlite.verbs.delivery import scan_positions
 from django_mqlite.verbs.upkeep import sweep_window
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
 from django_mqlite.worker.upkeep import reaper, sweep_timer
@@ -24,7 +24,7 @@ def old(queue, first, clock, monkeypatch):
         monkeypatch.setattr(module, "time", time)
     limits = {"MANY_ENTRIES": 500, "SOME_ENTRIES": 100, "OVERLAP": 10, "SECONDS_PER_ENTRY": 0.005}
     for name, value in limits.items():
-        monkeypatch.setattr(positions, name, value)
+        monkeypatch.setattr(scan_positions, name, value)
     first.sql("BEGIN ISOLATION LEVEL REPEATABLE READ")
     first.sql("SELECT 1")
     return first

@@ -7,9 +7,9 @@ from django.db import connection
 
 from django_mqlite import Retry, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.claim_ranges import Exchange, Lane
-from django_mqlite.verbs.delivery import scan_positions as positions
-from django_mqlite.verbs.delivery.scan_positions import MAX_LANES, MAX_SECONDS, Positions
+from django_mqlite.store.lanes import Lane, RoundTripResult
+from django_mqlite.verbs.delivery import scan_positions
+from django_mqlite.verbs.delivery.scan_positions import MAX_LANES, MAX_SECONDS, ScanPositions
 from django_mqlite.verbs.upkeep.sweeps import release_expired_leases
 from tests.store.postgresql.old_transaction.workers import DEAD, RESCAN, pass_messages
 from tests.support.engines import execute
@@ -143,7 +143,7 @@ def test_idle_worker_rescans_without_a_commit(worker, second, clock):
 
 
 def test_rescan_is_due_after_a_minute_at_the_latest(worker, second, clock, monkeypatch):
-    monkeypatch.setattr(positions, "SECONDS_PER_ENTRY", 1)
+    monkeypatch.setattr(scan_positions, "SECONDS_PER_ENTRY", 1)
     make_claimable = late_commit(second, clock)
     pass_messages()
     handle(worker)
@@ -154,14 +154,14 @@ def test_rescan_is_due_after_a_minute_at_the_latest(worker, second, clock, monke
     assert worker.drain() == ["late"]
 
 
-@pytest.mark.parametrize("standby_queues", [(), ("standby",)])
+@pytest.mark.parametrize("dormant_queues", [(), ("dormant",)])
 def test_burst_does_not_end_before_a_message_behind(
-    make_worker, make_queue, second, clock, standby_queues
+    make_worker, make_queue, second, clock, dormant_queues
 ):
-    make_queue("standby")
-    worker = make_worker(burst=True, standby_queues=standby_queues)
+    make_queue("dormant")
+    worker = make_worker(burst=True, dormant_queues=dormant_queues)
     make_claimable = retry(second, clock)
-    enqueue("standby", "not a task")
+    enqueue("dormant", "not a task")
     pass_messages()
     enqueue_many("jobs", range(4))
     worker.step()
@@ -205,11 +205,11 @@ def test_backlog_of_each_priority_keeps_its_position(worker):
 
 
 def test_lanes_are_limited_and_include_every_priority():
-    whole, known = Lane("jobs"), Positions()
+    whole, known = Lane("jobs"), ScanPositions()
     priorities = [whole.highest_priority, whole.lowest_priority, *range(0, 100, 2)]
     rows = [SimpleNamespace(queue="jobs", priority=priority, id=1) for priority in priorities]
 
-    known.advance(Exchange(rows, 0, 10**9, [], None))
+    known.advance(RoundTripResult(rows, 0, 10**9, [], None))
 
     lanes = known.lanes(["jobs"])
     tops = [lane.highest_priority for lane in lanes] + [whole.lowest_priority - 1]

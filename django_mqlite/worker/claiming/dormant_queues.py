@@ -25,19 +25,19 @@ def next_is_task(using: str, queue: str) -> bool | None:
     return None
 
 
-class StandbyQueues:
-    """The queues that a worker serves, to which the standby queues with tasks are added."""
+class DormantQueues:
+    """The queues that a worker serves, to which the dormant queues with tasks are added."""
 
     def __init__(self, options: WorkerOptions) -> None:
         self.served = options.queues
         self.on_added: Callable[[tuple[str, ...]], None] = lambda served: None
         self._options = options
-        self._peek_at = dict.fromkeys(options.standby_queues, 0.0)
+        self._peek_at = dict.fromkeys(options.dormant_queues, 0.0)
         self.waiting = self._peek_at.keys()
         """The queues that have had no task yet. Those that --queues names are in `served` too."""
 
     def add_those_with_tasks(self, claimable: Container[str]) -> None:
-        """Serve each of the claimable standby queues whose next message is a task."""
+        """Serve each of the claimable dormant queues whose next message is a task."""
         if not self._peek_at:
             return
         now = time.monotonic()

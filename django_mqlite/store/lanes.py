@@ -16,7 +16,7 @@ class Lane(NamedTuple):
     first_id: int = -MAX_INTEGER - 1
 
 
-class Demand(NamedTuple):
+class ClaimRequest(NamedTuple):
     """The messages to claim: at most `limit`, from the lanes in their order.
 
     `shares` limits individual queues; the key None limits all other queues together.
@@ -29,7 +29,7 @@ class Demand(NamedTuple):
     worker: str | None
 
 
-class Exchange(NamedTuple):
+class RoundTripResult(NamedTuple):
     """The claimed rows in claim order, and the facts needed to advance the positions."""
 
     rows: list[MessageRow]
