@@ -24,7 +24,7 @@ demo: $(DEMO) ## Run the shop, kill a worker, and audit every order
 
 test: $(INSTALLED) ## Run the quick tests, which start no processes
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
-	$(PYTEST) -q -n 2 --dist loadgroup --tier quick
+	$(PYTEST) -q -n 3 --dist loadgroup --tier quick
 	@echo ".ci/run adds PostgreSQL, real processes, servers and a browser; make test-all adds every version and the long runs."
 
 rule: $(INSTALLED) ## Run the tests of a rule of docs/conformance.md, for example RULE=4.2
@@ -59,7 +59,7 @@ links: $(INSTALLED) ## Check the external links of the documentation over the ne
 
 model: $(INSTALLED) ## Run the model test with many more examples
 	@seed=$${SEED:-$$(date +%s)}; echo "Seed $$seed: repeat this run with make model SEED=$$seed"; \
-	$(PYTEST) tests/model --hypothesis-profile thorough --hypothesis-seed $$seed \
+	$(PYTEST) -n 2 --dist worksteal tests/model --hypothesis-profile thorough --hypothesis-seed $$seed \
 		-o faulthandler_timeout=0
 
 fuzz: $(INSTALLED) ## Send REQUESTS=100000 generated requests to the HTTP broker
@@ -69,7 +69,7 @@ fuzz: $(INSTALLED) ## Send REQUESTS=100000 generated requests to the HTTP broker
 crash: $(INSTALLED) ## Run the tests that kill real processes, with 200 kills each, and other long tests
 	@MQLITE_TEST_CRASH_ROUNDS=$${ROUNDS:-200} MQLITE_TEST_IDLE_LOOKS=240 MQLITE_TEST_MANY=10000 \
 	MQLITE_TEST_SCHEDULE_DAYS=7 \
-	$(PYTEST) tests/crash tests/http/test_faults.py tests/concurrency/test_limits.py tests/concurrency/test_schedules.py \
+	$(PYTEST) -n 2 --dist loadgroup tests/crash tests/http/test_faults.py tests/concurrency/test_limits.py tests/concurrency/test_schedules.py \
 		tests/integration/worker/upkeep/test_registry.py tests/integration/worker/delivery/test_event_loop.py \
 		-o faulthandler_timeout=0
 

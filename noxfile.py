@@ -28,6 +28,9 @@ NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_res
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 PARTITION_TESTS = "tests/crash/test_partition.py"
 DISTURBANCE_TESTS = "tests/disturbances"
+IN_OWN_SESSIONS = [
+    f"--ignore={path}" for path in (LITESTREAM_TESTS, PARTITION_TESTS, DISTURBANCE_TESTS)
+]
 
 NEIGHBORS = ("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0")
 CELERY_NEIGHBORS = (
@@ -87,7 +90,7 @@ def postgresql(session: nox.Session) -> None:
 def exhaustive(session: nox.Session) -> None:
     """Run the cross products, the longer runs and the workers of earlier releases on SQLite."""
     install(session, OLDEST[1])
-    pytest(session, EXHAUSTIVE, f"--ignore={LITESTREAM_TESTS}", f"--ignore={DISTURBANCE_TESTS}")
+    pytest(session, EXHAUSTIVE, *IN_OWN_SESSIONS)
 
 
 @nox.session(python=NEWEST[0], tags=["all"])
@@ -149,9 +152,10 @@ def latest_python(session: nox.Session) -> None:
     ("python", "django", "server", "options"),
     [
         (*OLDEST, "14", [QUICK, PROCESSES, f"--deselect={NEEDS_DJANGO_6_1}"]),
-        ("3.14", NEWEST[1], "18", [f"--ignore={PARTITION_TESTS}", f"--ignore={DISTURBANCE_TESTS}"]),
+        ("3.14", NEWEST[1], "18", [QUICK, PROCESSES]),
+        ("3.14", NEWEST[1], "18", [EXHAUSTIVE, *IN_OWN_SESSIONS]),
     ],
-    ids=["14", "18"],
+    ids=["14", "18", "18-exhaustive"],
 )
 def postgresql_versions(session: nox.Session, django: str, server: str, options: list[str]) -> None:
     """Run the tests on the oldest PostgreSQL, and all tiers on the newest."""

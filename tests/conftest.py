@@ -8,6 +8,8 @@ from itertools import filterfalse
 
 import pytest
 from django.apps import apps
+from django.core.management.commands import flush
+from django.core.management.sql import emit_post_migrate_signal
 from django.db.backends.base.introspection import BaseDatabaseIntrospection
 from django.db.models.signals import post_migrate
 from hypothesis import settings
@@ -77,9 +79,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """Keep the collected tests out of garbage collections, which would traverse all of them."""
+    """Collect garbage less often, and without traversing all collected tests."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(20_000)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -103,10 +106,18 @@ def django_db_setup(django_db_setup):
     def flushed_tables(*arguments, **options):
         return [table for table in every_table(*arguments, **options) if table not in kept]
 
-    assert post_migrate.disconnect(create_contenttypes)
-    assert post_migrate.disconnect(dispatch_uid="django.contrib.auth.management.create_permissions")
+    def disconnect():
+        post_migrate.disconnect(create_contenttypes)
+        post_migrate.disconnect(dispatch_uid="django.contrib.auth.management.create_permissions")
+
+    def after_flush(*arguments, **options):
+        disconnect()  # a change of INSTALLED_APPS connects the receivers again
+        emit_post_migrate_signal(*arguments, **options)
+
+    disconnect()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(BaseDatabaseIntrospection, "django_table_names", flushed_tables)
+        patch.setattr(flush, "emit_post_migrate_signal", after_flush)
         yield
 
 

@@ -1,17 +1,4 @@
-"""The SQL of the table mqlite_celery. `kind` determines the meaning of a row's other columns.
-
-result   `name` is a task's id. The result of a successful run is in its message instead.
-group    a saved GroupResult.
-chord    `number` counts the members that have ended, minus those that were added; `total` is the
-         size of the header, once it is known; `value` is a header that has nested groups.
-part     the outcome of a chord's `member`; `number` is its position.
-revoked  a task that was revoked before its message, or that of its retry, was stored.
-rate     a task's rate limit: `number` is the time of its last token, and `total` the latest time
-         to which a message was postponed, both in microseconds.
-counted  a chord's member whose failure another package's result backend has counted.
-ended    a trigger's note that a task has ended outside Celery's tracer; `name` is the id of its
-         message. It expires at once, so that one query finds all work for the sweep.
-"""
+"""The SQL of the table mqlite_celery. docs/internals.md lists the kinds of rows."""
 
 from collections.abc import Sequence
 from itertools import zip_longest

@@ -1,7 +1,7 @@
 """A task's soft and hard time limit, which raise an exception in the thread of its body.
 
-The hard limit is the timeout of the delivery. `worker/delivery/interrupts.py` describes which calls an
-exception can end.
+The hard limit is the timeout of the delivery. `worker/delivery/interrupts.py` describes which
+calls an exception can end.
 """
 
 import math

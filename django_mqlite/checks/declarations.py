@@ -5,7 +5,6 @@ and because the result must not depend on what other checks have imported.
 """
 
 import ast
-import os
 import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -133,7 +132,7 @@ def _files_below(package: str, directory: Path) -> Iterator[tuple[str, Path]]:
     if _is_skipped(package.rpartition(".")[2]):
         return
     with suppress(OSError):
-        for name in sorted(os.listdir(directory)):  # noqa: PTH208 - a Path for each entry is slower
+        for name in sorted(entry.name for entry in directory.iterdir()):
             stem = name.removesuffix(".py")
             if name == "__init__.py":
                 yield package, directory / name

@@ -12,7 +12,7 @@ from ..utils.foreign_code import safe_repr
 from ..utils.validation import MAX_INTEGER, checked_integer, checked_text
 from .body_encoding import CELERY, JSON, TASK, TEXT, decode, encode, encode_again, is_json, is_text
 from .size_limits import MAX_PROPERTIES, check_body_size, check_properties_size
-from .strict_json import Encoder, decode_json, decode_own_json, encode_json
+from .strict_json import Encoder, encode_json
 from .task_properties import CELERY_RETRY, FROM_OUTSIDE, ORIGIN, timeout_ms_of
 
 __all__ = [
@@ -29,8 +29,6 @@ __all__ = [
     "MessageOptions",
     "check_body_size",
     "decode",
-    "decode_json",
-    "decode_own_json",
     "encode",
     "encode_again",
     "encode_json",

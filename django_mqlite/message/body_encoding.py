@@ -1,11 +1,12 @@
 """Encode data as a message's body, and decode a body by its content type."""
 
+import json
 import re
 from typing import Any
 
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import encode_text
-from .strict_json import Encoder, decode_json, encode_json
+from .strict_json import Encoder, encode_json
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
@@ -81,7 +82,7 @@ def is_text(content_type: str | None) -> bool:
 def decode(body: bytes, content_type: str | None) -> Any:
     """Decode the body by its content type: parsed JSON, text, or the bytes themselves."""
     if content_type in (TASK, JSON) or is_json(content_type):
-        return decode_json(body)
+        return json.loads(body)
     if is_text(content_type):
         return body.decode(charset_of(content_type))
     return body

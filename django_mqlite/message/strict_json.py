@@ -2,7 +2,6 @@
 
 import json
 import re
-from typing import Any
 
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text, walk
@@ -61,24 +60,6 @@ def encode_json(value: object, name: str, encoder: Encoder | None = None) -> str
     if CONVERTED_KEY.search(text):
         _check_keys(value, name)
     return text
-
-
-_DECODER = json.JSONDecoder()
-
-
-def decode_own_json(text: str) -> Any:
-    """Return the value of text from encode_json(), without the checks of json.loads()."""
-    return _DECODER.raw_decode(text)[0]
-
-
-def decode_json(document: str | bytes) -> Any:
-    """Parse JSON like json.loads(), but faster for UTF-8 without surrounding whitespace."""
-    try:
-        text = document if isinstance(document, str) else document.decode()
-        value, end = _DECODER.raw_decode(text)
-    except ValueError:
-        return json.loads(document)
-    return value if end == len(text) else json.loads(document)
 
 
 def _check_keys(value: object, name: str) -> None:

@@ -161,8 +161,7 @@ class Message(GuardedModel):
         if delivery.token is None:
             return None
         kind = LostLease if delivery.is_lost else Lease
-        # This is faster than calling the class.
-        return tuple.__new__(kind, (self.queue, self.id, delivery.token))
+        return kind(self.queue, self.id, delivery.token)
 
     @property
     def lease_fingerprint(self) -> str | None:

@@ -1,7 +1,6 @@
 """The rows and values that the functions of every store take and return."""
 
 from collections.abc import Iterable
-from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -44,12 +43,9 @@ class MessageRow(NamedTuple):
     limit_key: str | None = None
 
 
-_as_message_row: Any = partial(tuple.__new__, MessageRow)  # _make() without a call in Python
-
-
 def in_claim_order(rows: Iterable[tuple[Any, ...]]) -> list[MessageRow]:
     """Sort the rows by priority, then id. RETURNING has no order."""
-    by_id = sorted(map(_as_message_row, rows))
+    by_id = sorted(map(MessageRow._make, rows))
     return sorted(by_id, key=attrgetter("priority"), reverse=True)
 
 
@@ -154,8 +150,9 @@ class MessageStatus(NamedTuple):
     """The columns of a message and of its queue that decide when the message runs.
 
     `max_delivery_count` is the message's own limit or the queue's. The error is that of the last
-    failed delivery; `has_failed` is also true for a redriven message. `has_workflow_role` is true if the
-    properties mention WORKFLOW_ROLE. `debounce_until` is 0 once the message has lost its unique key.
+    failed delivery; `has_failed` is also true for a redriven message. `has_workflow_role` is true
+    if the properties mention WORKFLOW_ROLE. `debounce_until` is 0 once the message has lost its
+    unique key.
     """
 
     id: int

@@ -1,5 +1,6 @@
 """Conversion of messages to the framework's Task and TaskResult."""
 
+import json
 import os
 import sys
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from django.utils.module_loading import import_string
 from .. import timing
 from ..extensions import extensions_of
 from ..handlers.discovery import task_modules
-from ..message import FROM_OUTSIDE, ORIGIN, decode_own_json
+from ..message import FROM_OUTSIDE, ORIGIN
 from ..message.typed_json import plain_value
 from ..task_facts import CallFacts, TaskFacts, task_facts
 from .compat import (
@@ -306,7 +307,7 @@ def new_result_id() -> str:
 
 def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskResult:
     """Return the TaskResult of a message that was just stored, which has no history to read."""
-    document = decode_own_json(bytes(message.body).decode())
+    document = json.loads(bytes(message.body).decode())
     call = plain_value(document)
     result = MqliteTaskResult(
         task=task,

@@ -1,5 +1,6 @@
 """The handler of task messages: run the task, store its result and send its signals."""
 
+import json
 import logging
 import sys
 from collections.abc import Sequence
@@ -21,7 +22,7 @@ from ..exceptions import DeadLettered, Discarded
 from ..extensions import extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
-from ..message import TASK, decode_own_json, encode_json, timeout_ms_of
+from ..message import TASK, encode_json, timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
 from ..signals import message_dead_lettered
@@ -285,7 +286,7 @@ class Attempt:
         if value is None:
             self.message.result = None
             return _completed_with_none(self.retain_ms)
-        self.message.result = decode_own_json(encoded)
+        self.message.result = json.loads(encoded)
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
 
 

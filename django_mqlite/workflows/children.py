@@ -8,7 +8,7 @@ from typing import cast
 
 from django.db import connections
 
-from ..message import decode_own_json, encode_json
+from ..message import encode_json
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..message.typed_json import TYPES
 from ..models import Message
@@ -123,7 +123,7 @@ class Children:
 
 def outcome_of(row: Row) -> StepOutcome:
     """Return the outcome of a step or a child that has ended. It may load model instances."""
-    document = decode_own_json(row.value or "null")
+    document = json.loads(row.value or "null")
     if row.state in ("done", "read"):
         return StepOutcome(row.child, decoded(document, allow_deleted=True))
     reason, error_class, text = (document.get(key) for key in ("reason", "class", "message"))

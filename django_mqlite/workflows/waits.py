@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 from django.utils import timezone
 
 from .. import timing
-from ..message import decode_own_json
 from ..task_backend.values import decoded
 from ..transactions import write_transaction
 from .inbox import mark_read, oldest_event
@@ -28,7 +27,7 @@ class Event(NamedTuple):
 
 def event_of(step: Row) -> Event:
     """Return the event with which a receive has ended."""
-    ((name, document),) = decode_own_json(step.value or "{}").items()
+    ((name, document),) = json.loads(step.value or "{}").items()
     return Event(name, decoded(document, allow_deleted=True))
 
 

@@ -208,7 +208,7 @@ def test_queue_of_a_route_is_not_attributed_to_tasks(project):
     project(CELERY_TASK_ROUTES={"shop.*": {"queue": "shop"}})
 
     assert "Queue 'shop' is in Celery's routes" in messages(databases=["default"])["W016"]
-    with pytest.raises(QueueNotDeletable, match="a Celery route uses it"):
+    with pytest.raises(QueueNotDeletable, match="it is in Celery's routes"):
         models.Queue.objects.delete_queue("celery")
 
 

@@ -14,7 +14,7 @@ from tests.support.source import PACKAGE, ROOT
 
 PAGE = (ROOT / "docs" / "commands.md").read_text(encoding="utf-8")
 MENTIONED = re.compile(r"`manage\.py (runworker|runreaper|mqlite)\b([^`]*)`")
-CODE = re.compile(r'(?:_explanation\(\s*\w+,\s*|code ?= ?|code, text = )"(\w+)"')
+CODE = re.compile(r'(?:explanation_of\(\s*\w+,\s*|code ?= ?|code, text = )"(\w+)"')
 
 
 def help_of(name: str) -> str:
@@ -139,9 +139,10 @@ def unknown_options(command: str, arguments: str) -> set[str]:
 
 
 def test_codes_of_why_are_in_the_docs():
-    codes = set(CODE.findall((PACKAGE / "verbs" / "explain.py").read_text(encoding="utf-8")))
-    of_keys = (PACKAGE / "verbs" / "explain_keys.py").read_text(encoding="utf-8")
-    codes |= set(re.findall(r'Reason\(\s*"(\w+)"', of_keys))
+    files = (PACKAGE / "verbs/inspection/explain").glob("*.py")
+    of_core = "".join(file.read_text(encoding="utf-8") for file in files)
+    codes = set(CODE.findall(of_core))
+    codes |= set(re.findall(r'Reason\(\s*"(\w+)"', of_core))
     of_runs = (PACKAGE / "workflows" / "display" / "explain.py").read_text(encoding="utf-8")
     codes |= set(re.findall(r'(?:return|code =) "(\w+)"', of_runs))
     _, _, section = PAGE.partition("### The codes")

@@ -1,6 +1,5 @@
 """Every rule of docs/conformance.md has a test with its mark, and marks name existing rules."""
 
-import ast
 import json
 import re
 import subprocess
@@ -9,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.rules import is_selected
-from tests.support.source import ROOT, python_files, tree_of
+from tests.support.source import ROOT, python_files
 
 DOCUMENT = ROOT / "docs" / "conformance.md"
 RULES_OF_SECTION = {
@@ -68,13 +67,8 @@ def promised_and_open():
 def marks():
     """Yield the rules that tests are marked with, and their files."""
     for path in python_files(ROOT / "tests"):
-        for node in ast.walk(tree_of(path)):
-            match node:
-                case ast.Call(
-                    func=ast.Attribute(value=ast.Attribute(attr="mark"), attr="rule"),
-                    args=[ast.Constant(value=rule)],
-                ):
-                    yield rule, path.relative_to(ROOT).as_posix()
+        for rule in re.findall(r'\.mark\.rule\("([^"]*)"\)', path.read_text(encoding="utf-8")):
+            yield rule, path.relative_to(ROOT).as_posix()
 
 
 def test_conformance_has_every_rule_once_and_in_order():

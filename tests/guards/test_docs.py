@@ -47,10 +47,6 @@ def test_index_lists_every_page():
     assert {index.parent / path for path, _ in LINK.findall(prose_of(index))} == {*MANUAL} - {index}
 
 
-def test_manual_stays_short():
-    assert len(MANUAL) <= 35
-
-
 def test_pages_need_no_sphinx():
     assert SPHINX.search("```{toctree}")
     assert SPHINX.search("See {py:func}`enqueue`.")

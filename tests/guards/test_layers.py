@@ -1,12 +1,16 @@
 """Imports go downwards, and the store gets time, random values and connections from above."""
 
 import ast
+import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from importlib.util import find_spec
 
+import grimp
 import pytest
 
 from tests.support.source import PACKAGE, ROOT, python_files, tree_of
@@ -39,6 +43,46 @@ def test_store_module_has_no_django_clock_or_random():
 
 def test_forbidden_packages_exist():
     assert [name for name in sorted(FORBIDDEN_IN_STORE) if find_spec(name) is None] == []
+
+
+@pytest.fixture(scope="module")
+def imports():
+    """The imports of each module, also for annotations, unless these name a model."""
+    every, executed = (
+        grimp.build_graph(PACKAGE.name, exclude_type_checking_imports=excluded, cache_dir=None)
+        for excluded in (False, True)
+    )
+    return {
+        module: executed.find_modules_directly_imported_by(module)
+        | {
+            name
+            for name in every.find_modules_directly_imported_by(module)
+            if not name.endswith(".models")
+        }
+        for module in every.modules
+    }
+
+
+def test_imports_have_no_cycle(imports):
+    order = list(TopologicalSorter(imports).static_order())  # CycleError names the modules
+
+    assert order.index("django_mqlite.store") < order.index("django_mqlite.admin")
+
+
+def test_annotations_do_not_point_upwards(imports):
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    layers = project["tool"]["importlinter"]["contracts"][0]["layers"]
+    depths = {name: depth for depth, line in enumerate(layers) for name in re.findall(r"\w+", line)}
+    depth_of = {module: depths[module.split(".")[1]] for module in imports if "." in module}
+
+    upwards = [
+        (module, name)
+        for module, depth in depth_of.items()
+        for name in imports[module]
+        if depth_of.get(name, depth) < depth
+    ]
+
+    assert upwards == []
 
 
 @pytest.mark.exhaustive

@@ -88,13 +88,12 @@ def test_public_method_of_a_database_overrides_a_declared_one(vendor):
     ] == []
 
 
-@each_store
-def test_no_statement_is_used_outside_the_store(store):
+def test_no_statement_is_used_outside_the_store():
     outside = [path for path in python_files(PACKAGE) if not set(STORES) & {path, *path.parents}]
     attributes = chains_read(outside)
 
     assert "claim.claim" in attributes
-    assert attributes & statements(store).keys() == set()
+    assert attributes & {*statements(sqlite), *statements(postgresql)} == set()
     assert "Statement" not in names_read(outside)
 
 

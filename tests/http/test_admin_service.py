@@ -1,9 +1,15 @@
 """The RPCs of the AdminService, on each kind of server."""
 
+import time
+from unittest.mock import Mock
+
+import httpx
 import pytest
 
+from django_mqlite.http.rpcs.services import ADMIN_SERVICE
 from django_mqlite.models import Queue
-from tests.http.serving import b64, lease_of
+from tests.http.in_process import serve_in_process
+from tests.http.serving import TOKEN, b64, lease_of
 from tests.support.workers import ALIAS, IS_POSTGRESQL
 
 pytestmark = pytest.mark.rule("19.1")
@@ -342,13 +348,26 @@ def test_redriven_message_does_not_revive_its_lease(client):
     assert client.refused("Complete", **lease_of(queue, received)) == (409, "lock_lost")
 
 
+def test_status_reports_the_time_of_a_query(file, monkeypatch):
+    clock = Mock(wraps=time, perf_counter=Mock(side_effect=[10.0, 10.25]))
+    monkeypatch.setattr("django_mqlite.http.rpcs.status.time", clock)
+
+    with serve_in_process(ALIAS) as broker, httpx.Client(transport=broker) as http:
+        response = http.post(
+            f"{broker.url}{ADMIN_SERVICE}Status",
+            json={},
+            headers={"Authorization": f"Bearer {TOKEN}"},
+        )
+
+    assert response.json()["ping_ms"] == 250
+
+
 def test_status_describes_the_broker(client, served):
     status = client.call("Status")
 
     assert status["backend"] == ("postgresql" if IS_POSTGRESQL else "local file")
     assert (status["remote"], status["auth"]) == (IS_POSTGRESQL, True)
     assert served.name in status["location"]
-    assert status["ping_ms"] >= 0
     assert status["db_size_bytes"] > 0
     assert status["queues"] >= status["subscriptions"]
     assert set(status) == {

@@ -9,7 +9,7 @@ from hypothesis import settings
 def sizes(short: int, long: int) -> list:
     """Return a short and a long run, or the one that the profile or the environment requests."""
     if settings.get_current_profile_name() == "thorough":
-        return [pytest.param(settings().max_examples, id="thorough")]
+        return [pytest.param(4 * long, id="thorough")]
     if examples := os.environ.get("MQLITE_TEST_MODEL_EXAMPLES"):
         return [int(examples)]
     return [

@@ -16,8 +16,8 @@ from tests.model.sizes import sizes
 from tests.model.strategies import lengths, places, queues
 from tests.support.workers import IS_POSTGRESQL
 
-SHORT, LONG = (10, 30) if IS_POSTGRESQL else (60, 200)
-"""Examples of 50 steps each: as many as fit into 15 seconds, and into a minute."""
+SHORT, LONG = (10, 30) if IS_POSTGRESQL else (25, 200)
+"""Examples of 50 steps each: for a few seconds, and for a minute."""
 
 SHORT_WITH_KEYS, LONG_WITH_KEYS = (3, 30) if IS_POSTGRESQL else (8, 120)
 

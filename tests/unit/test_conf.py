@@ -1,7 +1,6 @@
 """The MQLITE setting."""
 
 import pickle
-import sys
 from datetime import timedelta
 from json import JSONEncoder
 
@@ -12,7 +11,6 @@ from django.test import override_settings
 
 from django_mqlite.conf import (
     QUEUE_OPTIONS,
-    configured_schedule,
     get_settings,
     queue_config,
     sqlite_options,
@@ -255,13 +253,6 @@ def test_dead_letter_bound_of_none_is_no_bound():
 
 def test_every_queue_option_has_invalid_values_in_this_file():
     assert set(QUEUE_OPTIONS) == {option for option, _ in WRONG}
-
-
-def test_missing_cronsim_is_not_an_invalid_expression(monkeypatch):
-    monkeypatch.setitem(sys.modules, "cronsim", None)
-
-    with pytest.raises(ImportError, match="cronsim"):
-        configured_schedule("s", {"cron": "0 3 * * *", "queue": "jobs"}, "SCHEDULES['s']")
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ from ..rules import NEW_TURN, TAKES_TURNS, TEXTS, UNFINISHED
 from ..statement import Statement
 from .base import SQLite
 
-TEXT_VALUES = ", ".join(f"nullif(%({name})s, 0)" for name in TEXT_OPTIONS)
-"""The text options as parameters. A missing one is 0, because the driver is slow to bind None."""
+TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)
+"""The text options as parameters."""
 
 TEXTS_OF_DRAFT = ", ".join(
     f"iif(%(has_{name})s, json_extract(value, '$[{index}]'), NULL) AS {name}"
@@ -36,8 +36,8 @@ class Enqueue(SQLite, common.Enqueue):
         SELECT name,
                CASE WHEN %(visible_from)s > %(now)s THEN 'scheduled' ELSE 'active' END,
                %(priority)s,
-               CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE nullif(%(group_id)s, 0) END,
-               ordering_mode = 'strict_fifo' OR %(group_id)s <> 0,
+               CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END,
+               ordering_mode = 'strict_fifo' OR %(group_id)s IS NOT NULL,
                %(visible_from)s, %(now)s,
                CASE WHEN %(ttl_ms)s = 0 AND default_ttl_ms = 0 THEN 0
                     WHEN %(ttl_ms)s = 0 THEN %(visible_from)s + default_ttl_ms
@@ -48,10 +48,10 @@ class Enqueue(SQLite, common.Enqueue):
           FROM mqlite_queues
          WHERE name = %(queue)s
            AND (dedup_window_ms = 0 OR %(deduplicated)s)
-           AND (ordering_mode <> 'group_fifo' OR %(group_id)s <> 0)
+           AND (ordering_mode <> 'group_fifo' OR %(group_id)s IS NOT NULL)
            AND (ordering_mode <> 'strict_fifo' OR %(priority)s = 0)
-           AND (%(limit_key)s = 0 OR {TAKES_TURNS})
-           AND (%(unique_key)s = 0 OR NOT EXISTS (
+           AND (%(limit_key)s IS NULL OR {TAKES_TURNS})
+           AND (%(unique_key)s IS NULL OR NOT EXISTS (
                    SELECT 1 FROM mqlite_messages
                     WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND {UNFINISHED}))
         RETURNING id, state, line, enqueued_at, expires_at
@@ -147,9 +147,6 @@ class Enqueue(SQLite, common.Enqueue):
 
 def _values(message: NewMessage, now: int, *, deduplicated: bool = False) -> dict[str, object]:
     values = message._asdict()
-    for name in TEXT_OPTIONS:
-        if values[name] is None:
-            values[name] = 0
     values.update(now=now, deduplicated=int(deduplicated), visible_from=message.visible_from(now))
     return values
 

@@ -45,7 +45,7 @@ Key = tuple[str, str]
 OTHER: Key = (OTHER_TASKS, "")
 
 Ended = tuple[int, int, str, int, int]
-"""A Run with the message's state instead of the outcome. A plain tuple is faster to create."""
+"""The fields of an EndedAttempt, with the message's state instead of the outcome."""
 
 Similar = tuple[int, str, int, int]
 """The second, the state, and the classes of wait and run time that runs share."""

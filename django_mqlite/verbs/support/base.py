@@ -1,6 +1,7 @@
 """The base class of the verbs, and the conversion of rows to instances."""
 
-from collections.abc import Callable, Iterable, Sequence
+import json
+from collections.abc import Callable, Iterable
 from functools import cache, partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
@@ -13,7 +14,6 @@ from django.db.models.signals import post_init, pre_init
 
 from ...delivery import Delivery
 from ...exceptions import QueueNotFound
-from ...message import decode_json, decode_own_json
 from ...schema import check_schema, upgrade_if_migrating
 from ...store import for_connection
 from ...store.common import Store
@@ -46,13 +46,13 @@ MessageT = TypeVar("MessageT", bound="Message")
 
 def from_rows(model: type[M], using: str, rows: Iterable[MessageRow]) -> list[M]:
     """Return the rows as instances of `model`, without another query."""
-    return _instances(model, using, _python_values(list(rows)))
+    return _instances(model, using, map(_values_of_row, rows))
 
 
 def parsed(document: str | None) -> Any:
     """Return the document, or its text if SQLite accepted it and Python cannot parse it."""
     try:
-        return None if document is None else decode_json(document)
+        return None if document is None else json.loads(document)
     except (ValueError, RecursionError):
         return document
 
@@ -67,35 +67,18 @@ _CONVERTERS: dict[str, Callable[[Any], Any]] = {
 _EMPTY_ROW = MessageRow(id=0, queue="", state="")
 _EMPTY_VALUES = _EMPTY_ROW._asdict() | dict.fromkeys(_TIMES) | {"blocked": False}
 
-FEW_ROWS = 3
-
 
 def _values_of_row(row: MessageRow) -> dict[str, Any]:
-    values = _EMPTY_VALUES.copy()  # faster than _asdict(), which has to grow its dict
-    values.update(zip(row._fields, row, strict=True))
+    values = row._asdict()
     for name, convert in _CONVERTERS.items():
         values[name] = convert(values[name])
     return values
 
 
-def _python_values(rows: Sequence[MessageRow]) -> list[dict[str, Any]]:
-    """Convert the rows; many of them column by column, because most columns are empty in all."""
-    if len(rows) <= FEW_ROWS:
-        return list(map(_values_of_row, rows))
-    converted = [_EMPTY_VALUES.copy() for _ in rows]
-    columns = zip(*rows, strict=True)
-    for name, empty, column in zip(MessageRow._fields, _EMPTY_ROW, columns, strict=False):
-        if column[0] != empty or column.count(empty) < len(rows):
-            convert = _CONVERTERS.get(name)
-            for index, value in enumerate(map(convert, column) if convert else column):
-                converted[index][name] = value
-    return converted
-
-
 def _instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> list[M]:
-    """Return what model.from_db() would return, three times faster unless it is customized.
+    """Return what model.from_db() would return, without calling it unless it is customized.
 
-    Building the instances is the largest part of the cost of a batch in Python.
+    Calling it would make the claim and the settle of a batch about 30% slower.
     """
     if _runs_foreign_code(model):
         return [_from_db(model, using, values) for values in rows]
@@ -177,7 +160,7 @@ def from_worker_rows(
 def _with_read_error(
     model: type[MessageT], using: str, row: MessageRow, error: BaseException
 ) -> MessageT:
-    (message,) = _plain_instances(model, using, _python_values([row]))
+    (message,) = _plain_instances(model, using, [_values_of_row(row)])
     message.claimed_token = row.lock_token
     message.delivery.read_error = error
     return message
@@ -189,14 +172,14 @@ _values_as_given = attrgetter(*_AS_GIVEN)
 
 def from_stored(model: type[MessageT], using: str, new: NewMessage, stored: Stored) -> MessageT:
     """Return the instance of a message that was just stored, without reading its row."""
-    values = _EMPTY_VALUES.copy()  # assignments are faster than a second dict
+    values = _EMPTY_VALUES.copy()
     del values["blocked"]  # a trigger sets it after the row is returned, so it is read when used
     values["id"], values["state"], values["line"], enqueued_at, expires_at, _ = stored
     values["visible_at"] = moment(new.visible_from(enqueued_at))
     values["enqueued_at"] = moment(enqueued_at)
     values["expires_at"] = moment(expires_at)
     values.update(zip(_AS_GIVEN, _values_as_given(new), strict=False))
-    values["properties"] = new.properties and decode_own_json(new.properties)
+    values["properties"] = new.properties and json.loads(new.properties)
     return _instances(model, using, [values])[0]
 
 

@@ -1,12 +1,12 @@
 """Read the steps of a run for people: in order, and with only a few of their children."""
 
+import json
 from collections import defaultdict
 from typing import Any
 
 from django.db.models import Case, Count, F, Q, QuerySet, When, Window
 from django.db.models.functions import RowNumber
 
-from ...message import decode_own_json
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import UNFINISHED, State
@@ -91,7 +91,7 @@ def awaited_events(step: Step) -> list[str]:
     """Return the names of the events that would end the step."""
     if step.state != "open" or step.kind not in ("wait", "receive"):
         return []
-    return [step.name] if step.kind == "wait" else list(decode_own_json(step.value or "[]"))
+    return [step.name] if step.kind == "wait" else list(json.loads(step.value or "[]"))
 
 
 def status_of(step: Step, run: Message) -> str:
@@ -117,7 +117,7 @@ def can_resume(run: Message) -> bool:
 
 def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
     """Return the stored value, and the error's `class`, `message` and `traceback` or None."""
-    document = decode_own_json(step.value or "null")
+    document = json.loads(step.value or "null")
     if step.kind == "gather" or step.state not in ("done", "pinned", "failed", "unstored"):
         return None, None
     if step.kind == "receive":

@@ -142,7 +142,17 @@ def test_metrics_describe_workers_schedules_and_the_file(queue, clock, settings)
     assert next_run == clock.now_ms() / 1000 + 60
     assert values["django_mqlite_schedule_paused", "s"] == 0
     assert values["django_mqlite_database_bytes", "main"] > 100_000
-    assert values["django_mqlite_database_free_bytes",] >= 0
+
+
+@pytest.mark.sqlite_only("PostgreSQL has no database file")
+def test_deleted_body_counts_as_free_space(queue):
+    message = enqueue("jobs", b"x" * 500_000, delay=60)
+    before = samples()["django_mqlite_database_free_bytes",]
+
+    assert Message.objects.cancel(message.pk)
+
+    freed = samples()["django_mqlite_database_free_bytes",] - before
+    assert freed == pytest.approx(500_000, rel=0.05)
 
 
 @pytest.mark.rule("21.1")

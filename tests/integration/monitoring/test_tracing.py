@@ -295,7 +295,8 @@ def test_without_the_api_nothing_is_stored_or_traced(queue, exporter, caller, ha
 def test_package_does_not_import_opentelemetry_until_it_is_used():
     code = (
         "import os, sys, django; os.environ['DJANGO_SETTINGS_MODULE'] = 'tests.settings';"
-        "django.setup(); import django_mqlite.worker.delivery.executor, django_mqlite.tracing as tracing;"
+        "django.setup(); import django_mqlite.worker.delivery.executor;"
+        "import django_mqlite.tracing as tracing;"
         "imported = 'opentelemetry' in sys.modules; sys.modules['opentelemetry'] = None;"
         "sys.exit(imported or tracing._api() is not None)"
     )

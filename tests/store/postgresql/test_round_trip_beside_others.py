@@ -1,4 +1,4 @@
-"""A worker's round_trip beside other transactions, the project's triggers, and errors."""
+"""A worker's round trip beside other transactions, the project's triggers, and errors."""
 
 from functools import partial
 

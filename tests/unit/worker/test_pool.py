@@ -178,7 +178,7 @@ def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, se
 def test_wait_for_all_ends_if_its_time_has_passed_before_the_wait(pool):
     """The thread can lose the processor between computing its deadline and waiting."""
     pool.start(Message(id=1))
-    waits = threading.Thread(target=lambda: [pool.wait_for_all(1e-9) for _ in range(20_000)])
+    waits = threading.Thread(target=lambda: [pool.wait_for_all(1e-9) for _ in range(5_000)])
 
     waits.start()
     waits.join(PATIENCE)

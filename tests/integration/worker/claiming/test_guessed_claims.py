@@ -13,8 +13,7 @@ from django_mqlite.doorbell import postgresql as doorbell
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.verbs.delivery import scan_positions
-from django_mqlite.worker.claiming import dormant_queues as dormant_queues
-from django_mqlite.worker.claiming import queue_choice
+from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures

@@ -1,8 +1,7 @@
 """One message, one handler: the result, what is committed, and what is left behind.
 
-Effects and completion of an atomic handler: tests/conformance/delivery/test_3_atomic_handler.py. Errors of
-the database and of callbacks: tests/integration/testing/test_drain_like_worker.py. Transactions
-that a handler leaves open: test_delivery_context.py.
+Atomic handlers are in tests/conformance/delivery/test_3_atomic_handler.py, and transactions that a
+handler leaves open are in test_context.py.
 """
 
 import logging

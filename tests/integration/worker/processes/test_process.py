@@ -89,7 +89,7 @@ def test_process_at_a_limit_waits_longer_than_shutdown_timeout(
     def count_and_poll(consumer, *, claim=True):
         if not claim:
             polls.append(consumer)
-        return poll(consumer, claim=claim)
+        return min(poll(consumer, claim=claim), 0.01)
 
     def work_until_polled(message):
         is_running.set()

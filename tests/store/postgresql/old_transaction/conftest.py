@@ -12,7 +12,7 @@ from django_mqlite.worker.claiming import consumer, pending_settles, queue_choic
 from django_mqlite.worker.upkeep import reaper, sweep_timer
 from tests.store.postgresql.old_transaction.workers import Worker
 
-TIMED = (consumer, pending_settles, positions, queue_choice, reaper, sweep_timer, sweep_window)
+TIMED = (consumer, pending_settles, scan_positions, queue_choice, reaper, sweep_timer, sweep_window)
 
 
 @pytest.fixture
