@@ -8,7 +8,7 @@ from .base import Extension
 if TYPE_CHECKING:
     from ..models import Message
 
-__all__ = ["Extension", "extensions", "extensions_of", "optional_apps", "register_extension"]
+__all__ = ["Extension", "extensions", "optional_apps", "register_extension", "workflow_extensions"]
 
 extensions: dict[str, Extension] = {}
 """The extensions by label."""
@@ -24,7 +24,7 @@ def optional_apps() -> dict[str, Extension]:
     return {label: extension for label, extension in extensions.items() if extension.tables}
 
 
-def extensions_of(message: "Message") -> list[Extension]:
+def workflow_extensions(message: "Message") -> list[Extension]:
     """Return all extensions if the message has the property WORKFLOW_ROLE, and otherwise none."""
     has_workflow_role = isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
     return list(extensions.values()) if has_workflow_role else []

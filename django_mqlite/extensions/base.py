@@ -51,7 +51,7 @@ class Extension:
 
     def handler_of(self, message: "Message") -> Handler:
         """Return the handler of a task. For a bad message, the handler raises, not this method."""
-        raise NotImplementedError
+        raise NotImplementedError(f"{type(self).__name__} has a content_type, but no handler_of()")
 
     def call_of(self, message: "Message") -> Mapping[str, Any] | None:
         """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
@@ -80,7 +80,7 @@ class Extension:
         return ()
 
     def prepare_call(self, schedule: Schedule) -> Enqueue:
-        """Check the call of a schedule without an `enqueue_call`; return its enqueue function."""
+        """Check a schedule's call and return its enqueue function. Task backend only."""
         raise NotImplementedError
 
     def schedules(self) -> Iterable[Schedule]:
@@ -132,7 +132,10 @@ class Extension:
     # Workers
 
     def sweep(self, using: str, *, limit: int) -> int:
-        """Sweep one batch of its tables; return the number of changes. Only reads while idle."""
+        """Sweep one batch of its tables, if it has any; return the number of changes.
+
+        An idle sweep must only read.
+        """
         return 0
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:

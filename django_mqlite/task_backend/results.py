@@ -16,7 +16,7 @@ from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
 from .. import timing
-from ..extensions import extensions_of
+from ..extensions import workflow_extensions
 from ..handlers.discovery import task_modules
 from ..message import FROM_OUTSIDE, ORIGIN
 from ..message.typed_json import plain_value
@@ -100,7 +100,7 @@ def readable_result(message: "Message") -> "MqliteTaskResult":
     except UnknownTask as error:
         task = _task_as_stored(message, facts, error)
     result = result_from(facts, task)
-    for extension in extensions_of(message):
+    for extension in workflow_extensions(message):
         if (batch := extension.batch_of(message)) is not None:
             object.__setattr__(result, "batch", batch)
     if facts.typed_result is not None:

@@ -12,7 +12,7 @@ from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext
 
-from ...extensions import Extension, extensions_of
+from ...extensions import Extension, workflow_extensions
 from ...models import Message
 from ..formatting import with_links
 from .actions import ACTIONS
@@ -154,7 +154,7 @@ class MessagePage(MessageRows):
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
             context["edit_url"] = self.url("edit", message.pk)
-        for hooks in admin_hooks(extensions_of(message)).values():
+        for hooks in admin_hooks(workflow_extensions(message)).values():
             context |= hooks.panel(self, request, message)
         response: Any = super().render_change_form(request, context, *args, **options)
         response.context_data |= {"has_change_permission": False, "has_delete_permission": False}

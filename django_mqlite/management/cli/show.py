@@ -10,7 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
-from django_mqlite.extensions import extensions_of
+from django_mqlite.extensions import workflow_extensions
 from django_mqlite.formatting import (
     debounce_limit,
     format_progress,
@@ -48,7 +48,7 @@ def _show(options: Options, output: Output) -> None:
         "why": explanation_document(explanation),
     }
     text = list(_full_text(message, explanation))
-    for app in command_hooks(extensions_of(message)):
+    for app in command_hooks(workflow_extensions(message)):
         keys, more = app.show(message)
         full_document |= keys
         text += more

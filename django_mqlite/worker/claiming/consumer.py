@@ -9,7 +9,7 @@ from django.db import Error, connections
 from ...delivery import Delivery
 from ...doorbell.wakeup import Wakeup
 from ...exceptions import QueueNotFound
-from ...extensions import extensions
+from ...extensions import optional_apps
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.claim import Shares
@@ -248,7 +248,7 @@ class Consumer:
 
     def _sweep_extensions(self) -> None:
         """Wake the workflows whose last child has failed, before a burst ends without them."""
-        if any(app.sweep(self._options.using, limit=BATCH) for app in extensions.values()):
+        if any(app.sweep(self._options.using, limit=BATCH) for app in optional_apps().values()):
             self._queues.may_have_work = True
 
     def _guess(self) -> list[str]:

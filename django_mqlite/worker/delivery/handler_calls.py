@@ -9,7 +9,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 from ...conf import get_settings
-from ...extensions import extensions_of
+from ...extensions import workflow_extensions
 from ...handlers import Handler, check_has_run
 from ...models import Message
 from ...types import HandlerResult, State
@@ -48,7 +48,7 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
 
 
 def _precondition_of(message: Message) -> Callable[[], bool] | None:
-    for extension in extensions_of(message):
+    for extension in workflow_extensions(message):
         if message.delivery.read_error is None and (check := extension.precondition_of(message)):
             return check
     return None
