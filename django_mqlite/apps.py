@@ -43,7 +43,7 @@ class MqliteConfig(AppConfig):
 
         connect_logging()
         escape_tracebacks()
-        imported_backends()  # this package's backend registers its queues and message kind
+        imported_backends()  # this package's backend registers its extension
         connection_created.connect(track_cursors)
         pre_save.connect(keep_ids, sender=Message)
         pre_migrate.connect(create_schema_without_migrations, sender=self)

@@ -37,9 +37,6 @@ class CeleryExtension(Extension):
         is_call = message.reply_to not in CELERY_OWN
         return request_of(bytes(message.body), message.queue) if is_call else None
 
-    def name_of(self, task: Any) -> str | None:
-        return task.name if hasattr(task, "apply_async") else None
-
     def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
         """Sort in Python, so that only the index of correlation ids fits the query."""
         tasks = Message.objects.using(using).filter(correlation_id__in=ids, content_type=CELERY)

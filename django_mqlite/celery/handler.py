@@ -51,8 +51,8 @@ def handle(message: Message) -> HandlerResult:
             elif _may_start(run, app):
                 return _run_task(run)
             return run.result()
-    except CommitFailed as abort:
-        raise abort.reason from None
+    except CommitFailed as failure:
+        raise failure.reason from None
     finally:
         run.is_collecting = False  # a thread that the task has started may still send
 

@@ -54,7 +54,7 @@ class TaskRun:
     """True if the table may have an earlier state of the task, such as STARTED."""
     outcome: Outcome = field(default_factory=Completion)
     error: BaseException | None = None
-    abort: CommitFailed | None = None
+    failure: CommitFailed | None = None
     """The failure of the commit. It is final, or the tracer would commit it as the task's own."""
 
     @property
@@ -76,19 +76,19 @@ class TaskRun:
         """Make the writes and settle the message, or do neither. Raises CommitFailed."""
         writes, self.successors, self.writes = [*self.successors, *self.writes], [], []
         self.is_collecting = False
-        if self.abort is not None:
-            raise self.abort
+        if self.failure is not None:
+            raise self.failure
         settlement = Settlement(self.message, self.outcome, self.error)
         try:
             _refuse_open_transactions(self.using)
             commit(settlement, partial(_write_end, settlement, writes))
         except (Error, MqliteError) as error:
-            self.abort = CommitFailed(error)
-            raise self.abort from error
+            self.failure = CommitFailed(error)
+            raise self.failure from error
 
     def result(self) -> HandlerResult:
         """Commit any writes. Without them, the worker settles the message in its next batch."""
-        if self.successors or self.writes or self.abort:
+        if self.successors or self.writes or self.failure:
             self.commit()
         return HandlerResult(outcome=self.outcome, error=self.error)
 

@@ -31,7 +31,7 @@ from ..store.postgresql.transactions import (
     notify_results,
     notify_waiting,
 )
-from ..transactions.postgresql import limit_silence
+from ..transactions import vendor_module
 from ..transactions.reused_cursor import is_direct, session_id
 
 if TYPE_CHECKING:
@@ -177,10 +177,9 @@ class Listener:
 
 
 def _connect(connection: "DatabaseWrapper", parameters: dict[str, Any]) -> Any:
-    # The checks import this module on SQLite too.
-
     driver = connection.Database.connect(**{**parameters, "autocommit": True})
-    limit_silence(driver)  # a pooler without a free session holds the first statement
+    # A pooler without a free session holds the first statement.
+    vendor_module("postgresql").limit_silence(driver)
     return driver
 
 

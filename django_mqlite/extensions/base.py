@@ -5,13 +5,13 @@ from contextlib import AbstractContextManager, nullcontext
 from inspect import Signature
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ..handlers import Handler
-from ..handlers.known_tasks import Enqueue, KnownTask
 from ..schedules import Schedule
 from ..store.rows import MessageStatus
 from ..types import Explanation
 
 if TYPE_CHECKING:
+    from ..handlers import Handler
+    from ..handlers.known_tasks import Enqueue, KnownTask
     from ..models import Message
 
 
@@ -49,7 +49,7 @@ class Extension:
 
     # The tasks of its content type
 
-    def handler_of(self, message: "Message") -> Handler:
+    def handler_of(self, message: "Message") -> "Handler":
         """Return the handler of a task. For a bad message, the handler raises, not this method."""
         raise NotImplementedError(f"{type(self).__name__} has a content_type, but no handler_of()")
 
@@ -57,15 +57,11 @@ class Extension:
         """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
         return None
 
-    def name_of(self, task: Any) -> str | None:
-        """Return the name of one of its task objects, unless that is a Task of Django's."""
-        return None
-
     def queues(self) -> Iterable[str]:
         """Return the queues that its tasks need. A worker serves them by default."""
         return ()
 
-    def known_tasks(self) -> Iterable[KnownTask]:
+    def known_tasks(self) -> Iterable["KnownTask"]:
         """Return the tasks that can be called by name."""
         return ()
 
@@ -79,7 +75,7 @@ class Extension:
         """Find tasks whose ids are not message ids; return (number, id, state, queue) in order."""
         return ()
 
-    def prepare_call(self, schedule: Schedule) -> Enqueue:
+    def prepare_call(self, schedule: Schedule) -> "Enqueue":
         """Check a schedule's call and return its enqueue function. Task backend only."""
         raise NotImplementedError
 
@@ -93,7 +89,7 @@ class Extension:
 
     # Messages with the property WORKFLOW_ROLE
 
-    def wrap_handler(self, message: "Message", handler: Handler) -> Handler | None:
+    def wrap_handler(self, message: "Message", handler: "Handler") -> "Handler | None":
         """Return the handler to run instead of the task's; None if the message is not its own."""
         return None
 

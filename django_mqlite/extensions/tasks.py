@@ -1,7 +1,7 @@
 """The tasks of all extensions: their names, their queues and their handlers."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
 
@@ -10,7 +10,7 @@ from ..exceptions import NoHandler
 from ..handlers import Handler
 from ..handlers.known_tasks import Enqueue, KnownTask
 from ..handlers.retries import postpone
-from ..message import TASK
+from ..message import CELERY, TASK
 from ..schedules import Schedule
 from . import Extension, extensions
 
@@ -31,12 +31,14 @@ def extension_for(content_type: str | None) -> Extension | None:
     return None
 
 
-def type_and_name_of(task: object) -> tuple[str | None, str] | None:
-    """Return the content type and the subject of a task's messages; None for any other object."""
-    for extension in extensions.values():
-        if (name := extension.name_of(task)) is not None:
-            return extension.content_type, name
-    path = getattr(task, "module_path", None)  # TASKS need not name this package's backend
+def type_and_name_of(task: Any) -> tuple[str, str] | None:
+    """Return the content type and the subject of a task's messages; None for any other object.
+
+    This is not a hook, because stored tasks can be selected after their extension was removed.
+    """
+    if hasattr(task, "apply_async"):
+        return CELERY, task.name
+    path = getattr(task, "module_path", None)
     return None if path is None else (TASK, path)
 
 

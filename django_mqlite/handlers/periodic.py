@@ -121,9 +121,8 @@ def all_schedules() -> dict[str, Schedule]:
     of_extensions = [
         schedule for extension in extensions.values() for schedule in extension.schedules()
     ]
-    for (
-        declared
-    ) in declared_schedules():  # now with those of the modules that the extensions import
+    # Only now, because the extensions may import further modules with schedules.
+    for declared in declared_schedules():
         name = declared.name
         if name in schedules:
             raise ImproperlyConfigured(

@@ -260,7 +260,7 @@ class FileFacts(NamedTuple):
     sqlite_source: str
 
 
-class LinePosition(NamedTuple):
+class QueueLine(NamedTuple):
     """The queue and the name of a line; the default is before all lines."""
 
     queue: str = ""

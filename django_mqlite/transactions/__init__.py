@@ -6,7 +6,8 @@ waits for other writers, and which clock counts.
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from functools import partial
+from functools import cache, partial
+from importlib import import_module
 from typing import Any
 
 from django.db import DataError, IntegrityError, connections
@@ -15,7 +16,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..schema import check_schema
 from ..store import VENDORS
 from ..utils.foreign_code import run_guarded
-from . import postgresql, sqlite
 from .conflicts import TransactionConflict
 from .django_internals import is_only_in_test_case
 from .own_connections import (
@@ -50,7 +50,10 @@ __all__ = [
 Transaction = AbstractContextManager[tuple[BaseDatabaseWrapper, int]]
 
 
-BY_VENDOR: dict[str, Any] = {"sqlite": sqlite, "postgresql": postgresql}
+@cache
+def vendor_module(vendor: str) -> Any:
+    """Import the module of a supported vendor. That of PostgreSQL needs the optional psycopg."""
+    return import_module(f"{__name__}.{vendor}")
 
 
 def write_transaction(using: str) -> Transaction:
@@ -63,7 +66,7 @@ def write_transaction(using: str) -> Transaction:
     """
     connection = connections[using]
     check_schema(connection)
-    begun: Transaction = BY_VENDOR[connection.vendor].write_transaction(connection)
+    begun: Transaction = vendor_module(connection.vendor).write_transaction(connection)
     return begun
 
 
@@ -99,20 +102,20 @@ def write_lock(using: str) -> Transaction:
     """
     connection = connections[using]
     check_schema(connection)
-    begun: Transaction = BY_VENDOR[connection.vendor].write_lock(connection)
+    begun: Transaction = vendor_module(connection.vendor).write_lock(connection)
     return begun
 
 
 def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
     """Return a block for one PostgreSQL statement that sets its own timeouts."""
-    begun: Transaction = BY_VENDOR[connection.vendor].OneStatement(connection)
+    begun: Transaction = vendor_module(connection.vendor).OneStatement(connection)
     return begun
 
 
 def service_timeouts(connection: BaseDatabaseWrapper) -> tuple[float, float] | None:
     """Return the lock and client timeouts of a service connection in seconds, otherwise None."""
     seconds = getattr(connection, "service_lock_timeout", None)
-    return None if seconds is None else (seconds, postgresql.ANSWER_TIMEOUT)
+    return None if seconds is None else (seconds, vendor_module("postgresql").ANSWER_TIMEOUT)
 
 
 def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
@@ -122,7 +125,7 @@ def is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
     """
     if connection.vendor not in VENDORS or connection.connection is None:
         return False
-    return bool(BY_VENDOR[connection.vendor].is_in_transaction(connection.connection))
+    return bool(vendor_module(connection.vendor).is_in_transaction(connection.connection))
 
 
 def after_commit(using: str, callback: Callable[[], object]) -> None:
@@ -148,7 +151,7 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
     Inside the caller's transaction there is no pause, because the lock stays held.
     """
     connection = connections[using]
-    batch: AbstractContextManager[None] = BY_VENDOR[connection.vendor].yield_to_other_writers(
+    batch: AbstractContextManager[None] = vendor_module(connection.vendor).yield_to_other_writers(
         connection
     )
     return batch
@@ -162,7 +165,7 @@ def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]
     the server. The connection is not from Django's pool. `lock_timeout` is in seconds.
     """
     connection = connections[using]
-    vendor = BY_VENDOR[connection.vendor]
+    vendor = vendor_module(connection.vendor)
     with (
         own_settings(connection),
         without_query_log(connection),

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from django.db import OperationalError, connections
 
-from . import BY_VENDOR, close_broken_connection, is_lock_conflict
+from . import close_broken_connection, is_lock_conflict, vendor_module
 from .own_connections import own_settings
 
 LOCK_TIMEOUT = 5
@@ -54,7 +54,7 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
     is_pooled = connection.settings_dict["OPTIONS"].get("pool")
     with (
         nullcontext() if is_pooled else own_settings(connection),
-        BY_VENDOR["postgresql"].borrowed_connection(connection, lock_timeout),
+        vendor_module("postgresql").borrowed_connection(connection, lock_timeout),
     ):
         yield
 
@@ -62,7 +62,7 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
 def limited_end(using: str) -> AbstractContextManager[int]:
     """Limit the silence of both sides for the rest of the project's transaction; yield the time."""
     connection = connections[using]
-    block: AbstractContextManager[int] = BY_VENDOR[connection.vendor].limited_end(connection)
+    block: AbstractContextManager[int] = vendor_module(connection.vendor).limited_end(connection)
     return block
 
 

@@ -48,7 +48,7 @@ ANSWER_TIMEOUT = 10
 ATOMIC_END_TIMEOUT = 300
 """Seconds that an atomic handler waits for its completion. Giving up would repeat its work."""
 
-Exchange = Generator[Any, Any, Any]
+Operation = Generator[Any, Any, Any]
 
 
 @contextmanager
@@ -205,6 +205,8 @@ def limited_end(connection: "Connection") -> Iterator[int]:
 
 @receiver(connection_created)
 def _prepare_service(connection: "Connection", **_: Any) -> None:
+    if connection.vendor != "postgresql":
+        return
     if hasattr(connection, "is_borrowed"):
         limit_silence(connection.connection)
     if not _is_service(connection):
@@ -222,24 +224,24 @@ def limit_silence(driver: Any, seconds: float | None = None) -> None:
 
 
 def _wait(
-    driver: Any, seconds: float | None, exchange: Exchange, *args: Any, **options: Any
+    driver: Any, seconds: float | None, operation: Operation, *args: Any, **options: Any
 ) -> Any:
     return type(driver).wait(
-        driver, _with_timeout(driver, exchange, seconds or ANSWER_TIMEOUT), *args, **options
+        driver, _with_timeout(driver, operation, seconds or ANSWER_TIMEOUT), *args, **options
     )
 
 
-def _with_timeout(driver: Any, exchange: Exchange, seconds: float) -> Exchange:
-    """Run an exchange of psycopg; break the connection if the server stays silent.
+def _with_timeout(driver: Any, operation: Operation, seconds: float) -> Operation:
+    """Run an operation of psycopg; break the connection if the server stays silent.
 
     libpq has no timeout for answers, and a proxy that hangs still acknowledges TCP keepalives.
-    psycopg resumes the exchange ten times a second, with 0 if the socket is not ready.
+    psycopg resumes the operation ten times a second, with 0 if the socket is not ready.
     """
     ready = None
     deadline = time.monotonic() + seconds
     while True:
         try:
-            ready = yield exchange.send(ready)
+            ready = yield operation.send(ready)
         except StopIteration as end:
             return end.value
         if ready:

@@ -1,5 +1,7 @@
 """The app config."""
 
+from importlib.util import find_spec
+
 from django.apps import AppConfig
 from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate, pre_save
@@ -19,6 +21,8 @@ class WorkflowsConfig(AppConfig):
         try:
             from .extension import WorkflowsExtension  # noqa: PLC0415
         except ImproperlyConfigured:  # Django 5.2 without django-tasks
+            if find_spec("django.tasks") or find_spec("django_tasks"):
+                raise
             register_extension(sweep.StepsExtension())
         else:
             register_extension(WorkflowsExtension())

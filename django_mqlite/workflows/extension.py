@@ -7,7 +7,6 @@ from .sweep import StepsExtension
 
 class WorkflowsExtension(StepsExtension):
     admin_hooks = "django_mqlite.workflows.display.admin_page.RunAdminHooks"
-    command_hooks = "django_mqlite.workflows.display.commands.RunCommandHooks"
 
     wrap_handler = staticmethod(runs.extended)
     precondition_of = staticmethod(runs.precondition_of)

@@ -72,7 +72,7 @@ class Journal:
         return steps_of(connections[self.using])
 
     def retrying(self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
-        """Run the query as `verbs.under_lease.retrying()` does. Raises JournalError."""
+        """Run the query as `verbs.delivery.under_lease.retrying()` does. Raises JournalError."""
         with retrying_database_errors():
             return retrying(self.message, query, find=find)
 

@@ -103,7 +103,7 @@ class Replay:
                 _prepend_traceback(self._error, stop)
             return None
         except Exception:
-            if self._error is None:  # otherwise the workflow has replaced an DeliveryAborted
+            if self._error is None:  # otherwise the workflow has replaced a DeliveryAborted
                 raise
             return None
         if self._waits_at is not None:

@@ -78,5 +78,7 @@ class StepsExtension(Extension):
 
     label = "mqlite_workflows"
     tables: Mapping[str, tuple[str, ...]] = {"mqlite_steps": ("run", "name", "position")}
+    command_hooks = "django_mqlite.workflows.display.commands.RunCommandHooks"
+    """Without the framework, their import raises an error that names the missing package."""
 
     sweep = staticmethod(sweep)

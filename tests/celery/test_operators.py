@@ -146,6 +146,13 @@ def test_search_finds_a_task_by_its_short_name_and_by_its_id(app, admin_client, 
     assert Message.objects.find(task="mail").ids == (id,)
 
 
+def test_task_object_selects_its_messages_after_the_app_is_removed(add, monkeypatch):
+    add.delay(1, 2)
+    without_tasks(monkeypatch, CELERY)
+
+    assert Message.objects.find(task=add).ids == (newest().pk,)
+
+
 def test_celery_id_stands_for_the_newest_message_of_the_task(clock, flaky):
     result = flaky.delay()
     drain(retries=False)

@@ -74,6 +74,17 @@ def test_web_process_imports_no_worker_and_no_library_for_it(database):
     assert imported.intersection(FOR_WORKERS_AND_COMMANDS) == set()
 
 
+def test_imports_before_the_setup_create_no_logger_of_the_worker(database):
+    """By default, LOGGING disables the loggers that exist. Settings may import these modules."""
+    code = (
+        "import logging, django_mqlite.worker.processes.child_process;"
+        "from django_mqlite import conf, logs, middleware, routers;"
+        "print(*logging.root.manager.loggerDict)"
+    )
+
+    assert "django_mqlite.worker" not in run(code, database).split()
+
+
 def test_sqlite_project_needs_no_psycopg(database):
     database.queue("jobs")
 

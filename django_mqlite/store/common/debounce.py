@@ -12,7 +12,7 @@ from typing import Protocol
 
 from ...message import TASK
 from ...types import NewMessage
-from ..rows import LinePosition, MessageRow, Stored
+from ..rows import MessageRow, QueueLine, Stored
 from ..statement import Statement
 from .lines import Lines
 from .subject import Subject
@@ -132,7 +132,7 @@ class Debounce(Subject, Protocol):
         if stored.line is None:
             self.JOIN_LINE.run(self.connection, id=stored.id, series=series)
             stored = stored._replace(line=series)
-            if not self.lines.promote_first(LinePosition(message.queue, series), wait=True):
+            if not self.lines.promote_first(QueueLine(message.queue, series), wait=True):
                 self.CUT_RETRIES.run(self.connection, due=message.visible_from(now), **values)
         self.SUPERSEDE.run(self.connection, **values)
         self.SET_LATEST.run(self.connection, id=stored.id, **values)

@@ -4,7 +4,7 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ..rows import LinePosition
+from ..rows import QueueLine
 from .subject import Subject
 
 
@@ -15,27 +15,27 @@ class Lines(Subject, Protocol):
 
     @abstractmethod
     def find_lines_without_head(
-        self, after: LinePosition, *, limit: int
-    ) -> tuple[list[LinePosition], LinePosition]:
+        self, after: QueueLine, *, limit: int
+    ) -> tuple[list[QueueLine], QueueLine]:
         """Look at the next `limit` lines after `after`; return those without a head, and the last.
 
         The last is the beginning again when all lines have been looked at.
         """
 
     @abstractmethod
-    def promote_first(self, line: LinePosition, *, wait: bool = False) -> bool:
+    def promote_first(self, line: QueueLine, *, wait: bool = False) -> bool:
         """Make the first message of the line its head; return False if it has one.
 
         Without `wait`, also return False if the line is in use.
         """
 
     @abstractmethod
-    def lock_or_pass_line(self, line: LinePosition, head: int, *, now: int) -> bool:
+    def lock_or_pass_line(self, line: QueueLine, head: int, *, now: int) -> bool:
         """Lock the line if it is free. Otherwise return False, and let `head` end without the lock.
 
         The line then has no head until promote_first() or its next new message gives it one.
         """
 
     @abstractmethod
-    def was_passed(self, line: LinePosition) -> bool:
+    def was_passed(self, line: QueueLine) -> bool:
         """Return whether a head of the line has recently ended without its lock."""

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ..common import lines as common
-from ..rows import LinePosition
+from ..rows import QueueLine
 from ..rules import RECEIPT_LIFE_MS, UNFINISHED
 from ..statement import Statement
 from .base import PostgreSQL
@@ -56,16 +56,16 @@ class Lines(PostgreSQL, common.Lines):
     """)
 
     def find_lines_without_head(
-        self, after: LinePosition, *, limit: int
-    ) -> tuple[list[LinePosition], LinePosition]:
+        self, after: QueueLine, *, limit: int
+    ) -> tuple[list[QueueLine], QueueLine]:
         rows = self.LINES_WITH_BACKLOG.all(
             self.connection, queue=after.queue, line=after.line, limit=limit
         )
-        lines = [(LinePosition(queue, line), has_head) for queue, line, has_head in rows]
-        last = lines[-1][0] if len(lines) == limit else LinePosition()
+        lines = [(QueueLine(queue, line), has_head) for queue, line, has_head in rows]
+        last = lines[-1][0] if len(lines) == limit else QueueLine()
         return [line for line, has_head in lines if not has_head], last
 
-    def promote_first(self, line: LinePosition, *, wait: bool = False) -> bool:
+    def promote_first(self, line: QueueLine, *, wait: bool = False) -> bool:
         place = line._asdict()
         if wait:
             lock_names(self.connection, LINES, [line])
@@ -88,12 +88,12 @@ class Lines(PostgreSQL, common.Lines):
         f"SELECT 1 FROM mqlite_settlement_receipts WHERE message = 0 AND lock_token = {PASSED_LINE}"
     )
 
-    def lock_or_pass_line(self, line: LinePosition, head: int, *, now: int) -> bool:
+    def lock_or_pass_line(self, line: QueueLine, head: int, *, now: int) -> bool:
         place = {"kind": LINES, **line._asdict()}
         if self.LOCK_FREE_LINE.value(self.connection, **place):
             return True
         self.PASS_LINE.run(self.connection, id=head, expires_at=now + RECEIPT_LIFE_MS, **place)
         return False
 
-    def was_passed(self, line: LinePosition) -> bool:
+    def was_passed(self, line: QueueLine) -> bool:
         return self.WAS_PASSED.one(self.connection, kind=LINES, **line._asdict()) is not None

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ..common import lines as common
-from ..rows import LinePosition
+from ..rows import QueueLine
 from ..rules import UNFINISHED
 from ..statement import Statement
 from .base import SQLite
@@ -15,10 +15,10 @@ class Lines(SQLite, common.Lines):
         return set()
 
     def find_lines_without_head(
-        self, after: LinePosition, *, limit: int
-    ) -> tuple[list[LinePosition], LinePosition]:
+        self, after: QueueLine, *, limit: int
+    ) -> tuple[list[QueueLine], QueueLine]:
         """Return no lines: there is one writer, so the triggers see every message of a line."""
-        return [], LinePosition()
+        return [], QueueLine()
 
     PROMOTE_FIRST = Statement(f"""
         UPDATE mqlite_messages SET blocked = 0
@@ -29,14 +29,14 @@ class Lines(SQLite, common.Lines):
                               AND {UNFINISHED})
     """)
 
-    def promote_first(self, line: LinePosition, *, wait: bool = False) -> bool:
+    def promote_first(self, line: QueueLine, *, wait: bool = False) -> bool:
         """Make the first message of the line its head; return False if it has one."""
         return self.PROMOTE_FIRST.run(self.connection, **line._asdict()) > 0
 
-    def lock_or_pass_line(self, line: LinePosition, head: int, *, now: int) -> bool:
+    def lock_or_pass_line(self, line: QueueLine, head: int, *, now: int) -> bool:
         """Return True: with the write lock held, no other transaction holds a line."""
         return True
 
-    def was_passed(self, line: LinePosition) -> bool:
+    def was_passed(self, line: QueueLine) -> bool:
         """Return False, because every head ends under the write lock."""
         return False

@@ -8,7 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...doorbell import ring_after_commit
 from ...store import for_connection
-from ...store.rows import LinePosition
+from ...store.rows import QueueLine
 from ...transactions import after_commit, is_lock_timeout, short_lock_waits, write_transaction
 
 if TYPE_CHECKING:
@@ -23,12 +23,12 @@ def end_without_waiting(connection: BaseDatabaseWrapper, message: "Message", *, 
     """
     if message.line is None:
         return
-    line = LinePosition(message.queue, message.line)
+    line = QueueLine(message.queue, message.line)
     if not for_connection(connection).lines.lock_or_pass_line(line, message.id, now=now):
         after_commit(connection.alias, partial(_promote_first, connection.alias, line))
 
 
-def _promote_first(using: str, line: LinePosition) -> None:
+def _promote_first(using: str, line: QueueLine) -> None:
     """Give the line a head, or leave that to the reaper if a long transaction holds the line."""
     try:
         with short_lock_waits(using), write_transaction(using) as (connection, _):

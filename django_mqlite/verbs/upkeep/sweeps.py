@@ -11,7 +11,7 @@ from ...doorbell import ring_after_commit
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
 from ...store.common import Store
-from ...store.rows import LateLease, LinePosition, Released
+from ...store.rows import LateLease, QueueLine, Released
 from ...transactions import write_transaction
 from ...types import Lease
 from ...utils.foreign_code import get_logger
@@ -209,7 +209,7 @@ LINES_PER_REPAIR = 1_000
 """Maximum lines of one repair_lines(), so that its cost is bounded."""
 
 
-def repair_lines(using: str, after: LinePosition) -> LinePosition:
+def repair_lines(using: str, after: QueueLine) -> QueueLine:
     """Give a head to lines after `after` that have none; return the position to go on from.
 
     The locks and the triggers keep every line in order. A line lacks a head if rows were written

@@ -10,7 +10,6 @@ from threading import Thread, Timer
 
 import django
 
-from ...handlers import get_handlers
 from ...logs import configure_default_logging, flush_streams
 from ..child_status import SharedMemory
 from ..options import WorkerOptions, worker_name
@@ -31,6 +30,8 @@ def work(options: WorkerOptions, unique: str, shared: SharedMemory, pipe: Connec
     # Handlers use the start method of the platform, not the one the supervisor used.
     multiprocessing.set_start_method(None, force=True)
     django.setup()
+    # Only now, because LOGGING may disable the loggers that exist before the setup.
+    from ...handlers import get_handlers  # noqa: PLC0415
     from .process import run_worker_process  # noqa: PLC0415 - after setup
 
     configure_default_logging()

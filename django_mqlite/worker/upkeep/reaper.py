@@ -11,7 +11,7 @@ from django.db import Error
 
 from ... import timing
 from ...extensions import optional_apps
-from ...store.rows import LinePosition
+from ...store.rows import QueueLine
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.turns import admit_noted
@@ -149,7 +149,7 @@ class Reaper:
         self._check_workers_at = 0.0
         self._found_dead_at: dict[str, float] = {}
         self._repair_at = 0.0
-        self._repaired_to = LinePosition()
+        self._repaired_to = QueueLine()
 
     def poll(self) -> float:
         """Dispatch and sweep one batch of what is due; return the seconds to wait.

@@ -104,5 +104,5 @@ def test_worker_registers_for_a_queue_that_it_adds(monkeypatch):
         ([], ["mail"], ("java",)),
     ],
 )
-def test_standby_queues_follow_the_command_line(included, excluded, expected):
+def test_dormant_queues_follow_the_command_line(included, excluded, expected):
     assert dormant_queues({}, included, excluded) == expected

@@ -6,7 +6,7 @@ from django.db import connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
-from django_mqlite.store.rows import LinePosition
+from django_mqlite.store.rows import QueueLine
 from django_mqlite.verbs.delivery import lines
 from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from tests.support.engines import execute
@@ -64,7 +64,7 @@ def left_without_head(head) -> list[int]:
 
 
 def test_reaper_gives_a_head_to_the_line_of_a_long_transaction(left_without_head, caplog):
-    repair_lines("default", LinePosition())
+    repair_lines("default", QueueLine())
 
     assert claim_ids("jobs") == left_without_head[:1]
     assert "had no head" not in caplog.text

@@ -14,7 +14,7 @@ from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.store.postgresql.locks import UNIQUE_KEYS, lock_names
-from django_mqlite.store.rows import Finish, LinePosition, Redelivery, SettleResult
+from django_mqlite.store.rows import Finish, QueueLine, Redelivery, SettleResult
 from django_mqlite.types import Completion, Lease
 from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper
@@ -364,14 +364,14 @@ def line_without_head(groups, second) -> int:
     return stored
 
 
-def repair(after=LinePosition()) -> LinePosition:  # noqa: B008 - a frozen value
+def repair(after=QueueLine()) -> QueueLine:  # noqa: B008 - a frozen value
     return repair_lines("default", after)
 
 
 def test_line_without_a_head_gets_one(line_without_head):
     assert not claim_ids("groups")
 
-    assert repair() == LinePosition()
+    assert repair() == QueueLine()
 
     assert claim_ids("groups") == [line_without_head]
 
@@ -404,10 +404,10 @@ def test_repair_goes_on_after_its_limit(groups, second, monkeypatch):
         second.sql(ARRIVE.replace("'a'", f"'{group}'"))
 
     after = repair()
-    assert after == LinePosition("groups", "b")
+    assert after == QueueLine("groups", "b")
     assert len(ids_of(blocked=False)) == 2
 
-    assert repair(after) == LinePosition()
+    assert repair(after) == QueueLine()
     assert len(ids_of(blocked=False)) == 3
 
 

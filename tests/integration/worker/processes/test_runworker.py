@@ -1,6 +1,6 @@
 """`manage.py runworker` and `runreaper`: their options, and what a real process notices.
 
-How they end: test_worker_signals.py. Several processes: test_supervisor.py.
+How they end: test_signals.py. Several processes: test_supervisor.py.
 """
 
 import os

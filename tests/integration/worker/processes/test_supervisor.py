@@ -1,6 +1,6 @@
 """`runworker --processes`: children work, die, are replaced, recycled and killed.
 
-How they stop: test_worker_signals.py.
+How they stop: test_signals.py.
 """
 
 import json
