@@ -122,7 +122,7 @@ def test_killed_child_is_replaced_and_its_message_released_at_once(database, bus
 
 
 def test_children_that_exit_at_start_are_given_up(database):
-    constants = with_constants(supervisor__MAX_FAILED_STARTS=3)
+    constants = with_constants(processes__supervisor__MAX_FAILED_STARTS=3)
     worker = database.start(*TWO, MQLITE_TEST_DIE_YOUNG="1", **constants)
 
     assert worker.exit_code() == 1
@@ -251,7 +251,9 @@ def test_burst_of_processes_ends_when_no_message_is_left(database):
 @pytest.mark.rule("10.7")
 def test_delivery_of_a_child_killed_at_shutdown_is_not_counted(database, start):
     """The child cannot give the message back, because its handler holds the interpreter."""
-    worker = start("holds", "--shutdown-timeout=0.1", **with_constants(supervisor__KILL_AFTER=0.1))
+    worker = start(
+        "holds", "--shutdown-timeout=0.1", **with_constants(processes__supervisor__KILL_AFTER=0.1)
+    )
     message = database.enqueue_waiting("holds")
     database.wait_started()
 

@@ -369,7 +369,7 @@ POLLS = int(os.environ.get("MQLITE_TEST_IDLE_LOOKS", "20"))
 @pytest.mark.sqlite_only("counts commits by the file's version")
 def test_idle_worker_writes_nothing_between_two_heartbeats(database, set_constants):
     intervals = ("MAX_POLL_INTERVAL", "WORKER_CHECK_INTERVAL", "HOUSEKEEPING_INTERVAL")
-    set_constants({f"worker.reaper.{name}": 0.01 for name in intervals})
+    set_constants({f"worker.upkeep.reaper.{name}": 0.01 for name in intervals})
     set_constants({"worker.upkeep.registry.WRITE_INTERVAL": HOUR})
     database.enqueue("jobs", delay=HOUR)
     worker = database.start(*ONE_QUEUE).wait_ready()
