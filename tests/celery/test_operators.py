@@ -1,6 +1,7 @@
 """Celery's tasks as an operator sees them: lists, filters, ids, counts and explanations."""
 
 import json
+from contextlib import closing
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -180,7 +181,8 @@ def test_celery_id_is_looked_up_in_an_index():
         Message.objects.explain("unknown")
     (sql,) = (query["sql"] for query in queries if '"correlation_id" IN' in query["sql"])
 
-    (step,) = plans.plan_of(plans.empty_database(), sql)
+    with closing(plans.empty_database()) as database:
+        (step,) = plans.plan_of(database, sql)
 
     assert "(correlation_id=?)" in step
 
