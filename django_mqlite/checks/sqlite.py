@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, cast
 
-import psutil
 from django.conf import settings
 from django.core.checks import CheckMessage, Error, Warning
 from django.db import connections
@@ -233,6 +232,8 @@ def _is_same(file: Path, other: Path | None) -> bool:
 
 def file_system_of(directory: Path) -> str:
     """Return the type of the directory's file system, or '' if it is unknown."""
+    import psutil  # noqa: PLC0415 - only this check needs it
+
     mounted = {
         Path(partition.mountpoint): partition.fstype
         for partition in psutil.disk_partitions(all=True)

@@ -27,7 +27,7 @@ TOP_LEVEL_OF_SDIST = {
     ".gitignore", "ARCHITECTURE.md", "benchmarks", "CHANGELOG.md", "CONTRIBUTING.md",
     "django_mqlite", "docs",
     "example_project", "LICENSE", "Makefile", "noxfile.py", "PKG-INFO", "pyproject.toml",
-    "README.md", "SECURITY.md", "tests",
+    "README.md", "SECURITY.md", "schema", "tests",
 }  # fmt: skip
 
 

@@ -196,7 +196,7 @@ def test_child_beyond_max_memory_is_recycled(database, start):
     worker.wait_said("more than --max-memory")
     worker.wait_ready(3)
 
-    assert "exited with code 0" in worker.output
+    worker.wait_said("exited with code 0")  # the replacement may be ready first
     assert "ERROR" not in worker.output
     worker.stop()
 
