@@ -193,7 +193,7 @@ def data_version() -> int:
 def check_right(generated: Generated, key: str, request: dict[str, Any]) -> None:
     """Fail if a key without the right of the RPC was answered."""
     if key in RIGHTS and (request.get("queue") or request.get("name")):
-        assert RPCS[generated.path].right == key, generated
+        assert key in (RPCS[generated.path].right, RPCS[generated.path].or_right), generated
 
 
 def check_answer(generated: Generated, key: str, response: Any, document: dict[str, Any]) -> None:
