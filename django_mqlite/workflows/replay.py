@@ -51,6 +51,7 @@ class Replay:
         self._failed_cleanups: list[tuple[Row, bool]] = []
         self._cancellable_failure: Row | None = None
         self._cancels_at: Row | None = None
+        self._versions_since_step: list[str] = []
 
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
@@ -59,6 +60,7 @@ class Replay:
         except Exception as error:
             self._check_versions(frame for frame, _ in walk_tb(error.__traceback__))
             self._reopen_cleanups(error)
+            self._retire_last_versions(error)
             raise
         if self._error is not None:
             raise self._error
@@ -148,6 +150,15 @@ class Replay:
             for step in steps:
                 self.journal.save(step._replace(ordinal=last))
 
+    def _retire_last_versions(self, error: BaseException) -> None:
+        """Retire the versions after a failed last step: if a redrive succeeds, it skips them."""
+        journal = self.journal
+        has_failed_step = any(isinstance(cause, StepFailed) for cause in chain_of(error))
+        if self._versions_since_step and has_failed_step and journal.is_last_attempt(error):
+            for name in self._versions_since_step:
+                if version := journal.retrying(partial(journal.steps.find, journal.run, name)):
+                    journal.save(version._replace(state="done"))
+
     @contextmanager
     def reach(self, name: str, kind: str) -> Iterator[Row]:
         """Yield the recorded step, or a new open one. An exception in the block fails the attempt.
@@ -186,6 +197,7 @@ class Replay:
             self._failed_cleanups = [(step, kept) for step, kept in self._failed_cleanups if kept]
         if not recorded:
             self._record_reaction()
+        self._versions_since_step = [*self._versions_since_step, name] if kind == "version" else []
         return history.reach(name, kind)
 
     def _check_direction(self, name: str) -> None:

@@ -147,7 +147,9 @@ class Book:
         if line is not None and self.heads.get(line) == record.id:
             del self.heads[line]
             behind = [m.id for m in self.unfinished(line) if m is not record]
-            self.heads.update({line: min(behind)} if behind else {})
+            if behind:
+                self.heads[line] = min(behind)
+                self.last_ready = self.messages[min(behind)].ready_since = self.last_ready + 1
 
     def unfinished(self, line: tuple[str, str] | None) -> list[Record]:
         at = self.messages.values()

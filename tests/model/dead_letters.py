@@ -135,8 +135,12 @@ class DeadLetters(Settling):
 
         def expected() -> int:
             interval = 500 if rate else 0
-            ids = self.dead_ids(queue, limit, age)
-            return self.redriven(self.model.redrive(ids, into=into, interval=interval))
+            ids, count, first = self.dead_ids(queue, None, age), 0, 0
+            while batch := ids[first : None if limit is None else first + limit - count]:
+                # A dead letter that is skipped does not count towards the limit.
+                moved = self.model.redrive(batch, into=into, interval=interval, first=first)
+                count, first = count + self.redriven(moved), first + len(batch)
+            return count
 
         self.both(
             lambda: DeadLetter.objects.redrive_queue(

@@ -398,10 +398,10 @@ class Reference(Turns):
         return [m.id for m in dead if age is None or m.finished_at <= self.now - age][:limit]
 
     def redrive(
-        self, ids: Sequence[int], *, into: str | None = None, interval: int = 0
+        self, ids: Sequence[int], *, into: str | None = None, interval: int = 0, first: int = 0
     ) -> list[int]:
         """Redrive dead letters; return their ids, new ones if they were moved."""
-        places = {id: place for place, id in reversed(list(enumerate(ids)))}
+        places = {id: place for place, id in reversed(list(enumerate(ids, first)))}
         dead = [self.messages[id] for id in sorted(places) if id in self.messages]
         dead = [m for m in dead if m.state == "dead_lettered" and not m.is_superseded]
         if into is not None:

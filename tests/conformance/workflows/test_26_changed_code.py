@@ -8,7 +8,7 @@ from django.contrib.auth.models import Group
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Call, send, workflow
+from django_mqlite.workflows import Call, StepFailed, send, workflow
 from tests.support.runs import (
     ATTEMPTS,
     any_task,
@@ -377,3 +377,26 @@ def test_crash_before_the_first_line_does_not_make_a_run_old():
     drain()
 
     assert done == ["charge-2"]
+
+
+@pytest.mark.rule("26.33")
+def test_version_in_the_handler_of_a_failure_does_not_block_a_redrive():
+    def report(flow):
+        flow.version("report", 2)
+
+    def order(flow):
+        try:
+            flow.step("ship", flaky, "ship")
+        except StepFailed:
+            report(flow)
+            raise
+        return flow.step("mail", note, "mail")
+
+    run = start(order, max_attempts=1)
+    drain()
+
+    redrive(run)
+    drain(retries=False)
+
+    assert done == ["ship", "mail"]
+    assert value_of(run) == "mail"
