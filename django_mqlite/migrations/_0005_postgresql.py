@@ -175,7 +175,7 @@ UNLIMITED = "max_in_flight = 0 AND rate_count = 0"
 # into `rooms`, which limits all lanes with that index together. The last three arguments configure
 # the transaction, because no statement precedes the call: see store/postgresql/transactions.py.
 #
-# An extra row follows the messages, with a report in `errors` for store/postgresql/round_trip.py.
+# An extra row follows the messages, with a report in `errors` for store/postgresql/exchanges.py.
 # Nothing is changed if a queue is missing or has limits, or if mqlite_complete() refuses. The
 # statement that takes messages checks their queue again, because it sees later commits.
 #
