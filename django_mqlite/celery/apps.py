@@ -1,23 +1,22 @@
 """The app config."""
 
+from typing import Any
+
 from django.apps import AppConfig
 from django.core.checks import register
+from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate, pre_save
 
 from ..extensions import register_extension
 
 try:
-    from celery.app.backends import BACKEND_ALIASES
-    from celery.signals import beat_init
-    from kombu.transport import TRANSPORT_ALIASES
+    from celery.signals import beat_init, worker_init
+
+    from . import plugin  # noqa: F401 - the ready() of an earlier app may use Celery
 except ImportError as error:
     raise ImportError(
         "django_mqlite.celery needs Celery: install django-mqlite with the extra `celery`."
     ) from error
-
-# Not in ready(), because the ready() of an earlier app may use Celery.
-TRANSPORT_ALIASES["mqlite"] = "django_mqlite.celery.transport:Transport"
-BACKEND_ALIASES["mqlite"] = "django_mqlite.celery.backend:ResultBackend"
 
 
 class CeleryConfig(AppConfig):
@@ -26,7 +25,7 @@ class CeleryConfig(AppConfig):
     verbose_name = "Celery"
 
     def ready(self) -> None:
-        from . import beat, checks, extension, loaddata  # noqa: PLC0415 - they import models
+        from . import beat, callers, checks, extension, loaddata  # noqa: PLC0415 - they need models
 
         register_extension(extension.CeleryExtension())
         register(checks.check_celery, "mqlite")
@@ -34,3 +33,11 @@ class CeleryConfig(AppConfig):
         pre_save.connect(loaddata.reserve_noted_id, sender="mqlite_celery.Record")
         post_migrate.connect(loaddata.finish_flush, sender=self)
         beat_init.connect(beat.prepare_beat)
+        worker_init.connect(_adapt_worker)
+        connection_created.connect(callers.track_connection)
+
+
+def _adapt_worker(sender: Any, **_: Any) -> None:
+    from .command.blueprint import adapt  # noqa: PLC0415 - it imports both workers
+
+    adapt(sender)

@@ -20,10 +20,11 @@ from ..transactions.django_internals import is_in_test_case
 from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from . import chords
-from .envelope import as_text
+from .callers import from_anywhere
+from .envelope import CONTINUATION_FACTOR, as_text
 from .exceptions import NotSupported
-from .results import is_storable, stored_results
-from .runs import current_run, read, records, write_records
+from .results import forget, put, stored_group, stored_results
+from .runs import current_run, write_records
 
 FIRST_POLL = 0.005
 """Seconds between the first reads of get(). The pause then grows to its `interval`."""
@@ -66,10 +67,12 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         limit = get_settings().max_body_bytes
         # The limit is for the return value, not for an exception, the arguments or the children.
         is_large = len(value.encode()) > limit
+        run = current_run.get()
+        if is_large and run is not None and len(run.message.body) > limit:
+            limit *= CONTINUATION_FACTOR  # the body of a chord may return what it has received
         has_value = state not in states.EXCEPTION_STATES
         if is_large and has_value and (size := len(as_text(self, result).encode())) > limit:
             raise EncodeError(str(MessageTooLarge(size, limit)))
-        run, write = current_run.get(), write_records
         if run is not None and task_id == run.request["id"]:
             fits_message = not (is_large or "NaN" in value or "Infinity" in value)
             if state == states.SUCCESS and run.is_collecting and fits_message:
@@ -77,32 +80,32 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                 if run.has_state:
                     write_records(lambda rows: rows.delete("result", task_id))
                 return
-            run.has_state, write = True, run.write_state
-        write(lambda rows: rows.put("result", task_id, value, self._keep_ms, state))
+            run.has_state = True
+            run.write_state(lambda rows: rows.put("result", task_id, value, self._keep_ms, state))
+        else:
+            put("result", task_id, value, self._keep_ms, state)
 
     def _get_task_meta_for(self, task_id: str) -> Meta:
-        value = read(lambda: stored_results([task_id])).get(str(task_id))
+        value = stored_results([task_id]).get(str(task_id))
         meta: Meta = (
             self.decode_result(value) if value else {"status": states.PENDING, "result": None}
         )
         return meta
 
     def _forget(self, task_id: str) -> None:
-        write_records(lambda rows: rows.forget(str(task_id)))
+        forget("result", str(task_id))
 
     def _save_group(self, group_id: str, result: Any) -> Any:
         value = as_text(self, result.as_tuple())
-        write_records(lambda rows: rows.put("group", str(group_id), value, self._keep_ms))
+        put("group", str(group_id), value, self._keep_ms)
         return result
 
     def _restore_group(self, group_id: str) -> Meta | None:
-        if not is_storable(str(group_id)):
-            return None
-        value = read(lambda: records().get("group", str(group_id)))
+        value = stored_group(str(group_id))
         return {"result": result_from_tuple(self.decode(value), self.app)} if value else None
 
     def _delete_group(self, group_id: str) -> None:
-        write_records(lambda rows: rows.delete("group", str(group_id)))
+        forget("group", str(group_id))
 
     apply_chord = chords.apply_chord
     set_chord_size = chords.set_chord_size
@@ -178,6 +181,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                 yield task_id, meta
 
 
+@from_anywhere
 def _prepare_to_wait() -> None:
     using = Message.objects.database
     if in_callers_transaction(using):

@@ -1,10 +1,13 @@
 """Celery's `beat_schedule` as recurring schedules."""
 
 import re
-from collections.abc import Collection, Iterator
-from contextlib import suppress
+import sys
+from collections.abc import Collection, Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from hashlib import sha256
 from itertools import pairwise
 from typing import Any
@@ -12,19 +15,24 @@ from zoneinfo import ZoneInfo
 
 from celery import schedules
 from celery.backends.base import DisabledBackend
-from celery.beat import ScheduleEntry, Scheduler
+from celery.beat import PersistentScheduler, ScheduleEntry, Scheduler
 from django.apps import apps
-from django.db import connections
+from django.db import Error, connections
 
 from ..models import Message
 from ..schedules import Schedule
 from ..schedules.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
+from ..store import for_connection
 from ..timing import epoch_ms
 from ..utils.validation import NAME
+from .callers import reconnecting
 from .exceptions import NotSupported
-from .project import import_tasks, is_broker_of
+from .project import celery_apps, import_tasks, is_broker_of
 from .sending import sender_of
 from .settings import is_set
+
+Key = tuple[str, str]
+"""The key of an entry, and the name of its task."""
 
 
 @dataclass(frozen=True)
@@ -51,36 +59,68 @@ def runs_own_beat(app: Any) -> bool:
     return apps.is_installed("django_celery_beat") or is_set(app, "beat_scheduler")
 
 
-def read_entries(app: Any) -> tuple[list[Schedule], dict[str, Exception]]:
+def beat_schedules() -> dict[Key, Schedule]:
+    """Return the schedules of all apps. Apps that read the same settings have the same entries."""
+    merged: dict[Key, Schedule] = {}
+    for app in sorted(celery_apps(), key=lambda app: str(app.main)):
+        taken = {schedule.name for schedule in merged.values()}
+        merged = read_entries(app, taken)[0] | merged
+    return merged
+
+
+def read_entries(
+    app: Any, taken: Collection[str] = ()
+) -> tuple[dict[Key, Schedule], dict[str, Exception]]:
     """Return the schedules that workers dispatch, and the error of each other entry by its key."""
     if not is_broker_of(app) or runs_own_beat(app):
-        return [], {}
+        return {}, {}
     import_tasks(app)
-    by_name: dict[str, Schedule] = {}
-    refused = {}
+    accepted, refused, names = {}, {}, set(taken)
     for key, fields in _entries(app).items():
         try:
             entry = ScheduleEntry(**dict(fields, name=str(key), app=app))
-            name = _name(entry, taken=by_name)
-            by_name[name] = _schedule(name, entry)
+            accepted[entry.name, entry.task] = schedule = _schedule(_name(entry, names), entry)
+            names.add(schedule.name)
         except Exception as error:  # noqa: BLE001 - the other entries still run
             refused[str(key)] = error
-    return list(by_name.values()), refused
+    return accepted, refused
 
 
 def prepare_beat(sender: Any, **_: Any) -> None:
     """Receive the signal beat_init."""
-    refuse_second_beat(sender)
+    if read_entries(sender.app)[0]:
+        check_scheduler(sender.app, type(sender.scheduler))
+        _leave_ticks_to_workers(sender.scheduler)
     reconnect_before_ticks(sender.scheduler)
 
 
-def refuse_second_beat(service: Any) -> None:
-    """End `celery beat` if it would send the same ticks as the workers."""
-    if read_entries(service.app)[0]:
+def check_scheduler(app: Any, scheduler: type) -> None:
+    """Exit if only the command line names the scheduler: workers would send its entries too."""
+    if scheduler not in (Scheduler, PersistentScheduler) and read_entries(app)[0]:
+        path = f"{scheduler.__module__}:{scheduler.__name__}"
         raise SystemExit(  # Celery only logs the other errors of a receiver
-            "The workers of django-mqlite already send the tasks of beat_schedule. Stop running "
-            "`celery beat`, or set CELERY_BEAT_SCHEDULER to leave all entries to it."
+            "The workers of django-mqlite already send the tasks of beat_schedule. Set "
+            f"CELERY_BEAT_SCHEDULER = {path!r} to leave all entries to this scheduler."
         )
+
+
+def _leave_ticks_to_workers(scheduler: Any) -> None:
+    """Let `celery beat` send only the entries for which no worker has stored a schedule."""
+    by_key, apply = beat_schedules(), scheduler.apply_entry
+
+    def apply_entry(entry: Any, producer: Any = None) -> None:
+        schedule = by_key.get((str(entry.name), entry.task))
+        if schedule is None or not _may_be_stored(schedule.name):
+            apply(entry, producer=producer)
+
+    scheduler.apply_entry = apply_entry
+
+
+def _may_be_stored(name: str) -> bool:
+    store = for_connection(connections[Message.objects.database])
+    with suppress(Error):
+        return reconnecting(partial(store.schedules.record, name)) is not None
+    return True
 
 
 def reconnect_before_ticks(scheduler: Any) -> None:
@@ -119,10 +159,30 @@ def _name(entry: Any, taken: Collection[str]) -> str:
 def _schedule(name: str, entry: Any) -> Schedule:
     if not isinstance(entry.task, str):
         raise NotSupported("its 'task' must be the name of a task")
+    entry.args, entry.kwargs = list(entry.args or ()), dict(entry.kwargs)
     headers = {**(entry.options.get("headers") or {}), "celery_beat_task": True}
-    options = {**entry.options, "headers": headers}
-    send = sender_of(entry.app, entry.task, list(entry.args or ()), dict(entry.kwargs), options)
+    entry.options = {**entry.options, "headers": headers}
+    send = partial(_send_tick, entry)
     return Schedule(name=name, ticks=_ticks(entry.schedule), task=entry.task, enqueue_call=send)
+
+
+def _send_tick(entry: Any, using: str, properties: Mapping[str, str], key_suffix: str = "") -> Any:
+    """Send the entry through Scheduler.apply_entry(), which monitors such as Sentry Crons wrap."""
+    options = {**entry.options, "headers": dict(entry.options["headers"])}
+    sent: Future[Message] = Future()
+
+    def apply_async(entry: Any, **_: Any) -> None:
+        send = sender_of(entry.app, entry.task, entry.args, entry.kwargs, entry.options)
+        try:
+            sent.set_result(send(using, properties, key_suffix))
+        except Exception as error:  # noqa: BLE001 - apply_entry() would only log it
+            sent.set_exception(error)
+
+    scheduler = Scheduler(entry.app, lazy=True)
+    scheduler.apply_async = apply_async
+    with getattr(sys.modules.get("sentry_sdk"), "isolation_scope", nullcontext)():
+        scheduler.apply_entry(ScheduleEntry(**dict(entry, options=options)))
+    return sent.result(timeout=0)
 
 
 def _ticks(when: Any) -> Ticks:

@@ -13,11 +13,14 @@ from ..checks.settings import handlers_can_be_read
 from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import safe_repr
 from .beat import read_entries, runs_own_beat
-from .lifecycle import uncalled_receivers
-from .project import SCHEME, celery_app, import_tasks, is_broker_of, is_queue_name, named_queues
+from .hooks import uncalled_hooks
+from .project import SCHEME, celery_app, import_tasks, is_broker_of, named_queues, sends_on_rollback
 from .settings import ineffective_settings, name_of
 
-VERSIONS = ((5, 6), (5, 7))
+VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
+
+LOCKING_BASES = ("QueueOnce", "Singleton")
+"""The task classes of celery-once and celery-singleton, which acquire a lock in apply_async()."""
 
 
 def check_celery(**_: Any) -> list[CheckMessage]:
@@ -29,7 +32,8 @@ def check_celery(**_: Any) -> list[CheckMessage]:
         return list(_check_unused(app))
     import_tasks(app)
     checks = (_check_version, _check_formats, _check_backend, _check_routes, _check_modules)
-    return [found for check in (*checks, _check_beat, _check_ignored) for found in check(app)]
+    more = (_check_locks, _check_beat, _check_ignored)
+    return [found for check in (*checks, *more) for found in check(app)]
 
 
 def _check_unused(app: Any) -> Iterator[CheckMessage]:
@@ -67,10 +71,16 @@ def _check_formats(app: Any) -> Iterator[CheckMessage]:
     if str(app.conf.result_backend).startswith(SCHEME):
         used[name_of(app, "result_serializer")] = app.conf.result_serializer
     for name, task in sorted(app.tasks.items()):
-        if task.serializer != app.conf.task_serializer:
-            used[f"the serializer of task {name!r}"] = task.serializer
+        if task.serializer != app.conf.task_serializer and not _is_json(task.serializer):
+            yield Warning(
+                f"Tasks are stored only as JSON, but the serializer of task {name!r} is "
+                f"{task.serializer!r}, so sending it raises an error.",
+                hint="Set its serializer to 'json'. If you never send it, add 'mqlite.W043' to "
+                "SILENCED_SYSTEM_CHECKS.",
+                id="mqlite.W043",
+            )
     for where, serializer in used.items():
-        if "json" not in serialization.registry.name_to_type.get(serializer, ""):
+        if not _is_json(serializer):
             yield Error(
                 f"Tasks and results are stored only as JSON, but {where} is {serializer!r}.",
                 hint=f"Set {where} to 'json', and pass ids instead of objects.",
@@ -81,6 +91,29 @@ def _check_formats(app: Any) -> Iterator[CheckMessage]:
             "Celery's protocol 1 is not supported.",
             hint=f"Remove {name_of(app, 'task_protocol')}.",
             id="mqlite.E021",
+        )
+
+
+def _is_json(serializer: str) -> bool:
+    return "json" in serialization.registry.name_to_type.get(serializer, "")
+
+
+def _check_locks(app: Any) -> Iterator[CheckMessage]:
+    locking = [
+        f"{name!r} ({base.__name__})"
+        for name, task in sorted(app.tasks.items())
+        if getattr(task, "send_on_rollback", None) is None and not sends_on_rollback(app)
+        for base in type(task).__mro__[1:]
+        if base.__name__ in LOCKING_BASES
+    ]
+    if locking:
+        yield Warning(
+            "If a call of these tasks is rolled back, the lock of their base class remains and "
+            f"drops later calls: {', '.join(locking)}.",
+            hint="Give them the option send_on_rollback=True, or set "
+            f"{name_of(app, 'task_send_on_rollback')} = True. If they are never sent inside a "
+            "transaction, give them send_on_rollback=False.",
+            id="mqlite.W044",
         )
 
 
@@ -100,11 +133,11 @@ def _check_backend(app: Any) -> Iterator[CheckMessage]:
 
 
 def _check_routes(app: Any) -> Iterator[CheckMessage]:
-    invalid = (name for name in named_queues(app) if name and not is_queue_name(name))
+    invalid = (name for name in named_queues(app) if name and not isinstance(name, str))
     for name in sorted(map(safe_repr, invalid)):
         yield Error(
             f"Celery routes tasks to {name}, which is not a valid queue name.",
-            hint='Use 1 to 128 letters, digits, ".", "_" or "-", starting with a letter or digit.',
+            hint="Use a string.",
             id="mqlite.E023",
         )
     for name, queue in sorted(app.amqp.queues.items()):
@@ -141,16 +174,15 @@ def _check_beat(app: Any) -> Iterator[CheckMessage]:
         )
     for key, error in read_entries(app)[1].items():
         yield Warning(
-            f"The entry {key.partition('(')[0]!r} of beat_schedule never runs: {error}.",
+            f"Workers never run the entry {key.partition('(')[0]!r} of beat_schedule: {error}.",
             hint="Correct it, and use a crontab() or an interval of at least 1 s. Alternatively, "
-            f"set {scheduler} = 'celery.beat:PersistentScheduler' and run `celery beat`, which "
-            "then sends all entries.",
+            "run `celery beat`, which sends the entries that workers cannot.",
             id="mqlite.W041",
         )
 
 
 def _check_ignored(app: Any) -> Iterator[CheckMessage]:
-    names = ineffective_settings(app, runs_beat=runs_own_beat(app))
+    names = ineffective_settings(app)
     names += [
         f"{option} of task {name!r}"
         for name, task in sorted(app.tasks.items())
@@ -160,8 +192,8 @@ def _check_ignored(app: Any) -> Iterator[CheckMessage]:
     if names:
         yield Warning(
             f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
-            hint="Remove them, or correct their spelling. `manage.py runworker --help` lists the "
-            "options of workers, and LOGGING configures their logs.",
+            hint="Check their spelling. They do no harm; if your own code reads them, add "
+            "'mqlite.W039' to SILENCED_SYSTEM_CHECKS.",
             id="mqlite.W039",
         )
     unused = [
@@ -170,14 +202,12 @@ def _check_ignored(app: Any) -> Iterator[CheckMessage]:
         for option in ("Request", "Strategy")
         if getattr(task, option) != getattr(Task, option)
     ]
-    steps = {step for group in app.steps.values() for step in group}
-    unused += sorted(f"the bootstep {getattr(step, '__name__', step)}" for step in steps)
-    unused += uncalled_receivers() if runs_own_beat(app) else uncalled_receivers("beat_init")
+    unused += uncalled_hooks(app)
     if unused:
         yield Warning(
             f"Workers never call this Celery code: {', '.join(unused)}.",
-            hint="Use a task's before_start() or on_failure(), a signal such as task_failure or "
-            "worker_ready, or LOGGING instead. If the code is not needed here, add 'mqlite.W042' "
+            hint="Use a task's before_start() or on_failure(), or a signal such as task_failure "
+            "or worker_ready instead. If the code is not needed here, add 'mqlite.W042' "
             "to SILENCED_SYSTEM_CHECKS.",
             id="mqlite.W042",
         )

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any
 
 from celery import signature, states
-from celery._state import pop_current_task, push_current_task
 from celery.app.task import Context
 from celery.backends.base import BaseBackend
 from celery.exceptions import ChordError
@@ -17,12 +16,15 @@ from celery.result import GroupResult
 from celery.utils.functional import _regen, maybe_list
 from django.db import Error
 
+from ..exceptions import MessageTooLarge, Reject
 from ..handlers.middleware import without_middleware
 from ..message import CELERY
 from ..models import Message
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from . import envelope
+from .context import context_of, inherited_properties
+from .project import stored_name
 from .runs import TaskRun, current_run, read, records, write_records
 from .store import Records
 
@@ -47,7 +49,9 @@ def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: A
     # A generator is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
         nested, size = envelope.as_text(backend, _ids(results)), _size(results)
-    write_records(lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS, size))
+    write_records(
+        lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS, size), backend.app
+    )
 
 
 def _ids(results: Any) -> list[Any]:
@@ -60,12 +64,12 @@ def _size(results: Any) -> int:
 
 def set_chord_size(backend: BaseBackend, group_id: str, chord_size: int) -> None:
     """Store the number of members. Celery does this before it sends the last one."""
-    write_records(lambda rows: rows.size_chord(str(group_id), chord_size))
+    write_records(lambda rows: rows.size_chord(str(group_id), chord_size), backend.app)
 
 
 def add_to_chord(backend: BaseBackend, group_id: str, result: Any) -> None:
     """Wait for one more member."""
-    write_records(lambda rows: rows.count_members(str(group_id), -1))
+    write_records(lambda rows: rows.count_members(str(group_id), -1), backend.app)
 
 
 def on_chord_part_return(
@@ -84,8 +88,7 @@ def on_chord_part_return(
         "state": state,
         "value": envelope.as_text(backend, [backend.encode_result(result, state), called]),
     }
-    queue = (request.delivery_info or {}).get("routing_key") or _queue_of_run(backend.app)
-    write_records(partial(_count, part, request, queue))
+    write_records(partial(_count, part, request, current_run.get(), backend.app))
 
 
 def fail_unsent(
@@ -115,14 +118,17 @@ def _tasks_in(signatures: Any) -> Iterator[Any]:
         yield from _tasks_in(item["options"].get("chain"))
 
 
-def _count(part: dict[str, Any], request: Any, queue: str, rows: Records) -> None:
-    if rows.add_part(part):
-        enqueue_own(queue, envelope.of_join(request), envelope.JOIN, id=f"{request.group}:join")
-
-
-def _queue_of_run(app: Any) -> str:
-    run = current_run.get()
-    return str(app.conf.task_default_queue) if run is None else run.message.queue
+def _count(
+    part: dict[str, Any], request: Any, run: TaskRun | None, app: Any, rows: Records
+) -> None:
+    if not rows.add_part(part):
+        return
+    headers = envelope.custom_headers(bytes(run.message.body)) if run else request.headers
+    body = envelope.of_join(request, headers or {}, app)
+    properties = inherited_properties(run.message) if run else None
+    queue = (request.delivery_info or {}).get("routing_key")
+    queue = stored_name(queue or (run.message.queue if run else app.conf.task_default_queue))
+    enqueue_own(queue, body, envelope.JOIN, properties, id=f"{request.group}:join")
 
 
 def enqueue_own(
@@ -150,15 +156,8 @@ def join(run: TaskRun, app: Any) -> None:
     if (chord := read(lambda: records().full_chord(name))) is None:
         return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True
-    # Celery derives the body's parent, root and priority from the task that is running.
-    member = app.tasks.get(request["task"]) or app.tasks["celery.accumulate"]
-    push_current_task(member)
-    member.request_stack.push(Context(request, id=request["parent_id"], called_directly=False))
-    try:
+    with context_of(run, app, id=request["id"], parent_id=request["parent_id"]):
         _call_body(body, *chord, backend, run)
-    finally:
-        member.request_stack.pop()
-        pop_current_task()
     write_records(lambda rows: rows.delete("chord", name))
 
 
@@ -170,6 +169,8 @@ def _call_body(
             body.delay(_results(parts, nested, backend))
         except (ChordError, Error):
             raise
+        except MessageTooLarge as error:  # the dead letter keeps the results for a redrive
+            raise Reject("MessageTooLarge", str(error)) from error
         except Exception as error:
             raise ChordError(f"Callback error: {error!r}") from error
     except ChordError as error:

@@ -1,4 +1,4 @@
-"""Celery's remote control: revoke() discards a task, and the other commands are refused.
+"""Celery's revoke(), which discards a task.
 
 A task that cannot be discarded, because it is running or has not been sent yet, gets a *mark*. The
 worker refuses the next message of a marked task, and the sweep then deletes the mark.
@@ -10,7 +10,6 @@ from typing import Any
 
 from celery.utils.functional import maybe_list
 from django.db import connections
-from kombu import serialization
 
 from .. import timing
 from ..models import Message
@@ -21,7 +20,6 @@ from ..utils.validation import checked_text
 from ..verbs.discard import discard_rows
 from ..verbs.support.decorator import verb
 from . import envelope, store
-from .exceptions import NotSupported
 from .runs import records, write, write_records
 from .sweep import sweep
 
@@ -32,18 +30,11 @@ NEW_CALL_MS = 3 * 3_600_000
 """The time for which it also applies to a new call with the same id, as in Celery's worker."""
 
 
-def run_command(published: dict[str, Any]) -> None:
-    """Run the command that Celery has broadcast to its workers. Raises NotSupported."""
-    kind = envelope.json_type_of(published)
-    command = serialization.loads(published["body"], kind, published["content_encoding"])
-    if command["method"] != "revoke" or any(map(command.get, ("ticket", "destination", "pattern"))):
-        raise NotSupported(
-            f"Celery's command {command['method']!r} is not supported. The only one is revoke(), "
-            "without a reply or a destination. Use the admin or `manage.py mqlite` instead."
-        )
-    arguments = command["arguments"]
+def request_revocation(arguments: dict[str, Any]) -> list[str]:
+    """Run Celery's command `revoke`; return the ids of its tasks."""
     ids = [checked_text(str(id), "task_id") for id in maybe_list(arguments["task_id"]) or ()]
     write(partial(revoke, Message.objects.database, ids, terminate=arguments.get("terminate")))
+    return ids
 
 
 @verb(retries=True)

@@ -6,6 +6,8 @@ subject is the task's name. The correlation id is the task's id, which its retri
 
 import json
 import math
+import re
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from weakref import WeakSet
@@ -21,6 +23,7 @@ from ..message import CELERY, MessageOptions
 from ..timing import MAX_DURATION_MS
 from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
+from .project import stored_name
 
 logger = get_logger("django_mqlite")
 
@@ -34,6 +37,14 @@ TIME_LIMITS = ("time_limit", "soft_time_limit")
 
 TASK_LIMITS = "mqlite.task_limits"
 """The property that names the time limits which the worker reads from its own code."""
+
+CONTINUATION_FACTOR = 64
+"""The size limit for passing on results, such as those of a chord, in units of MAX_BODY_BYTES."""
+
+CELERYS_HEADERS = {*vars(Context), "argsrepr", "kwargsrepr", "lang", "task"} - {"headers"}
+
+ESCAPES = re.compile(r"\\\\|(?:\\u(?!00[0-7])[0-9a-f]{4})+")
+"""Escaped characters beyond ASCII, or an escaped backslash, which may precede the letter u."""
 
 REDIS_PRIORITIES = {"priority_steps", "queue_order_strategy"}
 """The transport options of a project that has used priorities on Redis, where 0 is the highest."""
@@ -132,13 +143,29 @@ def seconds_until(time: str | None, app: Any) -> float | None:
 
 def encode(envelope: dict[str, Any]) -> bytes:
     """Return the body of the envelope's message."""
-    return str(dumps(envelope, separators=(",", ":"))).encode()
+    text = str(dumps(envelope, separators=(",", ":"), ensure_ascii=False))
+    return text.encode(errors="backslashreplace")  # a lone surrogate stays escaped
+
+
+def sender_in(body: bytes) -> str | None:
+    """Return the name of the Celery app that has sent the task, if it is known."""
+    with suppress(Exception):  # the handler reports a body that is not an envelope
+        return str(json.loads(body)["app"])
+    return None
+
+
+def custom_headers(body: bytes) -> dict[str, Any]:
+    """Return the headers that the project and its packages have added, such as a tenant."""
+    headers = json.loads(body)["headers"]
+    return {name: value for name, value in headers.items() if name not in CELERYS_HEADERS}
 
 
 def request_of(body: bytes, queue: str) -> dict[str, Any]:
     """Return the request for Celery's tracer. Raises an error for a body that is no envelope."""
     envelope = _decode(body)
     properties = envelope["properties"]
+    if "queue" in envelope and stored_name(envelope["queue"]) == queue:
+        queue = envelope["queue"]
     if not isinstance(envelope["headers"]["id"], str):
         envelope["headers"]["id"] = str(envelope["headers"]["id"])
     return {
@@ -170,12 +197,13 @@ def _decode(body: bytes) -> Any:
     return {**loads(json.dumps(envelope)), **dict(zip(parts, values, strict=True))}
 
 
-def of_join(request: Context) -> bytes:
+def of_join(request: Context, inherited: dict[str, Any], app: Any) -> bytes:
     """Return the body of the message that ends the chord of this member.
 
     The chord's body is its next link, so it fails if this message is discarded, for example.
     """
     headers = {
+        **inherited,
         "id": f"{request.group}:join",
         "task": request.get("task"),
         "group": request.group,
@@ -184,10 +212,17 @@ def of_join(request: Context) -> bytes:
     }
     priority = (request.delivery_info or {}).get("priority")
     envelope = {"args": [], "kwargs": {}, "embed": {"chain": [request.chord]}, "headers": headers}
-    return encode({**envelope, "properties": {"priority": priority}, "content_type": JSON})
+    envelope |= {"properties": {"priority": priority}, "content_type": JSON, "app": app.main}
+    return encode(envelope)
 
 
 def as_text(backend: BaseBackend, value: Any) -> str:
     """Return a result as JSON. Raises EncodeError, which fails the task that returned it."""
     encoded = backend.encode(value)
-    return encoded.decode() if isinstance(encoded, bytes) else str(encoded)
+    return ESCAPES.sub(_unescaped, encoded.decode() if isinstance(encoded, bytes) else encoded)
+
+
+def _unescaped(match: re.Match[str]) -> str:
+    if match[0] == r"\\":
+        return match[0]
+    return str(json.loads(f'"{match[0]}"')).encode(errors="backslashreplace").decode()

@@ -10,11 +10,11 @@ from ..message import CELERY
 from ..message.task_properties import CELERY_OWN
 from ..models import Message
 from ..schedules import Schedule
-from .beat import read_entries
+from .beat import beat_schedules
 from .catalog import known_tasks, signature_named
 from .envelope import request_of
-from .lifecycle import serving
-from .project import celery_app, import_tasks, is_broker_of, routed_queues
+from .project import celery_apps, import_tasks, routed_queues
+from .queues import created_queues
 
 
 class CeleryExtension(Extension):
@@ -25,6 +25,7 @@ class CeleryExtension(Extension):
     has_dotted_names = False
 
     queues = staticmethod(routed_queues)
+    created_queues = staticmethod(created_queues)
     known_tasks = staticmethod(known_tasks)
     signature_named = staticmethod(signature_named)
 
@@ -43,10 +44,10 @@ class CeleryExtension(Extension):
         return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
 
     def schedules(self) -> list[Schedule]:
-        return read_entries(celery_app())[0]
+        return list(beat_schedules().values())
 
     def may_lack_schedules(self) -> bool:
-        return is_broker_of(app := celery_app()) and bool(import_tasks(app))
+        return any(map(import_tasks, celery_apps()))
 
     def before_deleting_queue(self, using: str, queue: str) -> None:
         """Discard running tasks: the deletion of a locked message would count as its completion."""
@@ -60,4 +61,6 @@ class CeleryExtension(Extension):
         return sweep(using, limit=limit)
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
+        from .lifecycle import serving  # noqa: PLC0415 - it imports both workers
+
         return serving(worker, shutdown)

@@ -6,6 +6,7 @@ called before the completion and never in a transaction, which on SQLite would b
 """
 
 from collections.abc import Callable
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -19,12 +20,15 @@ from ..transactions import after_commit
 from ..utils.foreign_code import get_logger
 from ..verbs.delivery.under_lease import holds_lease
 from .backend import ResultBackend
+from .context import context_of
 from .runs import CommitFailed, TaskRun, current_run, read, records, write, write_records
 
 logger = get_logger("django_mqlite.worker")
 
 COUNTED_MS = 30 * 86_400_000
 """The time for which a chord's failed member can be redriven without being counted again."""
+
+_swept: ContextVar[TaskRun | None] = ContextVar("mqlite_celery_swept", default=None)
 
 
 def is_external(backend: Any) -> bool:
@@ -44,11 +48,20 @@ def record(backend: Any, call: Callable[[], object]) -> None:
     backend.on_chord_part_return = partial(_count_once, backend)
     if not is_external(backend):
         backend._call_task_errbacks = partial(_call_errbacks_after_commit, backend)  # noqa: SLF001
-        write(call)
+        is_sweep = run is not None and run.request["id"] is None
+        write(partial(_in_sweep, run, call) if run and is_sweep else call)
     elif run is None:
         call()
     elif read(partial(holds_lease, run.message)):
         _record_externally(run, call)
+
+
+def _in_sweep(run: TaskRun, call: Callable[[], object]) -> None:
+    token = _swept.set(run)
+    try:
+        call()
+    finally:
+        _swept.reset(token)
 
 
 def _record_externally(run: TaskRun, call: Callable[[], object]) -> None:
@@ -77,7 +90,9 @@ def _count_once(backend: Any, request: Any, state: str, result: Any, **options: 
 
 def _call_errbacks_after_commit(backend: Any, *args: Any) -> None:
     """Keep the errbacks of a failed chord, which are the project's code, out of the transaction."""
-    call = partial(type(backend)._call_task_errbacks, backend, *args)  # noqa: SLF001
+    call: Any = partial(type(backend)._call_task_errbacks, backend, *args)  # noqa: SLF001
+    if (run := _swept.get()) is not None:  # no task is running whose context they would share
+        call = context_of(run, backend.app, id=f"{args[0].id}:report", parent_id=args[0].id)(call)
     if connections[using := Message.objects.database].in_atomic_block:
         after_commit(using, call)
     else:

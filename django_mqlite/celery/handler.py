@@ -19,7 +19,8 @@ from ..utils.error_text import describe_error, is_interruption, stored_failures
 from ..utils.foreign_code import is_interrupt
 from . import chords, envelope
 from .limits import is_postponed
-from .project import celery_app, import_tasks
+from .monitoring.nodes import celery_worker, this_node
+from .project import app_of_task, celery_app, celery_apps, import_tasks
 from .runs import CommitFailed, TaskRun, read, records, running
 from .sweep import report
 from .time_limits import hard_limit_ms, update_limits
@@ -33,15 +34,22 @@ TIMEOUT = "builtins.TimeoutError"
 
 def handler_of(message: Message) -> Handler:
     """Return the handler of the message."""
-    timeout_ms = hard_limit_ms(message, celery_app().tasks.get(message.subject))
+    timeout_ms = hard_limit_ms(message, _app_of(message).tasks.get(message.subject))
     return Handler(queue=message.queue, function=handle, timeout_ms=timeout_ms, retries=RETRIES)
+
+
+def _app_of(message: Message) -> Any:
+    if len(apps := celery_apps()) == 1:
+        return apps[0]
+    return app_of_task(message.subject, envelope.sender_in(bytes(message.body)))
 
 
 def handle(message: Message) -> HandlerResult:
     """Run the message's task, or end its chord, or report its failure."""
-    app = celery_app()
+    app, previous = _app_of(message), celery_app()
     import_tasks(app)
     run = TaskRun(message, _request(message))
+    app.set_current()
     try:
         with running(run):
             if message.reply_to == envelope.JOIN:
@@ -54,6 +62,7 @@ def handle(message: Message) -> HandlerResult:
     except CommitFailed as failure:
         raise failure.reason from None
     finally:
+        previous.set_current()
         run.is_collecting = False  # a thread that the task has started may still send
 
 
@@ -62,7 +71,8 @@ def _request(message: Message) -> dict[str, Any]:
         request = envelope.request_of(bytes(message.body), message.queue)
     except Exception as error:  # noqa: BLE001 - its text may quote the body
         raise DeadLetter("NotATask", f"the body cannot be read: {type(error).__name__}") from None
-    request["hostname"] = message.locked_by or gethostname()
+    worker = celery_worker()
+    request["hostname"] = worker.hostname if worker else message.locked_by or gethostname()
     return request
 
 
@@ -135,6 +145,8 @@ def _lost(cause: str) -> Rejection:
 
 def _run_task(run: TaskRun) -> HandlerResult:
     run.has_state = bool(run.request.get("retries")) or run.message.errors is not None
+    if node := this_node():
+        node.count(run.task.name)
     try:
         _trace(run)
         return run.result()

@@ -4,60 +4,62 @@ import logging
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field
 from threading import Lock
 from typing import Any
 
 from celery import signals
 from celery.fixups.django import DjangoFixup
+from celery.utils.nodenames import default_nodename
 
 from ..extensions.base import ShutdownEvents
 from ..logs import stderr_handler
 from ..utils.foreign_code import get_logger
+from .hooks import hooks_for_celery_worker, plain_steps
+from .monitoring.nodes import Node, celery_worker, this_node
 from .project import celery_app, import_tasks, is_broker_of
 
 logger = get_logger("django_mqlite.worker")
 
-NEVER_SENT = (
-    "after_setup_logger", "after_setup_task_logger", "beat_embedded_init", "eventlet_pool_apply",
-    "eventlet_pool_postshutdown", "eventlet_pool_preshutdown", "eventlet_pool_started",
-    "heartbeat_sent", "setup_logging", "task_rejected", "task_unknown",
-    "worker_before_create_process",
-)  # fmt: skip
-"""The names in `celery.signals` that are never sent. `celery beat` still sends beat_init."""
 
-
-def uncalled_receivers(*more: str) -> list[str]:
-    """Describe the project's receivers of the signals that are never sent, and of `more`."""
-    return [
-        f"the receiver {getattr(receiver, '__name__', type(receiver).__name__)} of {name}"
-        for name in (*NEVER_SENT, *more)
-        for receiver in getattr(signals, name)._live_receivers(None)  # noqa: SLF001
-        if not str(getattr(receiver, "__module__", "")).startswith(("celery.", "django_mqlite."))
-    ]
-
-
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class Worker:
     """The sender of a signal that Celery's worker or its consumer would send."""
 
     app: Any
     hostname: str
+    steps: list[Any] = field(default_factory=list)
+
+
+def serving(name: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
+    """Send the signals of a process's start before the block, and those of its end after it."""
+    if (node := this_node()) and (worker := celery_worker()):
+        return nullcontext() if node.pid == os.getpid() else _in_prefork_child(worker, shutdown)
+    app = celery_app()
+    return _in_runworker(app, name, shutdown) if is_broker_of(app) else nullcontext()
 
 
 @contextmanager
-def serving(name: str, shutdown: ShutdownEvents) -> Iterator[None]:
-    """Send the signals of a worker's start before the block, and those of its end after it."""
-    app = celery_app()
-    if not is_broker_of(app):
+def _in_prefork_child(worker: Any, shutdown: ShutdownEvents) -> Iterator[None]:
+    worker.app.loader.init_worker_process()
+    signals.worker_process_init.send(worker.hostname)
+    try:
         yield
-        return
+    finally:
+        code = int(shutdown.failed)
+        signals.worker_process_shutdown.send(worker.hostname, pid=os.getpid(), exitcode=code)
+        _flush_sentry()
+
+
+@contextmanager
+def _in_runworker(app: Any, name: str, shutdown: ShutdownEvents) -> Iterator[None]:
     import_tasks(app)
     _log_by_default()
     worker = Worker(app, name)
     signals.celeryd_init.send(name, instance=worker, conf=app.conf, options={})
     _send_worker_init(worker)
+    _create_steps(worker)
     signals.celeryd_after_setup.send(name, instance=worker, conf=app.conf)
     signals.worker_process_init.send(name)
     signals.worker_ready.send(worker)
@@ -70,13 +72,30 @@ def serving(name: str, shutdown: ShutdownEvents) -> Iterator[None]:
 
     shutdown.on_request(announce_shutdown)
     try:
-        yield
+        with Node(default_nodename(None), worker) as node, node.announced():
+            yield
     finally:
         announce_shutdown()
         signals.worker_process_shutdown.send(name, pid=os.getpid(), exitcode=int(shutdown.failed))
         signals.worker_shutdown.send(worker)
-        if sentry := sys.modules.get("sentry_sdk"):  # atexit is skipped beside a stuck handler
-            sentry.flush()
+        _flush_sentry()
+
+
+def _flush_sentry() -> None:
+    if sentry := sys.modules.get("sentry_sdk"):  # a fork or a stuck handler skips atexit
+        sentry.flush()
+
+
+def _create_steps(worker: Worker) -> None:
+    """Create the plain bootsteps and keep them, because Celery holds their receivers weakly."""
+    for step in plain_steps(worker.app):
+        try:
+            worker.steps.append(step(worker))
+            worker.steps[-1].include(worker)
+        except Exception:
+            logger.exception("the bootstep %s has failed; it may need `celery worker`", step.name)
+    if skipped := hooks_for_celery_worker(worker.app):
+        logger.warning("only `celery worker` calls this code: %s", ", ".join(skipped))
 
 
 def _send_worker_init(worker: Worker) -> None:

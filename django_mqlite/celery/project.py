@@ -1,15 +1,19 @@
 """The project's Celery app: its tasks, and the queues that they are routed to."""
 
+import re
+import sys
 from contextlib import suppress
+from hashlib import sha256
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from celery import _state, current_app, signals
 from celery.fixups.django import DjangoFixup
+from celery.local import Proxy
 
 from ..handlers.discovery import task_modules
 from ..utils.foreign_code import get_logger
-from ..utils.validation import checked_name
+from ..utils.validation import QUEUE_NAME
 
 logger = get_logger("django_mqlite.worker")
 
@@ -29,6 +33,38 @@ def celery_app() -> Any:
     return default if is_client else app
 
 
+def celery_apps() -> list[Any]:
+    """Return the apps of this process that use django-mqlite, beginning with celery_app()."""
+    first = celery_app()
+    if not is_broker_of(first):
+        return []
+    import_tasks(first)  # its modules may create the others
+    others = [app for app in list(_state._apps) if app is not first and app.main]  # noqa: SLF001
+    return [first, *sorted(filter(is_broker_of, others), key=lambda app: str(app.main))]
+
+
+def app_of_task(name: str | None, sender: str | None) -> Any:
+    """Return the app that declares the task; for a shared task, the app named `sender`.
+
+    Celery copies every task into every app, so the first app that has the name may be wrong.
+    """
+    apps = sorted(celery_apps(), key=lambda app: app.main != sender) or [celery_app()]
+    for app in apps:
+        import_tasks(app)
+        if (task := app.tasks.get(name)) is not None:
+            declared = getattr(sys.modules.get(task.__module__), type(task).__name__, None)
+            is_bound = type(declared) is not Proxy and getattr(declared, "name", None) == name
+            owner = getattr(declared, "app", None) if is_bound else None
+            return owner if owner in apps else app
+    return apps[0]
+
+
+def sends_on_rollback(app: Any, task: Any = None) -> bool:
+    """Return whether a call is sent even if the caller's transaction is rolled back."""
+    option = getattr(task, "send_on_rollback", None)
+    return bool(app.conf.get("task_send_on_rollback") if option is None else option)
+
+
 def is_broker_of(app: Any) -> bool:
     """Return whether the app publishes to django-mqlite."""
     return str(app.conf.broker_write_url).startswith(SCHEME)
@@ -39,7 +75,8 @@ def import_tasks(app: Any) -> list[Exception]:
     if app in _import_errors:
         return _import_errors[app]
     errors = _import_errors[app] = []
-    app.set_default()  # for other threads
+    if app is celery_app():
+        app.set_default()  # for other threads
     task_modules()
     for receiver in signals.import_modules._live_receivers(app):  # noqa: SLF001
         # The fixup would call django.setup() again, and the checks, which call this function.
@@ -62,8 +99,8 @@ def _collect(errors: list[Exception], function: Any, /, *args: Any, **kwargs: An
 def routed_queues() -> set[str]:
     """Return the queues that `migrate` creates and workers serve."""
     task_modules()  # they may import the project's app
-    app = celery_app()
-    return set(filter(is_queue_name, named_queues(app))) if is_broker_of(app) else set()
+    names = (name for app in celery_apps() for name in named_queues(app))
+    return {stored_name(name) for name in names if name and isinstance(name, str)}
 
 
 def named_queues(app: Any) -> set[Any]:
@@ -92,12 +129,14 @@ def queue_of(task: Any) -> str | None:
     """Return the queue of a call without arguments, or None if its route names no queue."""
     options = {"queue": queue} if (queue := getattr(task, "queue", None)) else {}
     with suppress(Exception):  # a router is the project's code, and may need the arguments
-        return str(task.app.amqp.router.route(options, task.name, (), {}, task)["queue"].name)
+        route = task.app.amqp.router.route(options, task.name, (), {}, task)
+        return stored_name(route["queue"].name)
     return None
 
 
-def is_queue_name(name: object) -> bool:
-    """Return whether django-mqlite can create a queue with this name."""
-    with suppress(TypeError, ValueError):
-        return bool(checked_name(name))
-    return False
+def stored_name(queue: str) -> str:
+    """Return the name of Celery's queue in the database, which allows fewer characters."""
+    if QUEUE_NAME.fullmatch(queue):
+        return str.__str__(queue)
+    words = "-".join(re.findall(r"[A-Za-z0-9]+", queue))[:100] or "celery"
+    return f"{words}-{sha256(queue.encode(errors='backslashreplace')).hexdigest()[:12]}"

@@ -5,7 +5,7 @@ it calls the project's code in between. The writes are collected in memory and m
 transaction, so that none of that code runs inside it.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -22,9 +22,12 @@ from ..exceptions import MqliteError, TransactionLeftOpen
 from ..models import Message
 from ..transactions import in_callers_transaction, is_in_transaction, write_transaction
 from ..transactions.outages import limited_waits
+from ..transactions.rollbacks import write_despite_rollback
 from ..types import Completion, HandlerResult, Outcome
 from ..verbs.delivery.settle import Settlement
 from ..verbs.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
+from .callers import from_anywhere, reconnecting
+from .project import celery_app, sends_on_rollback
 from .store import Records
 
 T = TypeVar("T")
@@ -92,6 +95,7 @@ class TaskRun:
             self.commit()
         return HandlerResult(outcome=self.outcome, error=self.error)
 
+    @from_anywhere
     def write_state(self, action: Callable[[Records], object]) -> None:
         """Store a state of the task. After a lost lease, it would replace the task's end."""
 
@@ -103,13 +107,26 @@ class TaskRun:
         if self.is_collecting or self.message.delivery.is_settled:
             write_records(action)
         else:
-            retrying(self.message, write_if_held)
+            # The Ignore that often follows rolls back the task's atomic().
+            write_despite_rollback(self.using, partial(retrying, self.message, write_if_held), self)
 
 
 def _write_end(settlement: Settlement, writes: list[Write], now: int) -> None:
     settle_in_transaction(settlement, now=now)
-    for write in writes:  # last, because the members of a chord wait for each other's commit
-        write()
+    make_writes(writes)  # last, because the members of a chord wait for each other's commit
+
+
+_is_ending_task = ContextVar("mqlite_celery_is_ending_task", default=False)
+
+
+def make_writes(writes: Iterable[Write]) -> None:
+    """Make the collected writes. What they send in turn must not outlast their rollback."""
+    token = _is_ending_task.set(True)
+    try:
+        for write in writes:
+            write()
+    finally:
+        _is_ending_task.reset(token)
 
 
 def _refuse_open_transactions(using: str) -> None:
@@ -141,31 +158,44 @@ def running(run: TaskRun | None) -> Iterator[None]:
         current_run.reset(token)
 
 
+@from_anywhere
 def read(query: Callable[[], T]) -> T:
     """Run a query. The server may have closed the connection during a long task."""
     run = current_run.get()
-    return query() if run is None else retrying(run.message, query)
+    return reconnecting(query) if run is None else retrying(run.message, query)
 
 
-def write(action: Write) -> None:
-    """Make a write now, or with the completion if the current task has ended or is replaced."""
+@from_anywhere
+def write(action: Write, app: Any = None, task: Any = None) -> None:
+    """Make a write now, or with the completion if the current task has ended or is replaced.
+
+    The task, or else the app, decides whether the write outlasts a rollback by the caller.
+    """
     run = current_run.get()
     if run is not None and run.is_replacing:
         run.successors.append(action)
     elif run is not None and run.is_collecting:
         run.writes.append(action)
+    elif _outlasts_rollback(app, task):
+        write_despite_rollback(Message.objects.database, action)
     else:
         action()
 
 
-def write_records(action: Callable[[Records], object]) -> None:
+def _outlasts_rollback(app: Any, task: Any) -> bool:
+    if _is_ending_task.get() or not connections[Message.objects.database].in_atomic_block:
+        return False
+    return sends_on_rollback(app or celery_app(), task)
+
+
+def write_records(action: Callable[[Records], object], app: Any = None) -> None:
     """Change the app's table in one transaction, at the time that write() chooses."""
 
     def change() -> None:
         with transaction() as records:
             action(records)
 
-    write(change)
+    write(change, app)
 
 
 def records() -> Records:

@@ -8,12 +8,19 @@ from typing import Any
 
 from celery.beat import BeatLazyFunc
 
-from ..handlers.known_tasks import Enqueue
+from ..handlers.known_tasks import CallSkipped, Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import MessageOptions
 from ..models import Message
 from ..verbs.sending.enqueue import new_messages_of
 from .exceptions import NotSupported
+
+DUPLICATE_ERRORS = ("AlreadyQueued", "DuplicateTaskError")
+"""The errors with which celery-once and celery-singleton can skip a call."""
+
+
+class NotSent(CallSkipped, NotSupported):
+    """The task's apply_async() has not published it."""
 
 
 @dataclass(slots=True)
@@ -56,10 +63,13 @@ def sender_of(
         token = current_call.set(call)
         try:
             apply(*values, **options)
+        except Exception as error:
+            if type(error).__name__ not in DUPLICATE_ERRORS:
+                raise
         finally:
             current_call.reset(token)
         if call.message is None:
-            raise NotSupported(f"The apply_async() of task {name!r} has not sent it to mqlite://.")
+            raise NotSent(f"The apply_async() of task {name!r} has not sent it to mqlite://.")
         return call.message
 
     return send

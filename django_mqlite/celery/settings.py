@@ -21,11 +21,17 @@ EFFECTIVE = frozenset({
     "task_remote_tracebacks", "task_repr_maxlevels", "task_retry_on_worker_lost", "task_routes",
     "task_serializer", "task_soft_time_limit", "task_store_eager_result",
     "task_store_errors_even_if_ignored", "task_time_limit", "task_track_started", "timezone",
-    "task_queue_max_priority", "worker_disable_rate_limits",
+    "task_queue_max_priority", "task_send_on_rollback", "worker_disable_rate_limits",
+    # Only `celery worker` reads these.
+    "broker_read_url", "worker_concurrency", "worker_direct", "worker_hijack_root_logger",
+    "worker_log_color", "worker_log_datefmt", "worker_log_format", "worker_max_memory_per_child",
+    "worker_max_tasks_per_child", "worker_pool", "worker_redirect_stdouts",
+    "worker_redirect_stdouts_level", "worker_soft_shutdown_timeout", "worker_task_log_datefmt",
+    "worker_task_log_format",
 })  # fmt: skip
 
-NAMES = (*DEFAULTS, "result_backend_thread_safe")
-"""Celery's settings, of which one has no default."""
+NAMES = (*DEFAULTS, "result_backend_thread_safe", "task_send_on_rollback")
+"""Celery's settings, one that has no default there, and that of this app."""
 
 GROUPS = tuple(f"{name}_" for name, group in NAMESPACES.items() if isinstance(group, dict))
 """The prefixes of Celery's settings. Those that CORE lacks belong to result backends."""
@@ -36,7 +42,7 @@ CORE = ("beat_", "broker_", "control_", "event_", "security_", "task_", "worker_
 def _given_settings(app: Any) -> dict[str, str]:
     """Return Celery's name for each setting by the project's name; "" if Celery does not read it.
 
-    Other packages use the prefix too, as in CELERY_EMAIL_BACKEND. Their settings are left out.
+    Applications use the prefix too, as in CELERY_WORKER_HEARTBEAT_FILE. Those are left out.
     """
     prefix = app.conf.finalize().prefix or ""
     known = {key: name for name in NAMES for key in _spellings(name, prefix)}
@@ -56,7 +62,9 @@ def _is_meant_for_celery(key: str, prefix: str) -> bool:
     if name == key and (key.isupper() or key.startswith("_")) and not key.startswith("CELERY"):
         return False  # one of Django's settings
     name = name.lower()
-    return name.startswith((*CORE, "result_")) or bool(get_close_matches(name, NAMES, 1, 0.85))
+    # A typing error keeps the number of words; an application's own setting often adds one.
+    alike = [known for known in NAMES if known.count("_") == name.count("_")]
+    return bool(get_close_matches(name, alike, 1, 0.92))
 
 
 def is_set(app: Any, setting: str) -> bool:
@@ -74,9 +82,9 @@ def _keys_of(app: Any, setting: str) -> list[str]:
     return [key for source in app.conf.maps[:-1] for key in spellings if key in source]
 
 
-def ineffective_settings(app: Any, *, runs_beat: bool) -> list[str]:
+def ineffective_settings(app: Any) -> list[str]:
     """Return the names of the project's settings that change nothing. They contain no values."""
-    others = ["beat_"] if runs_beat else []
+    others = ["beat_"]
     if not str(app.conf.result_backend or SCHEME).startswith(SCHEME):
         others += [group for group in GROUPS if group not in CORE]
     names = []

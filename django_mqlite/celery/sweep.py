@@ -22,9 +22,10 @@ from ..transactions import can_commit, short_lock_waits, write_transaction
 from ..utils.foreign_code import get_logger
 from ..verbs.support.decorator import verb
 from . import chords, envelope
+from .context import context_of, inherited_properties
 from .foreign import is_external, record
-from .project import celery_app, import_tasks, is_broker_of
-from .runs import TaskRun, Write, running, write, write_records
+from .project import app_of_task, celery_app, is_broker_of, stored_name
+from .runs import TaskRun, Write, make_writes, running, write, write_records
 from .store import Records
 from .tracer import commit_with_errbacks
 
@@ -59,14 +60,13 @@ BROKEN_CHORD_MS = 30 * 86_400_000
 @verb(retries=True)
 def sweep(using: str, *, limit: int) -> int:
     """Handle a batch of notes and expired rows; return their number. Only reads while idle."""
-    app = celery_app()
-    if not is_broker_of(app):
+    if not is_broker_of(celery_app()):
         return 0
     due = Records(connections[using], timing.now_ms()).due(limit)
     if not due:
         return 0
     notes = {
-        name: _prepare(using, app, note, bytes(body))
+        name: _prepare(using, name, note, bytes(body))
         for kind, name, note, body in due
         if kind == "ended"
     }
@@ -84,8 +84,7 @@ def _pass_on(using: str, records: Records, id: str, writes: Sequence[Write]) -> 
         with write_transaction(using):
             if not records.take("ended", id):
                 return False
-            for action in writes:
-                action()
+            make_writes(writes)
     except Exception as error:  # one note must not stop the others
         if not can_commit(using):
             raise
@@ -95,20 +94,23 @@ def _pass_on(using: str, records: Records, id: str, writes: Sequence[Write]) -> 
     return True
 
 
-def _prepare(using: str, app: Any, note: str, body: bytes) -> list[Write]:
+def _prepare(using: str, id: str, note: str, body: bytes) -> list[Write]:
     """Return the writes for a note. Decoding runs the project's code, so no transaction is open."""
     facts = {name: value or "" for name, value in json.loads(note).items()}
     if facts["role"] == envelope.REPORT:
         return []
-    import_tasks(app)
+    app = app_of_task(facts["task"], envelope.sender_in(body))
+    letter = Message.objects.using(using).filter(pk=id)
+    properties = letter.values_list("properties", flat=True).first()
     if not Queue.objects.using(using).filter(name=facts["queue"]).exists():
-        facts["queue"] = app.conf.task_default_queue
+        facts["queue"] = stored_name(app.conf.task_default_queue)
     for readable in (_unchanged, _without_arguments, _only_the_id):
-        run = TaskRun(Message(queue=facts["queue"]), {"id": None}, is_collecting=True)
+        message = Message(queue=facts["queue"], properties=properties)
+        run = TaskRun(message, {"id": None}, is_collecting=True)
         run.message._state.db = using
         try:
             with running(run):
-                _collect(app, facts, readable(body, facts))
+                _collect(run, app, facts, readable(body, facts))
         except Error:
             raise
         except Exception:  # noqa: BLE001, S112 - pass on as much as can be read
@@ -131,8 +133,9 @@ def _only_the_id(body: bytes, facts: Facts) -> bytes:
     return envelope.encode({**parts, "headers": {"id": facts["id"], "task": facts["task"]}})
 
 
-def _collect(app: Any, facts: Facts, body: bytes) -> None:
-    request = Context(envelope.request_of(body, facts["queue"]))
+def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
+    request = Context(fields := envelope.request_of(body, facts["queue"]))
+    run.message.body, run.request = body, {**fields, "id": None}
     if not request.id:
         return
     backend = _backend_of(request, app)
@@ -144,7 +147,8 @@ def _collect(app: Any, facts: Facts, body: bytes) -> None:
         write_records(lambda records: records.expire("chord", request.group, keep_ms))
         write_records(lambda records: records.delete("result", request.id))
     if not _revocation(facts) or is_external(backend) or signals.task_revoked.receivers:
-        write(partial(chords.enqueue_own, facts["queue"], body, envelope.REPORT, json.dumps(facts)))
+        properties = inherited_properties(run.message, **facts)
+        write(partial(chords.enqueue_own, facts["queue"], body, envelope.REPORT, properties))
 
 
 def _backend_of(request: Any, app: Any) -> Any:
@@ -175,6 +179,12 @@ def _error(facts: Facts) -> Exception:
 
 def report(run: TaskRun, app: Any) -> None:
     """Pass on the part of a task's end that the sweep has left to a worker."""
+    task_id = run.request["id"]
+    with context_of(run, app, id=f"{task_id}:report", parent_id=task_id):
+        _report(run, app)
+
+
+def _report(run: TaskRun, app: Any) -> None:
     request, facts = Context(run.request), run.message.properties
     task, backend = app.tasks.get(request.get("task")), _backend_of(request, app)
     # A redrive may have overtaken this report. If the backend is down, the report is retried.

@@ -25,6 +25,7 @@ from ..worker.delivery.interrupts import (
     try_to_raise,
 )
 from .envelope import TASK_LIMITS, TIME_LIMITS
+from .monitoring.nodes import celery_worker
 from .runs import TaskRun
 
 logger = get_logger("django_mqlite.worker")
@@ -44,8 +45,9 @@ def hard_limit_ms(message: Message, task: Any) -> int | None:
 def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> int | None:
     if task is None or (sent_ms and name not in _copied_limits(message)):
         return sent_ms
-    # A task of Celery 5.6 has not copied the setting.
-    return _milliseconds(getattr(task, name) or getattr(task.app.conf, f"task_{name}"))
+    # Before Celery 5.7, a task has not copied the setting.
+    default = getattr(celery_worker(), name, None) or getattr(task.app.conf, f"task_{name}")
+    return _milliseconds(getattr(task, name) or default)
 
 
 def _milliseconds(seconds: float | None) -> int | None:

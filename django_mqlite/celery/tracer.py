@@ -11,16 +11,19 @@ from celery import signals
 from celery.app import trace
 from celery.app.task import Context, Task
 from celery.backends.base import DisabledBackend
-from celery.utils.functional import arity_greater
+from celery.utils.functional import arity_greater, maybe_list
+from celery.worker import strategy
 from celery.worker.request import Request
 
+from ..formatting import printable
 from ..store.rules import MAX_UNCOUNTED_RETRIES
-from ..types import Abandonment, Rejection
+from ..types import Abandonment, Completion, Rejection
 from ..utils.error_text import text_of
 from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
 from .foreign import is_external, record
 from .lifecycle import Worker
+from .monitoring.nodes import celery_worker
 from .runs import TaskRun, current_run, write_records
 from .time_limits import call_within_limits
 
@@ -43,6 +46,7 @@ def trace_run(run: TaskRun) -> Any:
             setattr(backend, hook.__name__, partial(hook, backend))
         if is_external(backend):  # like Celery's worker, do not subscribe to the results of others
             backend.on_task_call = lambda *_: None
+    strategy.logger.info("Task %s[%s] received", task.name, printable(request["id"]))
     if signals.task_received.receivers:
         _send_received(run)
     return _tracer_of(task)(request["id"], request["args"], request["kwargs"], request)
@@ -60,7 +64,8 @@ def _send_received(run: TaskRun) -> None:
         body=(request["args"], request["kwargs"], embed),
         decoded=True,
     )
-    signals.task_received.send(Worker(app, request["hostname"]), request=received)
+    consumer = getattr(celery_worker(), "consumer", None) or Worker(app, request["hostname"])
+    signals.task_received.send(consumer, request=received)
 
 
 def _tracer_of(task: Any) -> Any:
@@ -76,7 +81,8 @@ def _tracer_of(task: Any) -> Any:
         if not hasattr(kind.__call__, "is_mqlite_body"):
             kind.__call__ = _as_body(kind.__call__)
         task.on_replace = partial(_on_replace, task)
-        tracer = trace.build_tracer(task.name, task, app=task.app, Info=Ending)
+        hostname = getattr(celery_worker(), "hostname", None)
+        tracer = trace.build_tracer(task.name, task, hostname=hostname, app=task.app, Info=Ending)
         vars(task)["_mqlite_tracer"] = parts, tracer
     return tracer
 
@@ -201,9 +207,12 @@ def mark_as_failure(
         call()
         return
     run.writes.clear()  # the task's body has returned, but its result could not be sent on
-    run.error = exc
     write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
-    run.outcome = Rejection(reason=TASK_FAILED, description=f"{type(exc).__name__}: {text_of(exc)}")
+    if isinstance(exc, tuple(maybe_list(getattr(run.task, "throws", None)) or ())):
+        run.outcome = Completion()  # an expected error needs no operator
+    else:
+        description = f"{type(exc).__name__}: {text_of(exc)}"
+        run.outcome, run.error = Rejection(reason=TASK_FAILED, description=description), exc
     record(backend, partial(call, call_errbacks=False))
     if kwargs.get("call_errbacks", True):
         commit_with_errbacks(run, backend, request, exc, traceback)

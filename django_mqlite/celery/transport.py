@@ -1,75 +1,110 @@
 """Celery's broker `mqlite://`: a Kombu transport that publishes in the caller's transaction."""
 
-import re
-from functools import partial
+import sys
+from collections import deque
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from threading import local
+from traceback import walk_stack
 from typing import Any, NoReturn
 
-from django.core.exceptions import SynchronousOnlyOperation
-from django.db import connections
+from amqp.protocol import queue_declare_ok_t
+from celery import Celery
+from kombu.message import Message as KombuMessage
 from kombu.transport import base
+from kombu.utils.json import dumps
 
-from ..handlers.middleware import without_middleware
-from ..message import CELERY_RETRY, MessageOptions
-from ..models import Message
-from ..types import NewMessage
-from ..utils.validation import checked_name
-from ..verbs.sending.enqueue import new_messages_of
-from ..verbs.support.base import require_queue
 from . import envelope
-from .control import apply_mark, run_command
+from .callers import from_anywhere
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
-from .runs import current_run, read, write
-from .sending import current_call
+from .publishing import bound_queue, publish
 
 POOL_SIZE = 1_000
 """Kombu's producers. With Celery's ten, threads that wait for SQLite's write lock would take them
 all, and the thread that holds the lock could not send its next task."""
 
-WILDCARDS = {"*": r"\.[^.]+", "#": r"(?:\..*)?"}
+
+MAILBOX = ".pidbox"
+"""The end of the names of the exchanges and queues for Celery's remote control."""
+
+_unread = local()
+"""The `replies` to the thread's last command, which Celery reads on another connection."""
 
 
 class Channel(base.StdChannel):
-    """The operations that a producer uses. Declarations do nothing: `migrate` creates queues."""
+    """The operations that producers and monitors use. Declarations create nothing."""
 
     def __init__(self, connection: "Transport") -> None:
         self.connection = connection
+        self._is_publishing = False
 
     def prepare_message(self, *parts: Any) -> dict[str, Any]:
+        self._is_publishing = True
         names = ("body", "priority", "content_type", "content_encoding", "headers", "properties")
         return dict(zip(names, parts, strict=True))
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
-        app = celery_app()
-        try:
-            if exchange.endswith(".pidbox"):
-                run_command(message)
-            elif exchange != app.conf.event_exchange:
-                publish(message, _bound_queue(exchange, routing_key, app), app)
-            elif routing_key != "task.sent":  # its task is stored, and a check reports the setting
-                raise NotSupported("Celery's events are not supported: use signals instead.")
-        except SynchronousOnlyOperation as error:
-            raise SynchronousOnlyOperation(
-                "Celery writes to the database, so it cannot be called in an event loop. Use "
-                "sync_to_async(), for example: await sync_to_async(task.delay)(*args)"
-            ) from error
+        self._is_publishing = False
+        app = _sending_app()
+        if exchange.endswith(MAILBOX):
+            from .monitoring.commands import run_command  # noqa: PLC0415 - it imports both workers
 
-    def queue_declare(self, queue: str, *, passive: bool = False, **_: Any) -> tuple[str, int, int]:
-        if passive:
-            raise NotSupported("Use Queue.objects.stats() to count the messages of a queue.")
-        return queue, 0, 0
+            _unread.replies = deque(run_command(message))
+        elif exchange != app.conf.event_exchange:  # nobody can receive events
+            from_anywhere(publish)(message, bound_queue(exchange, routing_key, app), app)
 
-    def queue_purge(self, *_: Any, **__: Any) -> NoReturn:
-        raise NotSupported("Use `manage.py mqlite empty` to delete the messages of a queue.")
+    @property
+    def client(self) -> Any:
+        """The reads that applications make with the client of Kombu's Redis transport."""
+        from .monitoring.backlog import Backlog  # noqa: PLC0415 - it imports the worker
+
+        return Backlog()
+
+    def conn_or_acquire(self) -> AbstractContextManager[Any]:
+        return nullcontext(self.client)
+
+    def _size(self, queue: str) -> int:
+        return int(self.client.llen(queue))
+
+    def queue_declare(self, queue: str, *_: Any, **__: Any) -> Any:
+        """Return the length of the queue, except to a producer, which ignores it."""
+        is_ignored = self._is_publishing or queue.endswith(MAILBOX)
+        return queue_declare_ok_t(queue, 0 if is_ignored else self._size(queue), 0)
+
+    def queue_purge(self, queue: str, **_: Any) -> int:
+        return int(self.client.purge(queue))
+
+    def basic_consume(self, queue: str, *, callback: Callable[[Any], None], **_: Any) -> None:
+        if not queue.endswith(MAILBOX) or ".reply." not in queue:
+            self._consume()
+        self.connection.on_reply = callback
+
+    def message_to_python(self, reply: Any) -> KombuMessage:
+        return KombuMessage(dumps(reply), content_type=envelope.JSON, channel=self)
 
     def _consume(self, *_: Any, **__: Any) -> NoReturn:
-        raise NotSupported("Celery cannot consume from mqlite://: run `manage.py runworker`.")
+        raise NotSupported(
+            "Kombu cannot consume messages or events from mqlite://. To run tasks, start `celery "
+            "worker` or `manage.py runworker`."
+        )
+
+    def queue_delete(self, *_: Any, **__: Any) -> NoReturn:
+        raise NotSupported("Use Queue.objects.delete_queue() to delete a queue.")
 
     def _do_nothing(self, *_: Any, **__: Any) -> None:
         pass
 
-    basic_consume = basic_get = basic_qos = _consume
-    exchange_declare = queue_bind = close = _do_nothing
+    basic_get = basic_qos = _consume
+    basic_cancel = exchange_declare = queue_bind = close = _do_nothing
+
+
+def _sending_app() -> Any:
+    """Return the app whose send_task() is running. Apps share their connections and producers."""
+    for frame, _ in walk_stack(sys._getframe()):  # noqa: SLF001
+        if frame.f_code.co_name == "send_task" and isinstance(frame.f_locals.get("self"), Celery):
+            return frame.f_locals["self"]
+    return celery_app()
 
 
 class Transport(base.Transport):
@@ -77,9 +112,16 @@ class Transport(base.Transport):
 
     driver_type = driver_name = "mqlite"
     connection_errors = channel_errors = ()  # type: ignore[assignment]
+    on_reply: Callable[[Any], None]
+
+    def drain_events(self, connection: Any, **_: Any) -> None:
+        """Deliver the next reply. All of them are known, so there is nothing to wait for."""
+        if not getattr(_unread, "replies", None):
+            raise TimeoutError
+        self.on_reply(_unread.replies.popleft())
 
     def establish_connection(self) -> "Transport":
-        app = celery_app()
+        app = _sending_app()
         for pool in (app.pool, app.producer_pool) if is_broker_of(app) else ():
             if pool.limit and pool.limit < POOL_SIZE:
                 pool.resize(POOL_SIZE)
@@ -90,68 +132,3 @@ class Transport(base.Transport):
 
     def create_channel(self, connection: Any) -> Channel:
         return Channel(self)
-
-
-def _bound_queue(exchange: str, routing_key: str, app: Any) -> str:
-    """Return the one queue to which the exchange routes this key. Raises NotSupported."""
-    if not exchange:
-        return checked_name(routing_key)
-    names = {
-        queue.name
-        for queue in list(app.amqp.queues.values())
-        for binding in (queue, *queue.bindings)
-        if binding.exchange and binding.exchange.name == exchange and _matches(binding, routing_key)
-    }
-    if len(names) != 1:
-        raise NotSupported(
-            f"A task must be routed to exactly one queue, but exchange {exchange!r} routes the key "
-            f"{routing_key!r} to {len(names)}. Name a queue instead; broadcasts are not supported."
-        )
-    return checked_name(names.pop())
-
-
-def _matches(binding: Any, routing_key: str) -> bool:
-    """Return whether the binding has this key. In a topic, `*` is one word and `#` any number."""
-    if binding.exchange.type != "topic":
-        return bool(binding.exchange.type == "direct" and binding.routing_key == routing_key)
-    words = binding.routing_key.split(".")
-    pattern = "".join(WILDCARDS.get(word) or re.escape(f".{word}") for word in words)
-    return re.fullmatch(pattern, f".{routing_key}") is not None
-
-
-def publish(published: dict[str, Any], queue: str, app: Any) -> None:
-    """Store a task. One that continues the current task is stored with its completion."""
-    contents = envelope.from_published(published)
-    options, headers = envelope.options_of(contents, app), contents["headers"]
-    if (call := current_call.get()) is not None and call.awaits(headers["task"]):
-        call.store(queue, envelope.encode(contents), options)
-        return
-    run = current_run.get()
-    if run is not None and run.is_in_task and _succeeds(headers, run.request):
-        is_retry = (headers.get("retries") or 0) > (run.request.get("retries") or 0)
-        options["reply_to"] = CELERY_RETRY if is_retry else envelope.NEXT
-        run.successors.append(_prepared(queue, contents, options))
-        return
-    if run is not None and not run.is_in_body:
-        options["reply_to"] = envelope.NEXT
-    write(_prepared(queue, contents, options))
-
-
-def _succeeds(headers: dict[str, Any], request: dict[str, Any]) -> bool:
-    """Return whether retry() or replace() has published the task."""
-    nesting = "replaced_task_nesting"
-    is_replacement = (headers.get(nesting) or 0) > (request.get(nesting) or 0)
-    return is_replacement or str(headers["id"]) == request["id"]
-
-
-def _prepared(queue: str, contents: dict[str, Any], options: MessageOptions) -> partial[Message]:
-    """Validate the message and run the middleware now; return the function that stores it."""
-    (new,) = new_messages_of(queue, [envelope.encode(contents)], options, middleware=True)
-    if new.reply_to and (run := current_run.get()) and queue != run.message.queue:
-        read(partial(require_queue, connections[run.using], queue))  # while the task can still fail
-    return partial(_store, new)
-
-
-def _store(new: NewMessage) -> Message:
-    messages = without_middleware(Message.objects)
-    return messages.enqueue(new.queue, apply_mark(messages.database, new))

@@ -61,6 +61,10 @@ class Extension:
         """Return the queues that its tasks need. A worker serves them by default."""
         return ()
 
+    def created_queues(self, using: str) -> Iterable[str]:
+        """Query the queues that it has created on first use. Workers serve the tasks in them."""
+        return ()
+
     def known_tasks(self) -> Iterable["KnownTask"]:
         """Return the tasks that can be called by name."""
         return ()

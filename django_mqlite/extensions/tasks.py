@@ -97,6 +97,11 @@ def open_queues() -> set[str]:
     return set(get_settings().queues) if required_queues() else set()
 
 
+def created_queues(using: str) -> set[str]:
+    """Query the queues that extensions have created for their tasks on first use."""
+    return {name for extension in extensions.values() for name in extension.created_queues(using)}
+
+
 def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
     """Return the handler of the message, or one that raises NoHandler if there is none."""
     if message.delivery.read_error is not None:

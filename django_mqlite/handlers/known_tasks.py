@@ -14,6 +14,10 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
+class CallSkipped(ValueError):
+    """The task's own code has declined a call, usually because it is a duplicate."""
+
+
 class Enqueue(Protocol):
     """A function that enqueues one call, which has been checked."""
 

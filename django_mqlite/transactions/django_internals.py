@@ -27,14 +27,18 @@ def is_in_test_case(connection: BaseDatabaseWrapper) -> bool:
     return any(block._from_testcase for block in connection.atomic_blocks)  # type: ignore[attr-defined]  # noqa: SLF001
 
 
+def own_savepoints(connection: BaseDatabaseWrapper) -> list[str]:
+    """Return the savepoints of the open atomic blocks, except those of a TestCase."""
+    own = sum(not block._from_testcase for block in connection.atomic_blocks)  # type: ignore[attr-defined]  # noqa: SLF001
+    return connection.savepoint_ids[-own:] if own else []
+
+
 def after_test_transaction(connection: BaseDatabaseWrapper, function: Callable[[], object]) -> None:
     """In a TestCase, call `function` when the test's own atomic blocks have succeeded.
 
     The call is made now if none of them has a savepoint, because their end cannot be noticed.
     """
-    own = sum(not block._from_testcase for block in connection.atomic_blocks)  # type: ignore[attr-defined]  # noqa: SLF001
-    savepoints = connection.savepoint_ids[len(connection.savepoint_ids) - own :]
-    if (outermost := next(filter(None, savepoints), None)) is None:
+    if (outermost := next(filter(None, own_savepoints(connection)), None)) is None:
         function()
         return
     connection.on_commit(function)  # only so that a rollback removes it

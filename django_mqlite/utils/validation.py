@@ -12,6 +12,9 @@ MAX_TEXT = 1024
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 
+QUEUE_NAME = re.compile(r"(?!.{129})[A-Za-z0-9](?:[A-Za-z0-9._-]|:(?=[A-Za-z]))*")
+"""A colon must precede a letter, because `--queues mail:2` gives the queue mail two threads."""
+
 
 def checked_text(
     value: object, name: str, *, min_length: int = 1, max_length: int = MAX_TEXT
@@ -108,7 +111,8 @@ def checked_name(name: object, kind: str = "queue") -> str:
     Names are used in URLs, command lines and file names, so they only contain characters that need
     no quoting there.
     """
-    if not isinstance(name, str) or not NAME.fullmatch(name):
+    pattern = QUEUE_NAME if kind == "queue" else NAME
+    if not isinstance(name, str) or not pattern.fullmatch(name):
         raise ValueError(
             f"Invalid {kind} name {safe_repr(name)}: use 1 to 128 letters, digits, "
             '".", "_" or "-", starting with a letter or digit'

@@ -30,7 +30,7 @@ logger = get_logger("django_mqlite")
 
 SECRET = re.compile(r"mqk_[0-9a-f]{64}")
 
-PATTERN = re.compile(r"[A-Za-z0-9._*?\[\]!-]{1,128}")
+PATTERN = re.compile(r"[A-Za-z0-9._:*?\[\]!-]{1,128}")
 """A name with shell-style wildcards: `*`, `?`, `[abc]` and `[!abc]`."""
 
 CACHE_MS = 2_000

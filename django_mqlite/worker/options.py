@@ -1,9 +1,10 @@
 """The options of a worker."""
 
+import fnmatch
 import os
 import secrets
 import socket
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 DEFAULT_THREADS = 8
@@ -22,6 +23,20 @@ def unique_part() -> str:
     return secrets.token_hex(2)
 
 
+@dataclass(frozen=True, slots=True)
+class QueueSelection:
+    """The names and patterns of --queues and --exclude."""
+
+    included: tuple[str, ...]
+    excluded: tuple[str, ...]
+
+    def among(self, names: Collection[str]) -> list[str]:
+        """Return the selected names in alphabetical order."""
+        selected = {name for pattern in self.included for name in fnmatch.filter(names, pattern)}
+        left_out = {name for pattern in self.excluded for name in fnmatch.filter(names, pattern)}
+        return sorted(selected - left_out)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerOptions:
     """The options of `runworker`; times are in seconds.
@@ -30,12 +45,16 @@ class WorkerOptions:
     `supervised` is true, the process is a supervisor's child; with `in_main_thread`, it runs one
     handler at a time, in its main thread.
     `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
-    `dormant_queues` are served too, once a task is next in them.
+    `dormant_queues` are served too, once a task is next in them, and so are the queues in
+    `selection` that an extension creates later.
+    An `embedded` worker runs in another program, such as `celery worker`. It outlives the parent of
+    its process, and its memory limit applies only after its first message.
     """
 
     using: str
     queues: tuple[str, ...]
     dormant_queues: tuple[str, ...] = ()
+    selection: QueueSelection | None = None
     round_robin: bool = False
     threads: int = DEFAULT_THREADS
     queue_threads: Mapping[str, int] = field(default_factory=dict)
@@ -44,6 +63,8 @@ class WorkerOptions:
     max_memory_mb: int | None = None
     shutdown_timeout: float = 30.0
     reaper: bool = True
+    schedules: bool = True
+    embedded: bool = False
     supervised: bool = False
     in_main_thread: bool = False
     name: str = field(default_factory=worker_name)

@@ -1,6 +1,7 @@
 """A request to shut down, and the signals that make it."""
 
 import logging
+import math
 import os
 import signal
 import socket
@@ -36,6 +37,7 @@ class Shutdown:
         self.failed = False
         self.signaled = False
         """True if a signal made a request; the process may have requested shutdown by itself."""
+        self._deadline = math.inf
         self._event = Event()
         self._wake_callbacks: list[Callable[[], None]] = []
         self._exit_callbacks: list[Callable[[], None]] = []
@@ -50,6 +52,15 @@ class Shutdown:
         self._event.set()
         for wake in self._wake_callbacks:
             wake()
+
+    def request_within(self, seconds: float) -> None:
+        """Request shutdown, and wait at most this long for running handlers."""
+        self._deadline = min(self._deadline, time.monotonic() + seconds)
+        self.request()
+
+    def seconds_until(self, deadline: float) -> float:
+        """Return the time left until a monotonic deadline, or that of request_within()."""
+        return min(deadline, self._deadline) - time.monotonic()
 
     def on_request(self, wake: Callable[[], None]) -> None:
         """Call `wake` when shutdown is requested."""

@@ -11,7 +11,7 @@ from django.dispatch import receiver
 
 from ...exceptions import DuplicateConflict
 from ...extensions.tasks import get_known_tasks
-from ...handlers.known_tasks import Enqueue, KnownTask
+from ...handlers.known_tasks import CallSkipped, Enqueue, KnownTask
 from ...message import FROM_OUTSIDE, ORIGIN, TASK
 from ...models import Message
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
@@ -132,7 +132,10 @@ def _forget_tasks(**kwargs: Any) -> None:
 
 
 def _enqueue(context: Context, enqueue: Enqueue) -> Message:
-    message = enqueue(context.using, {ORIGIN: FROM_OUTSIDE})
+    try:
+        message = enqueue(context.using, {ORIGIN: FROM_OUTSIDE})
+    except CallSkipped as skipped:
+        raise Refusal(409, "already_exists", str(skipped)) from None
     if message.duplicate and _readable(message, context.key) is None:
         raise Refusal(
             409,

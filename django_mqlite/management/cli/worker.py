@@ -1,6 +1,7 @@
 """The command that runs a worker: `runworker`, and the same as `mqlite worker`."""
 
 import os
+import re
 import sys
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Callable, Iterable, Mapping
@@ -20,7 +21,13 @@ from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.django_internals import check_before_next_query
 from django_mqlite.worker.claiming.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.claiming.startup import check_writable, dormant_queues, served_queues
-from django_mqlite.worker.options import DEFAULT_THREADS, MAX_PROCESSES, MAX_THREADS, WorkerOptions
+from django_mqlite.worker.options import (
+    DEFAULT_THREADS,
+    MAX_PROCESSES,
+    MAX_THREADS,
+    QueueSelection,
+    WorkerOptions,
+)
 from django_mqlite.worker.processes import launch
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.subprocesses import fork_below_init
@@ -160,12 +167,14 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
     # call_command() passes options without parsing them.
     included, excluded = list(given), queue_names(options["exclude"])
     queues = served_queues(using, handlers, included, excluded)
-    dormant = dormant_queues(handlers, included, excluded)
+    selection = QueueSelection(tuple(included or ["*"]), tuple(excluded))
+    dormant = dormant_queues(using, handlers, selection)
     own = threads_by_queue((*queues, *dormant), given)
     return WorkerOptions(
         using=using,
         queues=queues,
         dormant_queues=dormant,
+        selection=selection,
         round_robin=not given,
         threads=total_threads((*queues, *dormant), own, options["threads"]),
         queue_threads=own,
@@ -193,10 +202,10 @@ def _entries(value: str | Iterable[str]) -> list[str]:
 
 
 def _name_and_threads(entry: str) -> tuple[str, int | None]:
-    name, colon, number = map(str.strip, entry.partition(":"))
+    name, *number = map(str.strip, re.split(r":(?![A-Za-z*])", entry, maxsplit=1))
     with suppress(ArgumentTypeError):
         if name:
-            return name, count(number, maximum=MAX_THREADS) if colon else None
+            return name, count(number[0], maximum=MAX_THREADS) if number else None
     raise CommandError(
         f"Invalid queue {entry!r} in --queues: use NAME, or NAME:THREADS with a whole number from "
         f"1 to {MAX_THREADS}, such as mail:2."

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
@@ -10,7 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...extensions.tasks import prepare_task
-from ...handlers.known_tasks import Enqueue
+from ...handlers.known_tasks import CallSkipped, Enqueue
 from ...handlers.middleware import without_middleware
 from ...schedules import Schedule, properties_of
 from ...store import for_connection
@@ -78,6 +79,10 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
         record = parse_record(before)
         if record is None or record.definition != schedule.ticks.text or record.paused:
             return now  # changed since it was read: read it again
+        # Lock the record first if the call has effects that a rollback cannot undo.
+        unchanged = partial(store.schedules.replace_record, before=before, record=before or "")
+        if schedule.enqueue_call and not unchanged(schedule.name, now=now):
+            return now
         record, missed = enqueue_ticks(connection, schedule, record, now=now)
         store_record(connection, schedule.name, before, record, now=now)
     if missed:
@@ -103,7 +108,10 @@ def enqueue_now(
     if schedule.overlap == "skip" and unfinished_state(connection, record) is not None:
         return record, None
     # Not the id of a tick at this time, which would then be a duplicate.
-    message = _enqueue(connection.alias, schedule, now, id_suffix=f"+{uuid4()}")
+    try:
+        message = _enqueue(connection.alias, schedule, now, id_suffix=f"+{uuid4()}")
+    except CallSkipped:
+        return record, None
     if message.duplicate and not message.replaced:
         return replace(record, last_id=message.pk), None
     return replace(record, last_id=message.pk, last_tick=now, last_at=now), message
@@ -120,7 +128,10 @@ def _enqueue_tick(
     """Enqueue the message of a tick, unless it would overlap; return the new record."""
     if schedule.overlap == "skip" and unfinished_state(connection, record) is not None:
         return replace(record, skipped_tick=tick)
-    message = _enqueue(connection.alias, schedule, tick)
+    try:
+        message = _enqueue(connection.alias, schedule, tick)
+    except CallSkipped:
+        return replace(record, skipped_tick=tick)
     if message.duplicate and not message.replaced:  # the call of a unique task that is unfinished
         return replace(record, last_id=message.pk, skipped_tick=tick)
     return replace(record, last_id=message.pk, last_tick=tick, last_at=now)

@@ -143,7 +143,7 @@ class Consumer:
         for message in self._pool.running:
             message.delivery.is_worker_stopping = True
         deadline = time.monotonic() + timeout
-        while self._has_unfinished and (left := deadline - time.monotonic()) > 0:
+        while self._has_unfinished and (left := self._shutdown.seconds_until(deadline)) > 0:
             self._poll_without_claims(left)
         if self._has_unfinished or self._pool.running:
             self._settles.release_running(self.timed_out)
@@ -175,7 +175,7 @@ class Consumer:
             message.delivery in self._claims_beside for message in self._pool.awaited
         ):
             return True
-        if self._shutdown.requested or self._quota == 0 or self._memory.exceeded:
+        if self._shutdown.requested or self._quota == 0 or self._is_over_memory_limit:
             return True
         return self._options.burst and self._idle
 
@@ -188,7 +188,11 @@ class Consumer:
     @property
     def started_over_memory_limit(self) -> bool:
         """True if the process exceeded max_memory_mb before it claimed a message."""
-        return self._memory.exceeded and self.claimed == 0
+        return self._is_over_memory_limit and self.claimed == 0
+
+    @property
+    def _is_over_memory_limit(self) -> bool:
+        return (self.claimed > 0 or not self._options.embedded) and self._memory.exceeded
 
     @property
     def _quota(self) -> int | None:
@@ -213,7 +217,7 @@ class Consumer:
         """Return the queues that have no free thread because of the numbers in --queues."""
         if (free := self._shares) is None:
             return set()
-        queues = (*self._options.queues, *self._options.dormant_queues)
+        queues = (*self._queues.dormant.served, *self._queues.dormant.waiting)
         return {queue for queue in queues if free.get(queue, free[None]) == 0}
 
     def poll(self, *, claim: bool = True) -> float:
@@ -233,6 +237,7 @@ class Consumer:
             may_end = claim and self._options.burst and not (queues or self._pool.is_busy)
             if may_end:
                 self._sweep_extensions()
+                self._queues.may_have_work |= self._queues.dormant.discover(at_once=True)
             waits_for_keys = may_end and self._queues.waits_for_keys()
         except QueueNotFound as error:  # it was deleted after the last query
             self._queues.positions.declined.add(error.queue)
@@ -317,6 +322,7 @@ class Consumer:
         if self._sweeps.is_due:
             self._queues.may_have_work = True
             self._sweeps.run()
+        self._queues.may_have_work |= self._queues.dormant.discover()
         if self._entry is not None:
             self._entry.refresh(in_flight=len(self._pool.running))
 

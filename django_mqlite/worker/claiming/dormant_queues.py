@@ -7,7 +7,7 @@ all: a queue without a handler may belong to an HTTP client, whose messages woul
 import time
 from collections.abc import Callable, Container
 
-from ...extensions.tasks import task_content_types
+from ...extensions.tasks import created_queues, task_content_types
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from ..options import WorkerOptions
@@ -16,6 +16,9 @@ logger = get_logger("django_mqlite.worker")
 
 PEEK_INTERVAL = 1.0
 """Seconds between two reads of a queue whose next message is not a task."""
+
+DISCOVERY_INTERVAL = 2.0
+"""Seconds between two queries for the queues that extensions have created."""
 
 
 def next_is_task(using: str, queue: str) -> bool | None:
@@ -33,8 +36,19 @@ class DormantQueues:
         self.on_added: Callable[[tuple[str, ...]], None] = lambda served: None
         self._options = options
         self._peek_at = dict.fromkeys(options.dormant_queues, 0.0)
+        self._discover_at = time.monotonic() + DISCOVERY_INTERVAL
         self.waiting = self._peek_at.keys()
         """The queues that have had no task yet. Those that --queues names are in `served` too."""
+
+    def discover(self, *, at_once: bool = False) -> bool:
+        """Add the queues that extensions have created; return whether there was a new one."""
+        selection, now = self._options.selection, time.monotonic()
+        if selection is None or not (at_once or now >= self._discover_at):
+            return False
+        self._discover_at = now + DISCOVERY_INTERVAL
+        new = selection.among(created_queues(self._options.using) - {*self.served, *self.waiting})
+        self._peek_at.update(dict.fromkeys(new, 0.0))
+        return bool(new)
 
     def add_those_with_tasks(self, claimable: Container[str]) -> None:
         """Serve each of the claimable dormant queues whose next message is a task."""

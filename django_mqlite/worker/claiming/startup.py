@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
-from ...extensions.tasks import open_queues, queues_of_tasks
+from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
 from ...handlers import Handler
 from ...models import Queue
 from ...schema import check_schema, missing_app_table, schema_differences
@@ -15,6 +15,7 @@ from ...store import for_connection
 from ...transactions import write_transaction
 from ...utils.foreign_code import get_logger
 from ..database_errors import advice
+from ..options import QueueSelection
 from .dormant_queues import next_is_task
 
 logger = get_logger("django_mqlite.worker")
@@ -78,7 +79,8 @@ def served_queues(
             raise NotReady(str(QueueNotFound(queue, known)))
     for queue in queues:
         can_be_served = queue in handled or (
-            queue in open_queues() and next_is_task(using, queue) is not False
+            queue in open_queues() | created_queues(using)
+            and next_is_task(using, queue) is not False
         )
         if not can_be_served:
             raise NotReady(
@@ -96,13 +98,11 @@ def served_queues(
 
 
 def dormant_queues(
-    handlers: Mapping[str, Handler], included: Sequence[str], excluded: Sequence[str]
+    using: str, handlers: Mapping[str, Handler], selection: QueueSelection
 ) -> tuple[str, ...]:
-    """Return the selected declared queues without a handler or known task; see DormantQueues."""
-    names = open_queues() - handlers.keys() - queues_of_tasks()
-    selected = {name for pattern in included or ["*"] for name in fnmatch.filter(names, pattern)}
-    left_out = {name for pattern in excluded for name in fnmatch.filter(names, pattern)}
-    return tuple(sorted(selected - left_out))
+    """Return the selected queues without a handler or known task; see DormantQueues."""
+    names = open_queues() | created_queues(using)
+    return tuple(selection.among(names - handlers.keys() - queues_of_tasks()))
 
 
 def _expand_patterns(handled: AbstractSet[str], given: Sequence[str]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The entry point of a process that the supervisor spawns. Must not import models."""
+"""The entry point of a process that the supervisor starts. Must not import models."""
 
 import multiprocessing
 import signal
@@ -9,6 +9,7 @@ from multiprocessing.connection import Connection, wait
 from threading import Thread, Timer
 
 import django
+from django.apps import apps
 
 from ...logs import configure_default_logging, flush_streams
 from ..child_status import SharedMemory
@@ -29,7 +30,8 @@ def work(options: WorkerOptions, unique: str, shared: SharedMemory, pipe: Connec
     ignore(signal.SIGINT)
     # Handlers use the start method of the platform, not the one the supervisor used.
     multiprocessing.set_start_method(None, force=True)
-    django.setup()
+    if not apps.ready:  # a fork is ready, and another setup would reset its logging
+        django.setup()
     # Only now, because LOGGING may disable the loggers that exist before the setup.
     from ...handlers import get_handlers  # noqa: PLC0415
     from .process import run_worker_process  # noqa: PLC0415 - after setup

@@ -36,6 +36,13 @@ def run_worker(
     """
     if processes > 1 or options.in_main_thread:
         return Supervisor(options, handlers, shutdown, processes=processes).run()
+    return run_in_this_process(options, handlers, shutdown)
+
+
+def run_in_this_process(
+    options: WorkerOptions, handlers: Mapping[str, Handler], shutdown: Shutdown
+) -> int:
+    """Run a worker without a supervisor, and end as run_worker() does."""
     return _exit_code(run_worker_process(options, handlers, shutdown), shutdown)
 
 

@@ -137,8 +137,9 @@ class WorkerProcess:
 
     def _consume(self) -> None:
         options = self._options
+        parent_may_end = options.supervised or options.embedded
         with (
-            watched(options.using, self._shutdown, supervised=options.supervised),
+            watched(options.using, self._shutdown, parent_may_end=parent_may_end),
             _burst_progress(options) as show_claimed,
             service_connection(options.using),
             tracked_cursors(),
@@ -216,7 +217,9 @@ def _exit_after_thread_died(shutdown: Shutdown, error: BaseException) -> None:
 def _reaper(options: WorkerOptions) -> Reaper | None:
     if not options.reaper:
         return None
-    return Reaper(options.using, Dispatcher.of_project(options.using))
+    return Reaper(
+        options.using, Dispatcher.of_project(options.using) if options.schedules else None
+    )
 
 
 def _burst_progress(options: WorkerOptions) -> AbstractContextManager[Callable[[int], None]]:

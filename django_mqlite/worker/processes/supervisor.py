@@ -1,7 +1,7 @@
 """The supervisor of several worker processes: starts, watches, replaces and stops them.
 
-Children are spawned, never forked: a fork with an open SQLite connection corrupts the file. The
-leases of a child are released as soon as it dies.
+The supervisor never forks itself, because a fork with an open SQLite connection corrupts the file.
+Children are spawned, or come from a ForkServer. Their leases are released as soon as they die.
 """
 
 import multiprocessing
@@ -31,6 +31,7 @@ from ..subprocesses import MARK, children_of, kill, mark_subprocesses, marked_by
 from ..upkeep.registry import release_all
 from ..upkeep.watchdogs import watched
 from .child_process import work
+from .fork_server import ForkServer
 from .supervised_leases import SupervisedLeases
 
 logger = get_logger("django_mqlite.worker")
@@ -58,7 +59,7 @@ MAX_GROWTH = 4
 class Child:
     """A worker process, and the worker name that its leases are held under."""
 
-    def __init__(self, options: WorkerOptions) -> None:
+    def __init__(self, options: WorkerOptions, forks: ForkServer | None = None) -> None:
         self.shared = SharedMemory(options.threads)
         self.status = self.shared.status
         self.overdue: dict[tuple[int, int], int] = {}
@@ -68,13 +69,16 @@ class Child:
         spawn = multiprocessing.get_context("spawn")
         reader, self._pipe = spawn.Pipe(duplex=False)
         arguments = (replace(options, supervised=True), unique, self.shared, reader)
-        self.process = spawn.Process(target=work, args=arguments)
+        context = multiprocessing.get_context("forkserver") if forks else spawn
+        self.process = context.Process(target=work, args=arguments)
         self.mark = secrets.token_hex(8)
         """The mark of the child's forks, which show only the environment that it started with."""
         mark_subprocesses(self.mark)
         self.process.start()
         del os.environ[MARK]
         reader.close()
+        self.orphan = forks.child(self.process.pid) if forks else []
+        """The process if it is a fork, which seems to have exited once its server has died."""
         self.name = worker_name(pid=self.process.pid, unique=unique)
 
     def kill(self, reason: str) -> None:
@@ -108,10 +112,12 @@ class Supervisor:
         shutdown: Shutdown,
         *,
         processes: int,
+        forks: ForkServer | None = None,
     ) -> None:
         self._options = options
         self._shutdown = shutdown
         self._processes = processes
+        self._forks = forks
         self._children: list[Child] = []
         self._exited: list[Child] = []
         """The children whose leases have not been released yet."""
@@ -131,7 +137,8 @@ class Supervisor:
 
         If the database does not recover, end the children and raise its error.
         """
-        with watched(self._options.using, self._shutdown), service_connection(self._options.using):
+        using, is_embedded = self._options.using, self._options.embedded
+        with watched(using, self._shutdown, parent_may_end=is_embedded), service_connection(using):
             return self._run()
 
     def _run(self) -> int:
@@ -164,8 +171,11 @@ class Supervisor:
         if not self._missing and all(child.status.has_started for child in self._children):
             self._failures = 0
         wait_for = self._check_leases(may_give_up=not self._is_busy)
-        if time.monotonic() >= self._start_at:
-            self._children += [Child(self._options) for _ in range(self._missing)]
+        if self._forks is not None and not self._forks.is_alive:
+            logger.error("the process that forks the worker processes has died; exiting")
+            self._shutdown.request(failed=True)
+        elif time.monotonic() >= self._start_at:
+            self._children += [Child(self._options, self._forks) for _ in range(self._missing)]
         if self._missing:
             wait_for = max(0.0, min(wait_for, self._start_at - time.monotonic()))
         return wait_for
@@ -192,7 +202,7 @@ class Supervisor:
                 is_replaced = child.status.is_retiring or (child.status.is_busy and not expected)
                 self._processes -= not is_replaced
             if code != 0:
-                kill([*marked_by(child.name), *marked_by(child.mark)])
+                kill([*child.orphan, *marked_by(child.name), *marked_by(child.mark)])
             self._count_start(has_failed=not (expected or child.status.has_started))
 
     def _count_start(self, *, has_failed: bool) -> None:
@@ -240,7 +250,7 @@ class Supervisor:
         for child in self._children:
             child.stop()
         deadline = time.monotonic() + self._options.shutdown_timeout + KILL_AFTER
-        while self._children and time.monotonic() < deadline:
+        while self._children and self._shutdown.seconds_until(deadline) > 0:
             seconds = self._check_leases(may_give_up=False)
             wait([child.process.sentinel for child in self._children], seconds)
             self._remove_exited()

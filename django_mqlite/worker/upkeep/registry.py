@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache
+from multiprocessing import parent_process
 
 from ... import timing
 from ...doorbell import database_path
@@ -43,7 +44,9 @@ class WorkerEntry:
     def __init__(self, options: WorkerOptions) -> None:
         self._options = options
         self._process = this_process()
-        self._supervisor_pid = os.getppid() if options.supervised else 0
+        # The parent of a process may be a fork server instead of its supervisor.
+        starter = getattr(parent_process(), "pid", os.getppid())
+        self._supervisor_pid = starter if options.supervised else 0
         self._started_at = timing.now_ms()
         self._next_write = 0.0
         self._tally = Tally()

@@ -74,7 +74,7 @@ class Memory:
 
 
 @contextmanager
-def watched(using: str, shutdown: Shutdown, *, supervised: bool = False) -> Iterator[None]:
+def watched(using: str, shutdown: Shutdown, *, parent_may_end: bool = False) -> Iterator[None]:
     """Exit the process if one of the database files is replaced, or if its parent has ended.
 
     It exits immediately in the first case: SQLite keeps using the files it has open, so writes
@@ -85,7 +85,7 @@ def watched(using: str, shutdown: Shutdown, *, supervised: bool = False) -> Iter
     _make_names_absolute()
     path = database_path(using)
     files = None if path is None else DatabaseFiles(using, path)
-    parent = None if supervised else Parent()
+    parent = None if parent_may_end else Parent()
     finished = Event()
     arguments = (files, parent, finished, shutdown)
     thread = Thread(target=_watch, args=arguments, name="mqlite-watchdog", daemon=True)

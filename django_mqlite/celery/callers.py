@@ -1,0 +1,108 @@
+"""Query from wherever a project can use Redis: event loops, forks and long-idle processes."""
+
+import asyncio
+import os
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from contextvars import copy_context
+from functools import partial, wraps
+from threading import get_ident
+from typing import Any, ParamSpec, TypeVar
+from weakref import WeakValueDictionary
+
+from asgiref.sync import AsyncToSync
+from django.db import InterfaceError, OperationalError, connections
+
+from ..exceptions import TransactionRefused
+from ..models import Message
+from ..transactions import close_broken_connection
+from ..transactions.django_internals import check_before_next_query
+from ..transactions.own_connections import own_settings, second_connection
+from ..transactions.pools import release_pooled_connections
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+BUSY_AFTER, DEADLOCKED_AFTER = 0.02, 10.0
+"""Seconds to wait for the thread of async_to_sync(), without and with a transaction in it."""
+
+_by_thread: WeakValueDictionary[tuple[int, str], Any] = WeakValueDictionary()
+
+
+def track_connection(connection: Any, **_: Any) -> None:
+    """Record the process and the thread of a connection. A receiver of connection_created."""
+    connection.mqlite_pid = os.getpid()
+    _by_thread[get_ident(), connection.alias] = connection
+
+
+def from_anywhere(function: Callable[P, T]) -> Callable[P, T]:
+    """Let a function that queries be called in a fork, or in an event loop, which it blocks."""
+
+    @wraps(function)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        query = partial(_in_this_process, partial(function, *args, **kwargs))
+        if (loop := asyncio._get_running_loop()) is None:  # noqa: SLF001
+            return query()
+        # Without a running loop, Django allows queries, and uses the connection of this thread.
+        asyncio._set_running_loop(None)  # noqa: SLF001
+        try:
+            return _in_callers_thread(query)
+        finally:
+            asyncio._set_running_loop(loop)  # noqa: SLF001
+
+    return call
+
+
+def _in_this_process(query: Callable[[], T]) -> T:
+    """Do not use the socket that a fork shares with its parent."""
+    connection = connections[using := Message.objects.database]
+    is_inherited = getattr(connection, "mqlite_pid", None) not in (None, os.getpid())
+    if not (is_inherited and connection.vendor == "postgresql"):
+        return query()
+    with second_connection(using), own_settings(connections[using]):
+        return query()
+
+
+def _in_callers_thread(query: Callable[[], T]) -> T:
+    """Run the query in the thread that may have opened a transaction around the coroutine."""
+    connection = connections[Message.objects.database]
+    if not connection.in_atomic_block and (started := _in_outer_thread(query, connection.alias)):
+        return started.result()
+    check_before_next_query(connection)  # no request ever replaces this connection
+    try:
+        return query()
+    finally:
+        release_pooled_connections()
+
+
+def _in_outer_thread(query: Callable[[], T], using: str) -> Future[T] | None:
+    """Start the query in the thread of async_to_sync(), which may itself wait for the loop."""
+    if (executor := getattr(AsyncToSync.executors, "current", None)) is None:
+        return None
+    try:
+        future: Future[T] = executor.submit(copy_context().run, query)
+    except RuntimeError:  # async_to_sync() has returned, or this is its thread
+        return None
+    outer = _by_thread.get((executor._work_thread.ident, using))  # noqa: SLF001
+    has_transaction = outer is not None and outer.in_atomic_block
+    wait([future], DEADLOCKED_AFTER if has_transaction else BUSY_AFTER)
+    if not future.cancel():
+        return future
+    if has_transaction:
+        raise TransactionRefused(
+            "Celery cannot join the transaction around this coroutine, because its thread is busy. "
+            "Use sync_to_async(), for example: await sync_to_async(task.delay)(*args)"
+        )
+    return None
+
+
+def reconnecting(query: Callable[[], T]) -> T:
+    """Repeat a read if the connection was broken. Django replaces one only around requests."""
+    try:
+        return query()
+    except (InterfaceError, OperationalError):
+        connection = connections[Message.objects.database]
+        is_idle = connection.connection is not None and connection.autocommit
+        if not (is_idle and close_broken_connection(connection.alias)):
+            raise
+    return query()

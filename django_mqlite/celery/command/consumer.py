@@ -1,0 +1,223 @@
+"""The consumer of Celery's worker, which runs django-mqlite's worker until Celery is stopped."""
+
+import math
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from threading import Event, Thread
+from types import SimpleNamespace
+from typing import Any
+
+from celery import bootsteps, signals
+from celery.apps.worker import Worker
+from celery.beat import EmbeddedService
+from celery.exceptions import WorkerShutdown
+from celery.utils.imports import load_extension_class_names, symbol_by_name
+from celery.worker import state
+from django.core.management.base import BaseCommand, SystemCheckError
+from django.db import connections
+
+from ...checks import checking
+from ...exceptions import MigrationRequired, MqliteError, TransactionRefused
+from ...handlers import get_handlers
+from ...handlers.periodic import all_schedules
+from ...models import Message
+from ...transactions.django_internals import is_in_test_case
+from ...utils.foreign_code import get_logger
+from ...worker.claiming.startup import NotReady, check_writable
+from ...worker.options import WorkerOptions
+from ...worker.processes import launch
+from ...worker.processes.fork_server import ForkServer
+from ...worker.processes.supervisor import Supervisor
+from ...worker.shutdown import Shutdown
+from ..beat import check_scheduler
+from ..monitoring.nodes import Node
+from ..project import import_tasks, stored_name
+from ..queues import ensure_queue
+
+logger = get_logger("django_mqlite.worker")
+
+STOP_INTERVAL = 0.05
+"""Seconds between two reads of the flags that Celery's signal handlers set."""
+
+RETRY_INTERVAL = 2.0
+"""Seconds between two attempts to use the database at the start."""
+
+
+class ProjectSteps(bootsteps.Blueprint):  # type: ignore[misc]
+    """The project's consumer steps, without those of Celery that they require."""
+
+    name = "Consumer"
+
+    def _finalize_steps(self, steps: Any) -> list[Any]:
+        ordered = super()._finalize_steps(steps)
+        own = [step for step in ordered if not step.__module__.startswith("celery.")]
+        return [step for step in own if not issubclass(step, bootsteps.ConsumerStep)]
+
+
+def _do_nothing(*_: Any, **__: Any) -> None:
+    pass
+
+
+class Consumer:
+    """The last bootstep of the worker, and the sender of worker_ready."""
+
+    hub = event_dispatcher = None
+    task_consumer: Any = None
+
+    # Celery calls these when it stops. By then start() has returned, or will notice its flags.
+    stop = close = shutdown = cancel_active_requests = cancel_all_unacked_requests = _do_nothing
+
+    def __init__(self, _on_task: Any, *, controller: Any, pool_name: str, **_: Any) -> None:
+        self.controller, self.app, self.hostname = controller, controller.app, controller.hostname
+        self.pool, self.timer = controller.pool, controller.timer
+        self.connection = self.app.connection_for_read()
+        self.steps: list[Any] = []
+        self._pool_name, self._using = pool_name, Message.objects.database
+        self._is_program = isinstance(controller, Worker)
+        self._shutdown = Shutdown()
+        import_tasks(self.app)
+        self._handlers = get_handlers()
+        if not self._is_program:
+            self._check_test()
+        if controller.options.get("beat"):
+            aliases = dict(load_extension_class_names("celery.beat_schedulers"))
+            check_scheduler(self.app, symbol_by_name(controller.scheduler, aliases))
+        self.blueprint = ProjectSteps(self.app.steps["consumer"]).apply(self, **controller.options)
+
+    def _check_test(self) -> None:
+        """Raise in the test's thread, which would otherwise wait forever for the worker's start."""
+        if is_in_test_case(connections[self._using]):
+            raise TransactionRefused(
+                "A worker cannot see the tasks of a TestCase, which never commits. Use a "
+                "TransactionTestCase, or call django_mqlite.testing.drain() instead."
+            )
+        check_writable(self._using)
+
+    def start(self) -> None:
+        """Run tasks, and then raise the exception that stops Celery's worker."""
+        try:
+            code = self._run()
+        except (MqliteError, SystemCheckError) as error:
+            logger.critical("%s", error)
+            code = 1
+        finally:
+            connections.close_all()
+        state.maybe_shutdown()
+        raise WorkerShutdown(code)
+
+    def _run(self) -> int:
+        worker, queues = self.controller, list(self.app.amqp.queues.consume_from.values())
+        self.task_consumer = SimpleNamespace(queues=queues, cancel=_do_nothing)
+        options = self._options([stored_name(queue.name) for queue in queues])
+        with ExitStack() as stack:
+            node = stack.enter_context(Node(self.hostname, self, queues, self._pool_info()))
+            # Before this process has threads and connections of its own.
+            is_prefork = self._pool_name == "prefork"
+            forks = stack.enter_context(closing(ForkServer())) if is_prefork else None
+            stack.enter_context(self._following_signals())
+            if not self._prepare_database(options):
+                return 0
+            if self._pool_name == "solo":
+                signals.worker_process_init.send(None)
+            stack.enter_context(node.announced())
+            self._start_companions(stack)
+            worker.ready_callback(self)
+            parts = (options, self._handlers, self._shutdown)
+            if forks is None:
+                return launch.run_in_this_process(*parts)
+            return Supervisor(*parts, processes=worker.concurrency, forks=forks).run()
+
+    def _options(self, queues: list[str]) -> WorkerOptions:
+        if not queues:
+            raise NotReady("There is no queue to serve: --exclude-queues names all of them.")
+        worker, is_prefork = self.controller, self._pool_name == "prefork"
+        kilobytes = int(worker.max_memory_per_child or 0) if is_prefork else 0
+        order = self.app.conf.broker_transport_options.get("queue_order_strategy")
+        return WorkerOptions(
+            using=self._using,
+            queues=tuple(sorted(queues) if order == "sorted" else queues),
+            round_robin=order not in ("priority", "sorted"),
+            threads=worker.concurrency if self._pool_name == "threads" else 1,
+            in_main_thread=self._pool_name != "threads",
+            max_messages=(int(worker.max_tasks_per_child or 0) or None) if is_prefork else None,
+            max_memory_mb=math.ceil(kilobytes / 1024) or None,
+            shutdown_timeout=math.inf,
+            schedules=self._is_program,
+            embedded=True,
+        )
+
+    def _pool_info(self) -> dict[str, Any]:
+        worker = self.controller
+        return {
+            "implementation": f"{worker.pool_cls.__module__}:{worker.pool_cls.__name__}",
+            "max-concurrency": worker.concurrency,
+            "max-tasks-per-child": worker.max_tasks_per_child or "N/A",
+            "timeouts": [worker.soft_time_limit or 0, worker.time_limit or 0],
+        }
+
+    def _prepare_database(self, options: WorkerOptions) -> bool:
+        """Wait for the database, as Celery does for its broker; return False after a signal."""
+        while True:
+            try:
+                check_writable(self._using)
+                break
+            except (MigrationRequired, NotReady) as error:
+                logger.error("%s Trying again in %g s.", error, RETRY_INTERVAL)
+            connections.close_all()
+            if self._shutdown.wait(RETRY_INTERVAL):
+                return False
+        for queue in options.queues:
+            ensure_queue(queue)
+        if self._is_program and not os.getenv("CELERY_SKIP_CHECKS"):
+            with checking(self._using):
+                BaseCommand(no_color=True).check(tags=["mqlite"], databases=[self._using])
+        all_schedules()  # raises what is wrong with a schedule before a process is started
+        launch.wait_for_other_machine(self._using, self._shutdown)
+        return not self._shutdown.requested
+
+    def _start_companions(self, stack: ExitStack) -> None:
+        """Start the project's consumer steps, the heartbeat signal and the embedded beat."""
+        worker = self.controller
+        self.blueprint.start(self)
+        stack.callback(self.blueprint.send_all, self, "shutdown", propagate=False)
+        stack.callback(self.blueprint.stop, self)
+        if signals.heartbeat_sent.receivers and not worker.options.get("without_heartbeat"):
+            seconds = worker.options.get("heartbeat_interval") or 2.0
+            signals.heartbeat_sent.send(self)
+            heart = self.timer.call_repeatedly(seconds, signals.heartbeat_sent.send, (self,))
+            stack.callback(heart.cancel)
+        if worker.options.get("beat"):
+            files = {"schedule_filename": worker.schedule_filename}
+            beat = EmbeddedService(self.app, thread=True, scheduler_cls=worker.scheduler, **files)
+            beat.start()
+            self._shutdown.on_request(beat.service.stop)
+            stack.callback(beat.join, 5)
+        if worker.pidlock:
+            self._shutdown.on_exit_now(worker.pidlock.release)
+
+    @contextmanager
+    def _following_signals(self) -> Iterator[None]:
+        ended = Event()
+        thread = Thread(target=self._follow, args=(ended,), name="mqlite-signals", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+    def _follow(self, ended: Event) -> None:
+        """Turn Celery's flags, which hold an exit code, into a warm or a cold shutdown."""
+        while not ended.wait(STOP_INTERVAL):
+            is_warm, is_cold = (
+                flag is not None and flag is not False
+                for flag in (state.should_stop, state.should_terminate)
+            )
+            if is_cold and self._is_program:
+                self._shutdown.request_within(
+                    self.app.conf.get("worker_soft_shutdown_timeout") or 0
+                )
+                return
+            if (is_warm or is_cold) and not self._shutdown.requested:
+                self._shutdown.request()

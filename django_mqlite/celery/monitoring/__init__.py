@@ -1,0 +1,1 @@
+"""The answers to code that inspects Celery's workers and queues."""

@@ -1,0 +1,106 @@
+"""The tasks that Redis would keep in the list of a queue."""
+
+import json
+from base64 import b64encode
+from contextlib import suppress
+from typing import Any, NoReturn, TypeVar
+
+from django.db import connections
+from django.db.models import Q
+
+from ...message import CELERY
+from ...message.task_properties import CELERY_OWN
+from ...models import Message
+from ...transactions import yield_to_other_writers
+from ...types import State
+from ...verbs.support.batches import BATCH
+from .. import envelope
+from ..callers import from_anywhere
+from ..models import Record
+from ..project import stored_name
+from ..runs import read
+from .nodes import live_nodes, queues_of
+
+T = TypeVar("T")
+
+
+def tasks() -> Any:
+    """Return the messages that call a Celery task, in the order in which they would start."""
+    messages = Message.objects.using(Message.objects.database).filter(content_type=CELERY)
+    return messages.exclude(reply_to__in=CELERY_OWN).order_by("-priority", "pk")
+
+
+def _has_tables() -> bool:
+    return (
+        Record._meta.db_table in connections[Message.objects.database].introspection.table_names()
+    )
+
+
+def _waiting(queue: str) -> Any:
+    """Return the waiting tasks. As on Redis, a delayed one belongs to a worker if there is any."""
+    name = stored_name(queue)
+    if not _has_tables():
+        return tasks().none()  # a system check may count before the first `migrate`
+    is_served = any(name in queues_of(node) for node in live_nodes().values())
+    waiting = Q(queue=name, state=State.ACTIVE)
+    return tasks().filter(waiting if is_served else waiting | Q(queue=name, state=State.SCHEDULED))
+
+
+class Backlog:
+    """Redis's commands for reading a list. The last item is the next task."""
+
+    def ping(self) -> bool:
+        read(_has_tables)
+        return True
+
+    def llen(self, name: str) -> int:
+        return int(read(lambda: _waiting(name).count()))
+
+    def lindex(self, name: str, index: int) -> bytes | None:
+        return next(iter(self.lrange(name, index, index)), None)
+
+    def lrange(self, name: str, start: int, end: int) -> list[bytes]:
+        def items() -> list[bytes]:
+            waiting = _waiting(name)
+            if start < 0 and end < 0:  # needs no count, which could be outdated
+                rows = list(waiting[-end - 1 : -start])[::-1]
+            else:
+                indexes = range(waiting.count())[start : end + 1 or None]
+                rows = waiting.reverse()[indexes.start : indexes.stop]
+            return [_as_in_redis(message, name) for message in rows]
+
+        return read(items)
+
+    @from_anywhere
+    def purge(self, name: str) -> int:
+        """Delete the tasks that are waiting now; return their number."""
+        ids, count = list(_waiting(name).values_list("pk", flat=True)), 0
+        for start in range(0, len(ids), BATCH):
+            with yield_to_other_writers(Message.objects.database):
+                count += Message.objects.delete_waiting(ids[start : start + BATCH])
+        return count
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(
+            f"mqlite:// is not Redis: its client has llen, lindex, lrange and ping, but no {name}."
+        )
+
+
+def _as_in_redis(message: Message, queue: str) -> bytes:
+    headers, properties = {"id": message.correlation_id, "task": message.subject}, {}
+    call: list[Any] = [[], {}, {}]
+    content_type = envelope.JSON
+    with suppress(ValueError, TypeError, KeyError):  # a body that is not an envelope
+        stored = json.loads(bytes(message.body))
+        call = [stored[part] for part in ("args", "kwargs", "embed")]
+        headers, properties = stored["headers"], dict(stored["properties"])
+        content_type = stored["content_type"]
+    delivery = {"delivery_info": {"exchange": "", "routing_key": queue}, "body_encoding": "base64"}
+    item = {
+        "body": b64encode(json.dumps(call).encode()).decode(),
+        "content-encoding": "utf-8",
+        "content-type": content_type,
+        "headers": headers,
+        "properties": {**properties, **delivery, "delivery_tag": str(message.pk)},
+    }
+    return json.dumps(item).encode()

@@ -1,0 +1,213 @@
+"""Celery's remote control. The sender computes the replies of the nodes from the tables."""
+
+import json
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+from uuid import uuid4
+
+from celery.utils.functional import maybe_list
+from kombu import serialization
+from kombu.entity import Queue
+from kombu.matcher import match
+from kombu.utils.json import dumps
+
+from ... import timing
+from ...models import Message
+from ...types import State, WorkerRecord
+from ...utils.foreign_code import get_logger
+from .. import envelope
+from ..control import request_revocation
+from ..exceptions import NotSupported
+from ..project import celery_app, import_tasks, stored_name
+from ..results import is_storable
+from ..runs import read, write_records
+from ..store import Records
+from .backlog import tasks
+from .nodes import KEEP_MS, Description, custom_commands, live_nodes, queues_of
+
+logger = get_logger("django_mqlite")
+
+MAX_RESERVED = 10_000
+
+INSPECTIONS = (
+    *("active", "active_queues", "ping", "query_task", "registered", "reserved", "scheduled"),
+    "stats",
+)
+
+EVENT_COMMANDS = ("disable_events", "enable_events", "heartbeat")
+
+STATES = {"locked": "active", "active": "reserved", "scheduled": "scheduled"}
+"""Celery's word for each state of a message."""
+
+
+def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
+    """Run a command that Celery has broadcast; return the replies. Raises NotSupported."""
+    kind = envelope.json_type_of(published)
+    command = serialization.loads(published["body"], kind, published["content_encoding"])
+    method, arguments = command["method"], command["arguments"]
+    if method in INSPECTIONS:
+        return _replies(command, lambda node: getattr(node, method)(**arguments))
+    if method == "revoke" and not (command.get("destination") or command.get("pattern")):
+        ids = request_revocation(arguments)
+        return _replies(command, lambda _: {"ok": f"tasks {set(ids)} flagged as revoked"})
+    if method in EVENT_COMMANDS:
+        return _replies(command, lambda _: {"error": f"{method}: mqlite:// has no events"})
+    import_tasks(celery_app())
+    if method in custom_commands() and not command.get("ticket"):
+        write_records(partial(_post, command))
+        return []
+    raise NotSupported(
+        f"Celery's command {method!r} is not supported. mqlite:// has {', '.join(INSPECTIONS)}, "
+        "revoke without a destination, and your own commands without a reply. Use the admin or "
+        "`manage.py mqlite` instead."
+    )
+
+
+def _replies(command: dict[str, Any], answer: Callable[["Inspection"], Any]) -> list[Any]:
+    if not command.get("ticket"):
+        return []
+    return read(lambda: [{node.name: answer(node)} for node in _recipients(command)])
+
+
+def _post(command: dict[str, Any], rows: Records) -> None:
+    call = dumps([command["method"], command["arguments"]])
+    for node in _recipients(command):
+        for part in node.parts:
+            rows.put("command", f"{part['key']} {time.time_ns()} {uuid4().hex}", call, KEEP_MS)
+
+
+def _recipients(command: dict[str, Any]) -> list["Inspection"]:
+    nodes, listed = [], set[str]()
+    for name, parts in live_nodes().items():
+        nodes.append(Inspection(name, parts, queues_of(parts) - listed))
+        listed |= queues_of(parts)
+    if command.get("destination"):
+        return [node for node in nodes if node.name in command["destination"]]
+    if command.get("pattern"):
+        matches: Any = partial(match, pattern=command["pattern"], matcher=command["matcher"])
+        return [node for node in nodes if matches(node.name)]
+    return nodes
+
+
+@dataclass(frozen=True)
+class Inspection:
+    """The replies of the workers with one node name. Each public method is a command."""
+
+    name: str
+    parts: list[Description]
+    listed_queues: set[str]
+    """The queues whose waiting tasks it reports. Each task appears under one node."""
+
+    def ping(self, **_: Any) -> Any:
+        return {"ok": "pong"}
+
+    def active(self, *, safe: bool = False, **_: Any) -> Any:
+        return [self._info(message, safe=safe) for message in self._tasks(State.LOCKED)]
+
+    def reserved(self, *, safe: bool = False, **_: Any) -> Any:
+        messages = list(self._tasks(State.ACTIVE)[: MAX_RESERVED + 1])
+        if len(messages) > MAX_RESERVED:
+            logger.warning("inspect().reserved() lists only the next %d tasks", MAX_RESERVED)
+        return [self._info(message, safe=safe) for message in messages[:MAX_RESERVED]]
+
+    def scheduled(self, *, safe: bool = False, **_: Any) -> Any:
+        return [
+            {"eta": _eta(message), "priority": 6, "request": self._info(message, safe=safe)}
+            for message in self._tasks(State.SCHEDULED).order_by("visible_at", "pk")
+        ]
+
+    def query_task(self, ids: Any = (), **_: Any) -> Any:
+        ids = list(filter(is_storable, map(str, maybe_list(ids))))
+        return {
+            message.correlation_id: [word, self._info(message)]
+            for state, word in reversed(STATES.items())  # in the order in which a task moves
+            for message in self._tasks(state).filter(correlation_id__in=ids)
+        }
+
+    def registered(self, taskinfoitems: Any = (), *, builtins: bool = False, **_: Any) -> Any:
+        known = {name: values for part in self.parts for name, values in part["tasks"].items()}
+        lines = []
+        for name in sorted(name for name in known if builtins or not name.startswith("celery.")):
+            values = _attributes(name, known[name], taskinfoitems)
+            details = " ".join(f"{key}={value}" for key, value in values if value is not None)
+            lines.append(f"{name} [{details}]" if details else name)
+        return lines
+
+    def active_queues(self, **_: Any) -> Any:
+        queues = {stored_name(q["name"]): q for part in self.parts for q in part["queues"]}
+        declared = {stored_name(name): queue for name, queue in celery_app().amqp.queues.items()}
+        for name in queues_of(self.parts) - queues.keys():  # those of runworker
+            queues[name] = (declared.get(name) or Queue(name, name, name)).as_dict(recurse=True)
+        return [queue for _, queue in sorted(queues.items())]
+
+    def stats(self, **_: Any) -> Any:
+        first = min(self.parts, key=lambda part: part["started_at"])
+        slots = sum(
+            part["pool"].get("max-concurrency") or sum(worker.slots for worker in part["workers"])
+            for part in self.parts
+        )
+        pids = sorted(worker.pid for worker in self._workers.values())
+        return {
+            "broker": {"transport": "mqlite"},
+            "pid": first["process"]["pid"],
+            "pool": {**first["pool"], "max-concurrency": slots, "processes": pids},
+            "prefetch_count": slots,
+            "total": sum((Counter(part["total"]) for part in self.parts), Counter[str]()),
+            "uptime": max(0, timing.now_ms() - first["started_at"]) // 1000,
+        }
+
+    @property
+    def _workers(self) -> dict[str | None, WorkerRecord]:
+        return {worker.worker: worker for part in self.parts for worker in part["workers"]}
+
+    def _tasks(self, state: str) -> Any:
+        if state == State.LOCKED:
+            return tasks().filter(state=state, locked_by__in=self._workers)
+        return tasks().filter(state=state, queue__in=self.listed_queues)
+
+    def _info(self, message: Message, *, safe: bool = False) -> dict[str, Any]:
+        stored = _stored(message)
+        call = {
+            part: stored.get("headers", {}).get(f"{part}repr") if safe else stored.get(part)
+            for part in ("args", "kwargs")
+        }
+        worker = self._workers.get(message.locked_by) if message.state == State.LOCKED else None
+        return {
+            "id": message.correlation_id,
+            "name": stored.get("headers", {}).get("shadow") or message.subject,
+            **call,
+            "type": message.subject,
+            "hostname": self.name,
+            "time_start": worker and message.locked_at.timestamp(),
+            "acknowledged": worker is not None,
+            "delivery_info": {
+                "exchange": "",
+                "routing_key": stored.get("queue", message.queue),
+                "priority": stored.get("properties", {}).get("priority"),
+                "redelivered": message.errors is not None,
+            },
+            "worker_pid": worker and worker.pid,
+        }
+
+
+def _attributes(task: str, stored: dict[str, str], names: Any) -> list[tuple[str, Any]]:
+    """Return attributes of a task. A node stores the usual ones; others come from this process."""
+    if not names:
+        return list(stored.items())
+    import_tasks(app := celery_app())
+    return [(name, stored.get(name) or getattr(app.tasks.get(task), name, None)) for name in names]
+
+
+def _stored(message: Message) -> dict[str, Any]:
+    with suppress(TypeError, ValueError):  # a body that is not an envelope
+        return dict(json.loads(bytes(message.body)))
+    return {}
+
+
+def _eta(message: Message) -> str:
+    return str(_stored(message).get("headers", {}).get("eta") or message.visible_at.isoformat())

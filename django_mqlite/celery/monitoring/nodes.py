@@ -1,0 +1,201 @@
+"""Celery's nodes. Each `celery worker`, and each process of `runworker`, describes itself in a row.
+
+The registrations of worker processes are not enough: they do not list the tasks, and a node that
+is replacing its only child has none.
+"""
+
+import json
+import os
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from multiprocessing.sharedctypes import RawArray
+from threading import Event, Thread
+from typing import Any, Self
+from uuid import uuid4
+
+import psutil
+from celery.utils.collections import AttributeDict
+from celery.worker.control import DEFAULT_TASK_INFO_ITEMS, Panel
+from django.db import Error, connections
+from kombu.utils.json import loads
+
+from ... import timing
+from ...exceptions import MqliteError
+from ...models import Message
+from ...transactions import service_connection
+from ...utils.foreign_code import get_logger
+from ...verbs.statistics.workers import LIVE_WITHIN_MS
+from ...worker.upkeep.identity import ProcessIdentity, this_process
+from ...worker.upkeep.registry import WRITE_INTERVAL, running_workers
+from ..models import Record
+from ..project import stored_name
+from ..runs import transaction
+
+logger = get_logger("django_mqlite.worker")
+
+KEEP_MS = 86_400_000
+"""The time after which the row of a killed node, or a command for it, is deleted."""
+
+POLL_INTERVAL = 2.0
+"""Seconds between two writes of changed counts, and between two reads of custom commands."""
+
+MAX_WAIT = 5.0
+"""Seconds that a worker's start and its exit wait for the row to be written or deleted."""
+
+Description = dict[str, Any]
+
+_in_process: list["Node"] = []
+
+
+def this_node() -> "Node | None":
+    """Return the node to which this process belongs."""
+    return _in_process[-1] if _in_process else None
+
+
+def celery_worker() -> Any:
+    """Return Celery's worker object if this process belongs to one, and otherwise None."""
+    return getattr(_in_process[-1].consumer, "controller", None) if _in_process else None
+
+
+def custom_commands() -> dict[str, Callable[..., Any]]:
+    """Return the remote control commands that the project has added."""
+    return {name: run for name, run in Panel.data.items() if run.__module__ != Panel.__module__}
+
+
+class Node:
+    """The node of this process and its forks, inside a `with` block."""
+
+    def __init__(
+        self, name: str, consumer: Any, queues: Sequence[Any] = (), pool: Description | None = None
+    ) -> None:
+        self.consumer, self.pid = consumer, os.getpid()
+        self._key = uuid4().hex
+        self._description: Description = {
+            "name": name,
+            "process": asdict(this_process()),
+            "started_at": timing.now_ms(),
+            "queues": [queue.as_dict(recurse=True) for queue in queues],
+            "pool": pool or {},
+            "tasks": {name: _attributes(task) for name, task in consumer.app.tasks.items()},
+        }
+        self._indexes = {name: index for index, name in enumerate(self._description["tasks"])}
+        self._counts: Any = RawArray("q", len(self._indexes))
+        self._is_written, self._is_ending = Event(), Event()
+
+    def __enter__(self) -> Self:
+        _in_process.append(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _in_process.remove(self)
+
+    def count(self, task: str) -> None:
+        """Count a start, without a lock: a child that is killed would never release it."""
+        if task in self._indexes:
+            self._counts[self._indexes[task]] += 1
+
+    @contextmanager
+    def announced(self) -> Iterator[None]:
+        """Keep the node's row up to date during the block."""
+        thread = Thread(target=self._announce, name="mqlite-node", daemon=True)
+        thread.start()
+        self._is_written.wait(MAX_WAIT)
+        try:
+            yield
+        finally:
+            self._is_ending.set()
+            thread.join(MAX_WAIT)
+
+    def _announce(self) -> None:
+        written, due_at = None, 0.0
+        while not self._is_ending.is_set():
+            counts = list(self._counts)
+            if counts != written or time.monotonic() >= due_at:
+                with _brief_connection():
+                    self._write(counts)
+                    written, due_at = counts, time.monotonic() + WRITE_INTERVAL
+            self._is_written.set()
+            if custom_commands():
+                self._run_commands()
+            self._is_ending.wait(POLL_INTERVAL)
+        with _brief_connection(), transaction() as rows:
+            rows.delete("node", self._key)
+
+    def _write(self, counts: list[int]) -> None:
+        total = {name: count for name, count in zip(self._indexes, counts, strict=True) if count}
+        with transaction() as rows:
+            description = {**self._description, "total": total, "seen_at": rows.now}
+            rows.put("node", self._key, json.dumps(description, default=str), KEEP_MS)
+
+    def _run_commands(self) -> None:
+        commands = []
+        with _brief_connection():
+            for row in _rows("command").filter(name__startswith=self._key).order_by("name"):
+                with transaction() as rows:
+                    rows.delete("command", row.name)
+                commands.append(row.value)
+        consumer = self.consumer
+        state = AttributeDict(app=consumer.app, hostname=consumer.hostname, consumer=consumer)
+        for command in commands:
+            try:
+                method, arguments = loads(command)
+                custom_commands()[method](state, **arguments)
+            except Exception:
+                logger.exception("a remote control command has failed")
+        connections.close_all()
+
+
+def _attributes(task: Any) -> dict[str, str]:
+    values = {name: getattr(task, name, None) for name in DEFAULT_TASK_INFO_ITEMS}
+    return {name: str(value) for name, value in values.items() if value is not None}
+
+
+@contextmanager
+def _brief_connection() -> Iterator[None]:
+    """Ignore errors: the worker's main loop reports an outage, and the next poll tries again."""
+    try:
+        with suppress(Error, MqliteError), service_connection(Message.objects.database):
+            yield
+    finally:
+        connections.close_all()
+
+
+def _rows(kind: str) -> Any:
+    return Record.objects.using(Message.objects.database).filter(kind=kind)
+
+
+def live_nodes() -> dict[str, list[Description]]:
+    """Return the descriptions by node name, each with its `key` and its registered `workers`."""
+    workers, nodes = running_workers(Message.objects.database), defaultdict(list)
+    for key, value in _rows("node").order_by("name").values_list("name", "value"):
+        description = json.loads(value)
+        process = ProcessIdentity(**description["process"])
+        if _is_responsive(process, description["seen_at"]):
+            own = [
+                worker
+                for worker in workers
+                if (worker.boot_id, worker.pid_namespace)
+                == (process.boot_id, process.pid_namespace)
+                and process.pid in (worker.pid, worker.supervisor_pid)
+            ]
+            nodes[description["name"]].append({**description, "key": key, "workers": own})
+    return dict(sorted(nodes.items()))
+
+
+def _is_responsive(process: ProcessIdentity, seen_at: int) -> bool:
+    """Trust a local process over its row, which it cannot write while SQLite is locked."""
+    if process.is_dead(seen_at=seen_at):
+        return False
+    if process.is_here:
+        with suppress(psutil.Error):
+            return psutil.Process(process.pid).status() != psutil.STATUS_STOPPED
+    return abs(timing.now_ms() - seen_at) <= LIVE_WITHIN_MS
+
+
+def queues_of(descriptions: list[Description]) -> set[str]:
+    """Return the stored names of the queues that a node serves."""
+    named = {stored_name(queue["name"]) for part in descriptions for queue in part["queues"]}
+    return named.union(*(worker.queues for part in descriptions for worker in part["workers"]))
