@@ -6,7 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextvars import copy_context
 from functools import partial, wraps
-from threading import get_ident
+from threading import current_thread, get_ident, main_thread
 from typing import Any, ParamSpec, TypeVar
 from weakref import WeakValueDictionary
 
@@ -68,11 +68,14 @@ def _in_callers_thread(query: Callable[[], T]) -> T:
     connection = connections[Message.objects.database]
     if not connection.in_atomic_block and (started := _in_outer_thread(query, connection.alias)):
         return started.result()
+    is_new = connection.connection is None
     check_before_next_query(connection)  # no request ever replaces this connection
     try:
         return query()
     finally:
         release_pooled_connections()
+        if is_new and current_thread() is not main_thread():
+            connection.close()  # the thread may end with its loop
 
 
 def _in_outer_thread(query: Callable[[], T], using: str) -> Future[T] | None:

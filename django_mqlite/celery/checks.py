@@ -192,7 +192,7 @@ def _check_ignored(app: Any) -> Iterator[CheckMessage]:
     if names:
         yield Warning(
             f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
-            hint="Check their spelling. They do no harm; if your own code reads them, add "
+            hint="Check their spelling. If it is right, or your own code reads them, add "
             "'mqlite.W039' to SILENCED_SYSTEM_CHECKS.",
             id="mqlite.W039",
         )

@@ -64,7 +64,8 @@ def _is_meant_for_celery(key: str, prefix: str) -> bool:
     name = name.lower()
     # A typing error keeps the number of words; an application's own setting often adds one.
     alike = [known for known in NAMES if known.count("_") == name.count("_")]
-    return bool(get_close_matches(name, alike, 1, 0.92))
+    has_swapped_letters = sorted(name) in map(sorted, alike)
+    return has_swapped_letters or bool(get_close_matches(name, alike, 1, 0.92))
 
 
 def is_set(app: Any, setting: str) -> bool:

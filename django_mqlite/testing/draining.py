@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from django.db.models import Min, Q
 
 from ..exceptions import TransactionRefused
-from ..extensions.tasks import open_queues, queues_of_tasks, task_content_types
+from ..extensions.tasks import created_queues, open_queues, queues_of_tasks, task_content_types
 from ..handlers import Handler, get_handlers
 from ..handlers.periodic import all_schedules
 from ..message import CELERY_RETRY
@@ -78,14 +78,13 @@ def drain(
     for name in queues:
         Queue.objects.db_manager(using).named(name)
     served = queues or _served_queues(handlers, manager.database)
-    dormant = set() if queues else open_queues().difference(served)
     deliveries: list[Message] = []
     with _fake_clock() as clock:
         if schedules:
             _dispatch(all_schedules(), manager.database)
         while (
             queue := _next_queue(
-                (*served, *_with_tasks(dormant, manager.database)),
+                queues or (*served, *_others_with_tasks(served, manager.database)),
                 clock,
                 manager.database,
                 retries=retries,
@@ -117,8 +116,9 @@ def _served_queues(handlers: Mapping[str, Handler], using: str) -> tuple[str, ..
     return tuple(queues.order_by("name").values_list("name", flat=True))
 
 
-def _with_tasks(queues: set[str], using: str) -> list[str]:
-    """Return the queues that contain unfinished tasks. A worker would serve them too."""
+def _others_with_tasks(served: tuple[str, ...], using: str) -> list[str]:
+    """Return the other queues that contain unfinished tasks. A worker would serve them too."""
+    queues = (open_queues() | created_queues(using)).difference(served)
     tasks = Message.objects.using(using).filter(
         queue__in=queues, state__in=UNFINISHED, content_type__in=task_content_types()
     )

@@ -13,7 +13,7 @@ from django.db import connections, transaction
 
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction
-from .django_internals import is_in_test_case, on_commit_first, own_savepoints
+from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
 
 logger = get_logger("django_mqlite")
 
@@ -86,7 +86,7 @@ class PendingWrites:
     def _set_autocommit(self, *args: Any, **options: Any) -> None:
         """End the transaction. The outermost block calls this after its commit or rollback."""
         connection = self._connection
-        is_committed = connection.run_commit_hooks_on_set_autocommit_on and connection.run_on_commit
+        is_committed = self._remove_hooks in commit_hooks(connection)  # a rollback drops them
         self._remove_hooks()
         try:
             connection.set_autocommit(*args, **options)

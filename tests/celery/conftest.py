@@ -1,6 +1,7 @@
 """A Celery app whose broker and result backend are the test's database."""
 
 import sys
+from weakref import WeakSet
 
 import pytest
 from celery import Celery, _state
@@ -10,6 +11,7 @@ from django_mqlite.models import Queue
 
 @pytest.fixture
 def app(make_queue, monkeypatch):
+    monkeypatch.setattr(_state, "_apps", WeakSet())
     monkeypatch.setattr(_state, "default_app", _state.default_app)
     monkeypatch.setattr(_state._tls, "current_app", _state._tls.current_app)
     monkeypatch.setattr("sys.path", list(sys.path))  # Celery adds the working directory
@@ -26,6 +28,7 @@ def task(app):
     def decorate(function=None, **options):
         if function is None:
             return lambda function: decorate(function, **options)
+        function.__name__ = function.__name__.replace("<lambda>", "unnamed")  # for Celery
         return app.task(**{"name": function.__name__, "shared": False, "lazy": False, **options})(
             function
         )
@@ -58,3 +61,10 @@ def fail(task):
         raise KeyError("boom")
 
     return fail
+
+
+@pytest.fixture
+def only_existing_queues(app):
+    """Let Celery route to any queue, but create none."""
+    assert app.amqp.queues.create_missing
+    app.conf.task_create_missing_queues = False

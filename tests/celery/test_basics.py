@@ -5,7 +5,6 @@ from celery import Celery, chord, group
 from celery.exceptions import ChordError, TaskRevokedError
 from django.db import transaction
 
-from django_mqlite.celery import NotSupported
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 
@@ -89,9 +88,8 @@ def test_revoked_link_never_runs(add):
         result.get()
 
 
-def test_remote_control_is_refused(app):
-    with pytest.raises(NotSupported, match="'ping' is not supported"):
-        app.control.inspect().ping()
+def test_ping_has_no_reply_without_a_worker(app):
+    assert app.control.inspect().ping() is None
 
 
 def test_client_that_a_task_creates_does_not_take_over_the_worker(task, add):

@@ -5,11 +5,13 @@ import re
 from datetime import UTC, datetime, timedelta
 from io import StringIO
 from itertools import count
+from unittest.mock import patch
 
 import pytest
-from celery import Celery, Task, signals
+from celery import Celery, signals
 from celery.beat import BeatLazyFunc, Scheduler, Service
 from celery.schedules import BaseSchedule, crontab, schedule
+from celery.signals import beat_init
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
@@ -120,25 +122,59 @@ def test_task_that_a_receiver_sends_is_not_the_tick(declare, total):
     assert not Message.objects.get(subject="total").properties
 
 
-class Unsent(Task):
-    def apply_async(self, *args, **kwargs):
-        pass
-
-
-@pytest.mark.parametrize(
-    ("entry", "error"),
-    [({"args": ()}, "missing 2 required"), ({"task": "unsent"}, "has not sent it")],
-)
-def test_failed_tick_is_reported_and_the_others_run(task, declare, tick, entry, error):
-    @task(base=Unsent)
-    def unsent(a, b):
-        pass
-
-    declare("broken", **entry)
+def test_failed_tick_is_reported_and_the_others_run(declare, tick):
+    declare("broken", args=())
     declare()
 
     assert [message.properties["schedule"] for message in tick()] == ["sum"]
-    assert error in Schedule.objects.status("broken").explanation.text
+    assert "missing 2 required" in Schedule.objects.status("broken").explanation.text
+
+
+class AlreadyQueued(Exception):
+    pass
+
+
+@pytest.mark.parametrize("error", [None, AlreadyQueued])
+def test_tick_that_the_task_declines_is_skipped(add, declare, clock, error):
+    declare(schedule=5)
+    dispatcher = Dispatcher.of_project("default")
+    dispatcher.poll()
+
+    with patch.object(add, "apply_async", side_effect=error):
+        clock.advance(5)
+        dispatcher.poll()
+    assert Schedule.objects.status("sum").explanation.facts["skipped_tick"]
+    clock.advance(5)
+    dispatcher.poll()
+
+    assert len(drain()) == 1
+
+
+def test_monitor_of_the_scheduler_adds_headers_to_one_tick(declare, tick, monkeypatch):
+    apply_entry, numbers = Scheduler.apply_entry, iter([1, 2])
+
+    def check_in(scheduler, entry):
+        entry.options["headers"].setdefault("check-in", [entry.name, next(numbers)])
+        apply_entry(scheduler, entry)
+
+    monkeypatch.setattr(Scheduler, "apply_entry", check_in)
+    declare("sum up")
+
+    check_ins = [message.data["headers"]["check-in"] for message in tick() + tick()]
+    assert check_ins == [["sum up", 1], ["sum up", 2]]
+
+
+def test_celery_beat_sends_only_the_entries_that_workers_do_not(app, declare):
+    declare()
+    declare("fast", schedule=0.5, args=(3, 4))
+    Dispatcher.of_project("default").poll()
+    service = Service(app, scheduler_cls=Scheduler)
+    beat_init.send(service)
+
+    for entry in service.scheduler.schedule.values():
+        service.scheduler.apply_entry(entry)
+
+    assert [message.data["args"] for message in drain()] == [[3, 4]]
 
 
 @pytest.mark.parametrize("signal", ["on_after_configure", "on_after_finalize"])
@@ -214,9 +250,10 @@ def test_unsupported_entry_is_refused_alone(app, declare, entry, error):
 
 
 @pytest.mark.parametrize(("imports", "kept"), [(["no.such.module"], ["sum"]), ([], [])])
-def test_records_are_deleted_only_if_every_module_is_imported(declare, imports, kept):
+def test_records_are_deleted_only_if_every_module_is_imported(app, declare, imports, kept):
     declare()
     Dispatcher.of_project("default").poll()
+    app.close()
 
     with Celery(broker="mqlite://", include=imports):
         Dispatcher.of_project("default").poll()
@@ -249,7 +286,7 @@ class Once(Scheduler):
 
 
 @pytest.mark.rule("28.8")
-def test_celery_beat_refuses_to_double_the_ticks(app, declare):
+def test_scheduler_that_workers_do_not_know_of_is_refused(app, declare):
     declare()
 
     with pytest.raises(SystemExit, match="already send the tasks of beat_schedule"):

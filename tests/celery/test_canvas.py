@@ -12,7 +12,7 @@ from kombu.exceptions import EncodeError
 
 from django_mqlite.celery import backend, chords
 from django_mqlite.celery.models import Record
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header")
@@ -213,12 +213,25 @@ def test_failed_link_fails_the_group_after_it(echo, fail):
     assert [member.state for member in result.results] == ["FAILURE", "FAILURE"]
 
 
-def test_body_that_is_too_large_to_send_fails_its_chord(small_bodies, task, echo, note, calls):
+def test_results_of_a_chord_may_exceed_the_limit_of_one_message(task, echo):
+    @task(bind=True)
+    def retried(self, texts):
+        if not self.request.retries:
+            raise self.retry(countdown=0)
+        return texts
+
+    texts = ["x" * 11_000] * 100
+
+    assert outcome(chord(map(echo.s, texts), retried.s() | echo.s())) == texts
+
+
+def test_body_that_is_too_large_fails_its_chord_until_a_redrive(settings, task, echo, note, calls):
     @task
     def text():
-        return "x" * 3_000
+        return "x" * 3_900
 
-    result = chord([text.s(), text.s()], echo.s().on_error(note.s())).delay()
+    settings.MQLITE = {"MAX_BODY_BYTES": 4_000}
+    result = chord([text.s() for _ in range(70)], echo.s().on_error(note.s())).delay()
 
     drain()
 
@@ -226,7 +239,21 @@ def test_body_that_is_too_large_to_send_fails_its_chord(small_bodies, task, echo
         result.get()
     assert calls == [result.id]
 
+    settings.MQLITE = {}
+    DeadLetter.objects.redrive([DeadLetter.objects.get().pk])
+    drain()
 
+    assert echo.AsyncResult(result.id).get() == ["x" * 3_900] * 70
+
+
+@pytest.mark.parametrize(
+    "text", ["я" * 200_000, "\\u044f \\я \0 \ud800 😀 \u2028"], ids=["cyrillic", "escapes"]
+)
+def test_text_is_stored_as_utf_8(echo, text):
+    assert outcome(echo.s(text)) == text
+
+
+@pytest.mark.usefixtures("only_existing_queues")
 def test_body_with_an_unknown_queue_fails_its_chord(echo):
     with pytest.raises(ChordError, match="no queue 'missing'"):
         outcome(chord([echo.s(1)], echo.s().set(queue="missing")))

@@ -43,7 +43,7 @@ def project(app, settings):
 
 
 def ineffective():
-    return messages()["W039"].partition("mqlite://: ")[2].partition(". Remove")[0].split(", ")
+    return messages()["W039"].partition("mqlite://: ")[2].partition(". Check")[0].split(", ")
 
 
 @pytest.mark.parametrize("tasks", ["with a backend", "without"])
@@ -56,6 +56,10 @@ def test_correct_project_passes_every_check(project, settings, tasks):
         CELERY_TASK_ROUTES={"shop.*": {"queue": "shop"}},
         CELERY_BEAT_SCHEDULE={"a b": {"task": "shop.close", "schedule": crontab(0, 0, "*", 31)}},
         CELERY_EMAIL_TASK_CONFIG={},
+        CELERY_WORKER_HEARTBEAT_FILE="alive",
+        CELERY_TASK_TIME_LIMIT_LONG=600,
+        CELERY_TASK_SEND_ON_ROLLBACK=True,
+        CELERY_WORKER_CONCURRENCY=2,
     )
     models.Queue.objects.sync()
 
@@ -87,12 +91,12 @@ def test_ineffective_settings_are_listed_without_values(project):
         CELERY_TASK_ACK_LATE=True,
         CELERY_TIMEZOEN="UTC",
         CELERY_REDIS_PASSWORD="secret",
-        CELERYD_CONCURRENCY=2,
+        CELERYD_STATE_DB=2,
         CELERY_BROKER_TRANSPORT_OPTIONS={"visibility_timeout": "secret", "priority_steps": [0]},
     ).conf.task_compression = "gzip"
 
     assert ineffective() == [
-        "CELERYD_CONCURRENCY",
+        "CELERYD_STATE_DB",
         "CELERY_BROKER_TRANSPORT_OPTIONS['visibility_timeout']",
         "CELERY_REDIS_PASSWORD",
         "CELERY_TASK_ACK_LATE",
@@ -116,10 +120,10 @@ def test_old_names_are_listed_as_the_project_spells_them(project):
 
 
 def test_settings_of_a_module_are_listed(app):
-    module = SimpleNamespace(broker_url="mqlite://", worker_pool="solo", task_rutes={}, os=None)
+    module = SimpleNamespace(broker_url="mqlite://", broker_heartbeat=1, task_rutes={}, os=None)
     Celery(config_source=module)
 
-    assert ineffective() == ["task_rutes", "worker_pool"]
+    assert ineffective() == ["broker_heartbeat", "task_rutes"]
 
 
 def test_settings_of_another_backend_and_of_beat_take_effect(project):
@@ -152,8 +156,7 @@ FANOUT = Queue("all", Exchange("all", "fanout"))
         ("BROKER_URL", "memory://", "E022", "Set CELERY_BROKER_URL = 'mqlite://'"),
         ("RESULT_BACKEND", "rpc://", "E022", "needs a reply queue"),
         ("RESULT_BACKEND", "nothing://", "E022", "cannot be loaded"),
-        ("TASK_ROUTES", {"a.*": {"queue": "a:b"}}, "E023", "'a:b'"),
-        ("TASK_DEFAULT_QUEUE", "{celery}", "E023", "'{celery}'"),
+        ("TASK_ROUTES", {"a.*": {"queue": 7}}, "E023", "to 7,"),
         ("TASK_QUEUES", [Broadcast("news")], "E023", "'news' has a fanout exchange"),
         ("TASK_QUEUES", [FANOUT], "E023", "'all' has a fanout exchange"),
         ("IMPORTS", ["no_such_module"], "W013", "no_such_module"),
@@ -191,7 +194,8 @@ def test_options_of_a_task_are_reported(task):
 
     found = messages()
 
-    assert "Set the serializer of task 'odd' to 'json'" in found["E021"]
+    assert sorted(found) == ["W042", "W043"]
+    assert "the serializer of task 'odd' is 'pickle'" in found["W043"]
     assert "the Request of task 'odd'" in found["W042"]
 
 
@@ -221,8 +225,9 @@ def test_celery_queues_do_not_make_tasks_of_another_backend_look_served(app, set
 @pytest.mark.parametrize(
     ("signal", "scheduler", "is_reported"),
     [
-        ("setup_logging", {}, True),
-        ("beat_init", {}, True),
+        ("task_unknown", {}, True),
+        ("setup_logging", {}, False),
+        ("beat_init", {}, False),
         ("beat_init", {"beat_scheduler": "redbeat.RedBeatScheduler"}, False),
         ("worker_ready", {}, False),
     ],
@@ -243,22 +248,36 @@ def test_receiver_that_is_never_called_is_reported(app, signal, scheduler, is_re
 
 def test_result_backend_that_the_environment_overrides_is_listed(app, monkeypatch):
     app.conf.result_backend = "mqlite://"
-    assert ineffective_settings(app, runs_beat=False) == []
+    assert ineffective_settings(app) == []
 
     monkeypatch.setenv("CELERY_RESULT_BACKEND", "cache+memory://")
 
-    assert ineffective_settings(app, runs_beat=False) == [
-        "result_backend (an environment variable overrides it)"
-    ]
+    assert ineffective_settings(app) == ["result_backend (an environment variable overrides it)"]
 
 
-def test_bootstep_is_reported(app):
+def test_only_a_bootstep_that_consumes_is_reported(app):
     class LivenessProbe(bootsteps.StartStopStep):
         pass
 
-    app.steps["worker"].add(LivenessProbe)
+    class Listener(bootsteps.ConsumerStep):
+        pass
 
-    assert "the bootstep LivenessProbe" in messages()["W042"]
+    app.steps["consumer"] |= {LivenessProbe, Listener}
+
+    assert ": the bootstep Listener. " in messages()["W042"]
+
+
+@pytest.mark.parametrize("base", ["QueueOnce", "Singleton"])
+def test_task_with_a_lock_is_reported_until_it_decides_on_rollbacks(app, task, base):
+    locking = type(base, (celery.Task,), {})
+    for name, option in {"undecided": None, "sent": True, "unsent": False}.items():
+        task(lambda: None, name=name, base=locking, send_on_rollback=option)
+
+    assert f": 'undecided' ({base}). " in messages()["W044"]
+
+    app.conf.task_send_on_rollback = True
+
+    assert messages() == {}
 
 
 def test_ineffective_options_of_a_task_are_listed(task):

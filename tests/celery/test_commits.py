@@ -221,6 +221,7 @@ def test_task_that_leaves_a_transaction_open_fails_once(task, add, has_link, beg
 
 
 @pytest.mark.filterwarnings("ignore:Exception raised outside body")
+@pytest.mark.usefixtures("only_existing_queues")
 def test_link_to_a_missing_queue_fails_the_chain(task, add):
     @task(acks_late=True)
     def first():

@@ -254,11 +254,11 @@ def test_check_lists_a_receiver_of_a_signal_that_is_never_sent(app, connect):
     def configure_logs(**_):
         pass
 
-    connect(signals.setup_logging, configure_logs)
+    connect(signals.task_unknown, configure_logs)
     connect(signals.worker_ready, configure_logs)
 
     (warning,) = [found for found in run_checks(tags=["mqlite"]) if found.id == "mqlite.W042"]
-    assert warning.msg.endswith(": the receiver configure_logs of setup_logging.")
+    assert warning.msg.endswith(": the receiver configure_logs of task_unknown.")
 
 
 def test_before_start_can_store_a_result_and_skip_the_body(task):

@@ -135,6 +135,7 @@ def test_retry_keeps_its_queue_priority_and_headers(task, make_queue):
     assert seen == ["acme"] * 3
 
 
+@pytest.mark.usefixtures("only_existing_queues")
 def test_retry_in_a_missing_queue_is_a_dead_letter(task):
     @task(bind=True)
     def flaky(self):

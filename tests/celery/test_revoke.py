@@ -214,8 +214,7 @@ def test_revoke_refuses_an_id_that_cannot_be_stored(app):
 @pytest.mark.parametrize(
     ("command", "arguments"),
     [
-        *((name, ()) for name in ("ping", "shutdown", "heartbeat", "enable_events")),
-        *((name, ()) for name in ("disable_events", "pool_grow", "pool_shrink", "pool_restart")),
+        *((name, ()) for name in ("shutdown", "pool_grow", "pool_shrink", "pool_restart")),
         *((name, ("x",)) for name in ("add_consumer", "cancel_consumer", "time_limit")),
         ("broadcast", ("custom",)),
         ("rate_limit", ("add", "1/s")),
@@ -227,33 +226,23 @@ def test_revoke_refuses_an_id_that_cannot_be_stored(app):
 )
 @pytest.mark.rule("28.9")
 def test_remote_command_is_refused(app, command, arguments):
-    with pytest.raises(NotSupported, match="The only one is revoke"):
+    with pytest.raises(NotSupported, match=f"'({command}|custom)' is not supported"):
         getattr(app.control, command)(*arguments)
 
 
-def test_every_inspection_is_refused(app):
-    for name in ("active", "scheduled", "reserved", "revoked", "registered", "stats", "conf"):
+def test_other_inspections_are_refused(app):
+    for name in ("revoked", "conf", "report", "clock", "memdump"):
         with pytest.raises(NotSupported, match=f"'{name}' is not supported"):
             getattr(app.control.inspect(), name)()
 
 
-def test_revoke_with_a_reply_is_refused_without_effect(add):
-    with pytest.raises(NotSupported, match="without a reply"):
-        add.delay(1, 2).revoke(wait=True)
+def test_revoke_with_a_reply_takes_effect(add):
+    add.delay(1, 2).revoke(wait=True)
 
-    assert len(drain()) == 1
-
-
-def test_purge_is_refused_with_the_alternative(app, add):
-    add.delay(1, 2)
-
-    with pytest.raises(NotSupported, match="mqlite empty"):
-        app.control.purge()
-
-    assert Message.objects.count() == 1
+    assert drain() == []
 
 
-def test_events_are_refused(app, task):
+def test_events_can_be_sent_but_not_received(app, task):
     @task(bind=True)
     def announce(self):
         self.send_event("task-progress")
@@ -261,7 +250,7 @@ def test_events_are_refused(app, task):
     result = announce.delay()
     drain()
 
-    assert "events are not supported" in str(result.result)
+    assert (result.state, app.control.enable_events()) == ("SUCCESS", None)
     with app.connection() as connection, pytest.raises(NotSupported, match="cannot consume"):
         app.events.Receiver(connection).capture(limit=1, wakeup=False)
 

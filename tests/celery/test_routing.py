@@ -125,18 +125,43 @@ def test_route_to_no_queue_or_to_several_is_refused(routed, options):
     assert not Message.objects.exists()
 
 
+@pytest.mark.usefixtures("only_existing_queues")
 def test_missing_queue_is_refused_with_the_cure(add):
     with pytest.raises(QueueNotFound, match=r"'mail'.*MQLITE\['QUEUES'\].*migrate"):
         add.apply_async((1, 2), queue="mail")
 
 
-def test_invalid_queue_name_is_refused_with_the_rule(routed):
-    task = routed(task_routes={"shop.mail": "mail:high"})
+@pytest.mark.parametrize("name", ["mail", "mail:high", "tenant:42", "{celery}", "почта", "x" * 200])
+def test_queue_is_created_on_first_use_and_keeps_its_name_for_celery(task, name):
+    @task(bind=True)
+    def where(self):
+        if not self.request.retries:
+            raise self.retry(countdown=0)
+        return self.request.delivery_info["routing_key"]
 
-    with pytest.raises(ValueError, match="Invalid queue name 'mail:high': use 1 to 128 letters"):
-        task.delay()
+    result = where.apply_async(queue=name)
+    drain()
+
+    (stored,) = queue_names()
+    assert result.get() == name
+    assert (stored == name) == name.startswith("mail")
 
 
+def test_created_queue_of_another_project_is_not_served(app):
+    app.send_task("billing.charge", queue="billing")
+
+    assert drain() == []
+    assert Message.objects.get().queue == "billing"
+
+
+def test_number_of_created_queues_is_limited(add, monkeypatch):
+    monkeypatch.setattr("django_mqlite.celery.queues.MAX_QUEUES", 1)
+
+    with pytest.raises(NotSupported, match="'mail' was not created"):
+        add.apply_async((1, 2), queue="mail")
+
+
+@pytest.mark.usefixtures("only_existing_queues")
 def test_link_to_a_missing_queue_fails_its_chain(add):
     result = (add.s(1, 2) | add.s(3).set(queue="mail")).delay()
 

@@ -8,13 +8,11 @@ from decimal import Decimal
 from uuid import UUID
 
 import pytest
-from asgiref.sync import async_to_sync, sync_to_async
 from celery import shared_task
 from celery._state import _on_app_finalizers
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import TaskRevokedError
 from django.contrib.auth.models import Group
-from django.core.exceptions import SynchronousOnlyOperation
 from django.db import connections, transaction
 from kombu import serialization
 from kombu.exceptions import EncodeError
@@ -258,18 +256,6 @@ def test_eager_task_stores_no_message(app, add):
 
     assert (add.s(1, 2) | add.s(3)).delay().get() == 6
     assert not Message.objects.exists()
-
-
-def test_call_in_an_event_loop_names_the_cure(add):
-    async def view():
-        with pytest.raises(SynchronousOnlyOperation, match=r"sync_to_async\(task.delay\)"):
-            add.delay(1, 1)
-        return await sync_to_async(add.delay)(1, 2)
-
-    result = async_to_sync(view)()
-
-    assert len(drain()) == 1
-    assert result.get() == 3
 
 
 def test_waiting_senders_cannot_exhaust_the_producers(app, add):

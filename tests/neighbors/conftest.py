@@ -94,7 +94,9 @@ class Project:
         """Add the queue to the file with the settings."""
         self.append(settings, QUEUE_SETTINGS.format(database=self.database))
 
-    def install_celery(self, *apps: str, **settings: object) -> None:
+    def install_celery(
+        self, *apps: str, files: dict[str, str] | None = None, **settings: object
+    ) -> None:
         """Create and migrate the project of Celery's guide for Django, with these additions."""
         self.run("-m", "django", "startproject", "mysite", ".")
         self.append("mysite/celery.py", CELERY_APP)
@@ -103,6 +105,8 @@ class Project:
         self.append("mysite/settings.py", f"INSTALLED_APPS += {list(apps)}\n")
         for name, value in settings.items():
             self.append("mysite/settings.py", f"{name} = {value!r}\n")
+        for file, text in (files or {}).items():
+            self.append(file, text)
         self.run("manage.py", "migrate")
 
     @contextmanager

@@ -303,13 +303,15 @@ class WorkerDatabase:
         options = {"MQLITE_TEST_TIMEOUT": str(PATIENCE), **options}
         return self.run("runworker", *arguments, **options)
 
-    def run(self, *command: str, launcher: str = "", **environment: str) -> Worker:
+    def run(
+        self, *command: str, launcher: str = "", module: str = "django", **environment: str
+    ) -> Worker:
         """Start `manage.py` with this command, by a launcher of tests/support/launchers.py."""
         launch = ("-m", "tests.support.launchers", launcher) if launcher else ()
         log = self.beside / f"process-{len(self.workers)}.log"
         with log.open("wb") as output:
             popen = subprocess.Popen(
-                [sys.executable, *launch, "-m", "django", *command],
+                [sys.executable, *launch, "-m", module, *command],
                 cwd=ROOT,
                 env={**os.environ, **self.environment(), **environment},
                 stdin=subprocess.DEVNULL,
@@ -326,8 +328,9 @@ class WorkerDatabase:
     def end_workers(self) -> None:
         for worker in self.workers:
             with suppress(psutil.NoSuchProcess):
-                for child in psutil.Process(worker.pid).children():
-                    child.kill()
+                for child in psutil.Process(worker.pid).children(recursive=True):
+                    with suppress(psutil.NoSuchProcess):
+                        child.kill()
             worker.kill()
 
 

@@ -18,11 +18,10 @@ from django.core.management.base import BaseCommand, SystemCheckError
 from django.db import connections
 
 from ...checks import checking
-from ...exceptions import MigrationRequired, MqliteError, TransactionRefused
+from ...exceptions import MigrationRequired, MqliteError
 from ...handlers import get_handlers
 from ...handlers.periodic import all_schedules
 from ...models import Message
-from ...transactions.django_internals import is_in_test_case
 from ...utils.foreign_code import get_logger
 from ...worker.claiming.startup import NotReady, check_writable
 from ...worker.options import WorkerOptions
@@ -34,6 +33,7 @@ from ..beat import check_scheduler
 from ..monitoring.nodes import Node
 from ..project import import_tasks, stored_name
 from ..queues import ensure_queue
+from .in_tests import prepare_test
 
 logger = get_logger("django_mqlite.worker")
 
@@ -79,20 +79,11 @@ class Consumer:
         import_tasks(self.app)
         self._handlers = get_handlers()
         if not self._is_program:
-            self._check_test()
+            prepare_test(self._using)
         if controller.options.get("beat"):
             aliases = dict(load_extension_class_names("celery.beat_schedulers"))
             check_scheduler(self.app, symbol_by_name(controller.scheduler, aliases))
         self.blueprint = ProjectSteps(self.app.steps["consumer"]).apply(self, **controller.options)
-
-    def _check_test(self) -> None:
-        """Raise in the test's thread, which would otherwise wait forever for the worker's start."""
-        if is_in_test_case(connections[self._using]):
-            raise TransactionRefused(
-                "A worker cannot see the tasks of a TestCase, which never commits. Use a "
-                "TransactionTestCase, or call django_mqlite.testing.drain() instead."
-            )
-        check_writable(self._using)
 
     def start(self) -> None:
         """Run tasks, and then raise the exception that stops Celery's worker."""

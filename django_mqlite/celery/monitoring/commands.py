@@ -57,8 +57,7 @@ def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
         return _replies(command, lambda _: {"ok": f"tasks {set(ids)} flagged as revoked"})
     if method in EVENT_COMMANDS:
         return _replies(command, lambda _: {"error": f"{method}: mqlite:// has no events"})
-    import_tasks(celery_app())
-    if method in custom_commands() and not command.get("ticket"):
+    if not command.get("ticket") and _is_custom(method):
         write_records(partial(_post, command))
         return []
     raise NotSupported(
@@ -66,6 +65,12 @@ def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
         "revoke without a destination, and your own commands without a reply. Use the admin or "
         "`manage.py mqlite` instead."
     )
+
+
+def _is_custom(method: str) -> bool:
+    import_tasks(celery_app())
+    parts = (part for node in read(live_nodes).values() for part in node)
+    return method in custom_commands() or any(method in part["commands"] for part in parts)
 
 
 def _replies(command: dict[str, Any], answer: Callable[["Inspection"], Any]) -> list[Any]:

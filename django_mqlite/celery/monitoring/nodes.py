@@ -79,6 +79,7 @@ class Node:
             "started_at": timing.now_ms(),
             "queues": [queue.as_dict(recurse=True) for queue in queues],
             "pool": pool or {},
+            "commands": list(custom_commands()),
             "tasks": {name: _attributes(task) for name, task in consumer.app.tasks.items()},
         }
         self._indexes = {name: index for index, name in enumerate(self._description["tasks"])}

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from functools import partial
 
 import pytest
 from celery import _state
@@ -37,3 +38,15 @@ def configure(monkeypatch):
         monkeypatch.setenv(project.SETTINGS, json.dumps(settings))
 
     return configure
+
+
+@pytest.fixture
+def celery(database):
+    """Start the `celery` program for the project."""
+    return partial(database.run, "-A", project.__name__, module="celery")
+
+
+@pytest.fixture
+def start(celery):
+    """Start `celery worker` with one process, and wait until it can claim."""
+    return lambda *arguments: celery("worker", "-c1", "-linfo", *arguments).wait_ready()

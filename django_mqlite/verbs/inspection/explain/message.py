@@ -10,7 +10,7 @@ from django.utils.translation import gettext as _
 
 from .... import timing
 from ....extensions import extensions
-from ....extensions.tasks import open_queues, queues_of_tasks, task_content_types
+from ....extensions.tasks import created_queues, open_queues, queues_of_tasks, task_content_types
 from ....handlers import get_handlers
 from ....limits import UNLIMITED
 from ....store import for_connection
@@ -111,4 +111,5 @@ def _has_handler(using: str, message: MessageStatus) -> bool:
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
     tasks = get_model("Message").objects.using(using).filter(content_type__in=task_content_types())
-    return message.queue in open_queues() and tasks.filter(pk=message.id).exists()
+    is_task = tasks.filter(pk=message.id).exists()
+    return is_task and message.queue in open_queues() | created_queues(using)

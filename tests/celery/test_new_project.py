@@ -1,0 +1,78 @@
+"""The first `migrate` of a project that sends early, and its tests with start_worker()."""
+
+from tests.neighbors.conftest import project  # noqa: F401 - a fixture
+
+APP = """
+from django.apps import AppConfig
+
+from mysite import celery_app
+
+
+@celery_app.task(name="double")
+def double(number):
+    return 2 * number
+
+
+class Early(AppConfig):
+    name = "mysite"
+
+    def ready(self):
+        assert celery_app.broker_connection().channel().client.llen("early") == 0
+        double.apply_async([1], queue="early")
+"""
+
+FIRST = "INSTALLED_APPS.insert(0, 'mysite.early.Early')\n"
+
+SCRIPT = """
+import django_mqlite.celery.plugin
+from mysite import celery_app
+
+print(celery_app.broker_connection().channel().client.llen("early"))
+"""
+
+TESTS = """
+from celery import chord
+from celery.contrib.testing import tasks
+from celery.contrib.testing.worker import start_worker
+from django.test import TestCase, TransactionTestCase
+
+from . import celery_app
+from .early import double
+
+
+class Committed(TransactionTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.enterClassContext(start_worker(celery_app, ping_task_timeout=60, shutdown_timeout=60))
+
+    def test_tasks(self):
+        results = [double.delay(number) for number in range(30)]
+        assert [result.get(60) for result in results] == list(range(0, 60, 2))
+
+    def test_chord(self):
+        assert chord([double.s(1), double.s(2)], double.s())().get(60) == [2, 4, 2, 4]
+
+
+class Uncommitted(TestCase):
+    def test_refusal(self):
+        with self.assertRaisesMessage(Exception, "TransactionTestCase"), start_worker(celery_app):
+            pass
+"""
+
+
+def test_task_that_is_sent_before_the_first_migration_is_stored(project):  # noqa: F811
+    project.install_celery(files={"mysite/early.py": APP, "mysite/settings.py": FIRST})
+    project.append("mysite/settings.py", "del INSTALLED_APPS[0]\n")
+
+    assert project.run("-c", SCRIPT) == "1\n"
+
+
+def test_start_worker_runs_tasks_in_a_test(project):  # noqa: F811
+    files = {"mysite/early.py": APP, "mysite/tests.py": TESTS}
+    project.install_celery(files=files, CELERY_RESULT_BACKEND="mqlite://")
+
+    output = project.run("manage.py", "test", "--noinput")
+
+    assert "Ran 3 tests" in output
+    assert "Traceback" not in output

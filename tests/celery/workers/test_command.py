@@ -1,0 +1,188 @@
+"""`celery worker`, and the other commands of that program."""
+
+import signal
+from collections import Counter
+
+import psutil
+import pytest
+from celery.exceptions import WorkerLostError
+
+from django_mqlite.models import Message
+from tests.support.waiting import PATIENCE, wait_until
+
+from .project import add, file, notes, wait
+
+PROBES = "tests.celery.workers.probes"
+
+exhaustive = pytest.mark.exhaustive
+
+
+@pytest.fixture
+def call(app, configure):
+    configure(imports=[PROBES])
+    return lambda name, **options: app.send_task(name, **options).get(PATIENCE)
+
+
+def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, call):
+    worker = celery(
+        *("worker", "-c1", "-n", "one@host", "--max-tasks-per-child=1", "--soft-time-limit=1"),
+        *(f"--pidfile={file('%n.pid')}", f"--logfile={file('%n.log')}"),
+    )
+
+    first, second = call("where"), call("where")
+    assert call("sleep") == "interrupted"
+    assert int(file("one.pid").read_text()) == worker.pid
+    app.control.broadcast("refresh", head="abc")
+    wait_until(lambda: "refresh abc" in notes(), "the custom command")
+    worker.stop()
+
+    counts = Counter(notes())
+    setup = ["celeryd_init", "worker_init", "after_setup_logger", "celeryd_after_setup"]
+    once = [*setup, "worker_ready", "worker_shutting_down", "worker_shutdown", "alive", "stopped"]
+    assert {name: counts[name] for name in once} == dict.fromkeys(once, 1)
+    assert (counts["before where"], counts["refresh abc"]) == (2, 1)
+    assert counts["heartbeat_sent"]
+    assert len({worker.pid, first.pop("pid"), second["pid"]}) == 3
+    assert first == {
+        "node": "one@host",
+        "is_main": True,
+        "signals": [*setup, "worker_process_init"],
+    }
+    assert file("one.log").read_text().count("printed by a task") == 2
+    assert not file("one.pid").exists()
+
+
+@pytest.mark.parametrize(("pool", "is_main"), [("solo", True), ("threads", False)])
+def test_other_pools_run_tasks_of_the_selected_queues_in_the_worker(start, call, pool, is_main):
+    unserved = add.delay(1, 2)
+    worker = start("-P", pool, "-Q", "celery,mail:high,a b", "-X", "celery")
+
+    places = [call("where", queue=queue) for queue in ("mail:high", "a b")]
+    worker.stop()
+
+    assert {(place["pid"], place["is_main"]) for place in places} == {(worker.pid, is_main)}
+    assert unserved.state == "PENDING"
+
+
+def test_warm_shutdown_waits_after_repeated_signals_to_every_process(database, start):
+    worker, result, later = start(), wait.delay(), add.delay(1, 2)
+    wait_until(notes, "the task")
+
+    for count in (1, 2):
+        for process in [*psutil.Process(worker.pid).children(recursive=True), worker]:
+            process.terminate()
+        wait_until(lambda n=count: worker.output.count("Warm shutdown") == n, "the signal")
+    wait_until(lambda: "no more claims" in worker.output, "the child to stop claiming")
+    database.go_on()
+
+    assert worker.ended_well()
+    assert (result.state, later.state) == ("SUCCESS", "PENDING")
+
+
+@pytest.mark.parametrize(
+    "pool", ["prefork", *(pytest.param(name, marks=exhaustive) for name in ("solo", "threads"))]
+)
+def test_cold_shutdown_fails_the_running_task(start, pool):
+    worker, result = start("-P", pool, f"--pidfile={file('pid')}"), wait.delay()
+    wait_until(notes, "the task")
+
+    worker.signal(signal.SIGQUIT)
+    worker.exit_code()
+    start()
+
+    assert isinstance(result.get(PATIENCE, propagate=False), WorkerLostError)
+    assert notes() == ["wait"]
+    assert not file("pid").exists()
+
+
+@exhaustive
+def test_worker_ends_with_its_children_if_the_fork_server_dies(start):
+    worker = start()
+    wait.delay()
+    wait_until(notes, "the task")
+    (server,) = worker.children
+    (child,) = server.children()
+
+    server.kill()
+
+    assert worker.exit_code() == 1
+    wait_until(lambda: not child.is_running() or child.status() == "zombie", "the child to end")
+
+
+@exhaustive
+def test_child_above_the_memory_limit_still_runs_one_task(start, call):
+    start("--max-memory-per-child=1")
+
+    assert call("where")["pid"] != call("where")["pid"]
+
+
+@exhaustive
+def test_beat_beside_an_embedded_beat_doubles_no_tick(celery, start, configure):
+    configure(beat_schedule={"sum": {"task": "add", "schedule": 1, "args": [1, 2]}})
+    worker = start("-B", "-s", str(file("embedded")))
+    wait_until(notes, "the first tick")
+    beat = celery("beat", "-linfo", "-s", str(file("beat")))
+    wait_until(lambda: "beat: Starting" in beat.output, "beat")
+
+    count = len(notes())
+    wait_until(lambda: len(notes()) > count + 3, "more ticks")
+    beat.stop()
+    worker.stop()
+
+    ticks = [
+        message.properties["scheduled_for"] for message in Message.objects.order_by("pk")[count:]
+    ]
+    assert len(ticks) == len(set(ticks)) > 3
+
+
+def test_commands_call_purge_and_status(celery):
+    assert celery("call", "add", "--args=[1,2]").ended_well()
+
+    status, purge, events = celery("status"), celery("purge", "-f"), celery("events", "--dump")
+
+    assert [process.exit_code() for process in (status, purge, events)] == [69, 0, 1]
+    assert "Purged 1 message" in purge.output
+    assert "`celery events` is not supported" in events.output
+
+
+def test_runworker_creates_plain_bootsteps_and_serves_new_queues(app, database, call):
+    worker = database.start().wait_ready()
+
+    assert add.apply_async((1, 2), queue="mail:high").get(PATIENCE) == 3
+    assert list(app.control.inspect().ping().values()) == [{"ok": "pong"}]
+    worker.stop()
+    add.apply_async((3, 4), queue="mail:high")
+    assert database.start("--burst", "--queues=mail:high:2").ended_well()
+
+    assert notes().count("before add") == 2
+    assert "only `celery worker` calls this code: the bootstep Probe," in worker.output
+
+
+def test_inspection_lists_each_task_under_one_node(app, database, start):
+    first, running = start("-n", "b@host"), wait.delay("b")
+    wait_until(notes, "the first task")
+    second, other = start("-n", "a@host", "-Psolo"), wait.delay("a")
+    wait_until(lambda: len(notes()) == 2, "the second task")
+    waiting, delayed = add.delay(1, 2), add.apply_async((3, 4), countdown=600)
+    inspect = app.control.inspect()
+
+    def ids(replies):
+        return [[task.get("request", task)["id"] for task in tasks] for tasks in replies.values()]
+
+    assert ids(inspect.active()) == [[other.id], [running.id]]
+    assert ids(inspect.reserved()) == [[waiting.id], []]
+    assert ids(inspect.scheduled()) == [[delayed.id], []]
+    state, task = inspect.query_task(running.id)["b@host"][running.id]
+    assert (state, task["name"], task["args"]) == ("active", "wait", ["b"])
+    assert inspect.stats()["b@host"]["pool"]["processes"] == [task["worker_pid"]]
+    wait_until(lambda: inspect.stats()["b@host"]["total"] == {"wait": 1}, "the counts")
+    assert "add" in inspect.registered()["a@host"]
+    assert [queue["name"] for queue in inspect.active_queues()["a@host"]] == ["celery"]
+    assert app.control.ping(["b@host", "c@host"]) == [{"b@host": {"ok": "pong"}}]
+    assert app.control.purge() == 1
+
+    second.kill()
+    assert list(inspect.ping()) == ["b@host"]
+    database.go_on()
+    first.stop()
+    assert inspect.ping() is None
