@@ -66,7 +66,7 @@ CASES = [
     *row("stuck_celery_task", BOTH, stuck_neighbor, "celery", time_limit=1),
     *row("discarded_task", BOTH, stuck_neighbor, "task"),
     *row("revoked_task", BOTH, stuck_neighbor, "celery"),
-    *row("cancelled_batch", BOTH, stuck_neighbor, "batch"),
+    *row("discarded_batch", BOTH, stuck_neighbor, "batch"),
     *row("frozen_in_task", BOTH, frozen_in_task),
     *row("frozen_in_chord", ROW_LOCKS, frozen_in_chord),
     *row("frozen_in_step", ROW_LOCKS, frozen_in_workflow, "first"),

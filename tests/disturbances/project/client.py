@@ -3,7 +3,6 @@
 from celery import chord
 from django.conf import settings
 
-from django_mqlite import workflows
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.workflows import Call, batch
 
@@ -57,7 +56,7 @@ def cancel(kind, result_id):
     if kind == "celery":
         celery_task.AsyncResult(result_id).revoke(terminate=True)
     elif kind == "batch":
-        workflows.cancel(result_id)
+        tasks.batch_callback.get_result(result_id).discard()  # cancel() would wait for the member
     else:
         TASKS[kind].get_result(result_id).discard()
 
