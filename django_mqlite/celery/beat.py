@@ -27,12 +27,9 @@ from ..timing import epoch_ms
 from ..utils.validation import NAME
 from .callers import reconnecting
 from .exceptions import NotSupported
-from .project import celery_apps, import_tasks, is_broker_of
+from .project import celery_app, celery_apps, import_tasks, is_broker_of
 from .sending import sender_of
 from .settings import is_set
-
-Key = tuple[str, str]
-"""The key of an entry, and the name of its task."""
 
 
 @dataclass(frozen=True)
@@ -59,18 +56,24 @@ def runs_own_beat(app: Any) -> bool:
     return apps.is_installed("django_celery_beat") or is_set(app, "beat_scheduler")
 
 
-def beat_schedules() -> dict[Key, Schedule]:
-    """Return the schedules of all apps. Apps that read the same settings have the same entries."""
-    merged: dict[Key, Schedule] = {}
-    for app in sorted(celery_apps(), key=lambda app: str(app.main)):
+def beat_schedules() -> dict[tuple[Any, str], Schedule]:
+    """Return the schedules by app and key. Apps that read the same settings share them."""
+    merged: dict[tuple[Any, str], Schedule] = {}
+    ordered = sorted(celery_apps(), key=lambda app: str(app.main))
+    for app in ordered:
         taken = {schedule.name for schedule in merged.values()}
-        merged = read_entries(app, taken)[0] | merged
+        for key, schedule in read_entries(app, taken)[0].items():
+            earlier = (other for other in ordered if (other, key) in merged)
+            twins = [
+                other for other in earlier if _entries(other).get(key) == _entries(app).get(key)
+            ]
+            merged[app, key] = merged[twins[0], key] if twins else schedule
     return merged
 
 
 def read_entries(
     app: Any, taken: Collection[str] = ()
-) -> tuple[dict[Key, Schedule], dict[str, Exception]]:
+) -> tuple[dict[str, Schedule], dict[str, Exception]]:
     """Return the schedules that workers dispatch, and the error of each other entry by its key."""
     if not is_broker_of(app) or runs_own_beat(app):
         return {}, {}
@@ -79,7 +82,7 @@ def read_entries(
     for key, fields in _entries(app).items():
         try:
             entry = ScheduleEntry(**dict(fields, name=str(key), app=app))
-            accepted[entry.name, entry.task] = schedule = _schedule(_name(entry, names), entry)
+            accepted[entry.name] = schedule = _schedule(_name(entry, names), entry)
             names.add(schedule.name)
         except Exception as error:  # noqa: BLE001 - the other entries still run
             refused[str(key)] = error
@@ -106,10 +109,11 @@ def check_scheduler(app: Any, scheduler: type) -> None:
 
 def _leave_ticks_to_workers(scheduler: Any) -> None:
     """Let `celery beat` send only the entries for which no worker has stored a schedule."""
-    by_key, apply = beat_schedules(), scheduler.apply_entry
+    scheduler.app.set_current()
+    by_key, app, apply = beat_schedules(), celery_app(), scheduler.apply_entry
 
     def apply_entry(entry: Any, producer: Any = None) -> None:
-        schedule = by_key.get((str(entry.name), entry.task))
+        schedule = by_key.get((app, str(entry.name)))
         if schedule is None or not _may_be_stored(schedule.name):
             apply(entry, producer=producer)
 

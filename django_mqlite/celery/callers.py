@@ -14,11 +14,13 @@ from asgiref.sync import AsyncToSync
 from django.db import InterfaceError, OperationalError, connections
 
 from ..exceptions import TransactionRefused
+from ..logs import current_message
 from ..models import Message
 from ..transactions import close_broken_connection
 from ..transactions.django_internals import check_before_next_query
 from ..transactions.own_connections import own_settings, second_connection
 from ..transactions.pools import release_pooled_connections
+from .exceptions import NotSupported
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -54,13 +56,28 @@ def from_anywhere(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def _in_this_process(query: Callable[[], T]) -> T:
-    """Do not use the socket that a fork shares with its parent."""
+    """Do not use a connection that a fork has inherited."""
     connection = connections[using := Message.objects.database]
-    is_inherited = getattr(connection, "mqlite_pid", None) not in (None, os.getpid())
-    if not (is_inherited and connection.vendor == "postgresql"):
+    if not _is_inherited(connection):
         return query()
-    with second_connection(using), own_settings(connections[using]):
-        return query()
+    if connection.vendor == "postgresql":
+        with second_connection(using), own_settings(connections[using]):
+            return query()
+    # SQLite acquires the file's locks again only if no connection is left that seems to hold them.
+    # A task's fork can rely on those of its worker.
+    others = [other for other in _by_thread.values() if other is not connection]
+    is_shared = any(c.alias == using and c.connection and _is_inherited(c) for c in others)
+    if connection.in_atomic_block or (is_shared and current_message.get() is None):
+        raise NotSupported(
+            "This process was forked inside a SQLite transaction, or while other threads were "
+            "connected, so its tasks could be lost. Use the start method 'spawn'."
+        )
+    connection.close()
+    return query()
+
+
+def _is_inherited(connection: Any) -> bool:
+    return getattr(connection, "mqlite_pid", None) not in (None, os.getpid())
 
 
 def _in_callers_thread(query: Callable[[], T]) -> T:

@@ -14,7 +14,15 @@ from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import safe_repr
 from .beat import read_entries, runs_own_beat
 from .hooks import uncalled_hooks
-from .project import SCHEME, celery_app, import_tasks, is_broker_of, named_queues, sends_on_rollback
+from .project import (
+    SCHEME,
+    celery_app,
+    celery_apps,
+    import_tasks,
+    is_broker_of,
+    named_queues,
+    sends_on_rollback,
+)
 from .settings import ineffective_settings, name_of
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
@@ -30,10 +38,10 @@ def check_celery(**_: Any) -> list[CheckMessage]:
     app = celery_app()
     if not is_broker_of(app):
         return list(_check_unused(app))
-    import_tasks(app)
     checks = (_check_version, _check_formats, _check_backend, _check_routes, _check_modules)
     more = (_check_locks, _check_beat, _check_ignored)
-    return [found for check in (*checks, *more) for found in check(app)]
+    problems = (found for app in celery_apps() for check in checks + more for found in check(app))
+    return list({problem.msg: problem for problem in problems}.values())
 
 
 def _check_unused(app: Any) -> Iterator[CheckMessage]:

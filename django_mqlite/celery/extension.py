@@ -44,7 +44,7 @@ class CeleryExtension(Extension):
         return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
 
     def schedules(self) -> list[Schedule]:
-        return list(beat_schedules().values())
+        return list({schedule.name: schedule for schedule in beat_schedules().values()}.values())
 
     def may_lack_schedules(self) -> bool:
         return any(map(import_tasks, celery_apps()))

@@ -1,6 +1,7 @@
 """Celery's worker signals, which each worker process sends, and the output of Celery's loggers."""
 
 import logging
+import multiprocessing
 import os
 import sys
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ from dataclasses import dataclass, field
 from threading import Lock
 from typing import Any
 
+import billiard
 from celery import signals
 from celery.fixups.django import DjangoFixup
 from celery.utils.nodenames import default_nodename
@@ -42,7 +44,13 @@ def serving(name: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]
 
 @contextmanager
 def _in_prefork_child(worker: Any, shutdown: ShutdownEvents) -> Iterator[None]:
+    process = multiprocessing.current_process()
+    index = billiard.current_process().index = vars(process)["index"]
+    process.name = billiard.current_process().name = f"ForkPoolWorker-{index + 1}"
     worker.app.loader.init_worker_process()
+    if "%i" in str(worker.logfile).lower():
+        worker.app.log.already_setup = False
+        worker.setup_logging()
     signals.worker_process_init.send(worker.hostname)
     try:
         yield

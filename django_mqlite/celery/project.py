@@ -4,8 +4,9 @@ import re
 import sys
 from contextlib import suppress
 from hashlib import sha256
+from inspect import unwrap
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from celery import _state, current_app, signals
 from celery.fixups.django import DjangoFixup
@@ -21,6 +22,9 @@ SCHEME = "mqlite://"
 
 _import_errors: WeakKeyDictionary[Any, list[Exception]] = WeakKeyDictionary()
 
+_with_tasks: WeakSet[Any] = WeakSet()
+"""The apps that have been the default, or are known to declare a task."""
+
 
 def celery_app() -> Any:
     """Return Celery's current app, or the default one if only that uses django-mqlite."""
@@ -34,13 +38,37 @@ def celery_app() -> Any:
 
 
 def celery_apps() -> list[Any]:
-    """Return the apps of this process that use django-mqlite, beginning with celery_app()."""
+    """Return the apps whose tasks this project runs, beginning with celery_app()."""
     first = celery_app()
     if not is_broker_of(first):
         return []
     import_tasks(first)  # its modules may create the others
-    others = [app for app in list(_state._apps) if app is not first and app.main]  # noqa: SLF001
-    return [first, *sorted(filter(is_broker_of, others), key=lambda app: str(app.main))]
+    others = [app for app in list(_state._apps) if app is not first]  # noqa: SLF001
+    others = [app for app in others if is_broker_of(app) and _has_tasks(app, first)]
+    return [first, *sorted(others, key=lambda app: str(app.main))]
+
+
+def _has_tasks(app: Any, first: Any) -> bool:
+    """Return False for a client of another service, which has only copies of the first's tasks."""
+    if app not in _with_tasks and any(
+        _declaring_app(task) is app or _function_of(task) is not _function_of(first.tasks.get(name))
+        for name, task in list(app.tasks.items())
+        if not name.startswith("celery.")
+    ):
+        _with_tasks.add(app)
+    return app in _with_tasks
+
+
+def _function_of(task: Any) -> Any:
+    function = getattr(task, "__wrapped__", type(task))
+    return unwrap(getattr(function, "__func__", function))
+
+
+def _declaring_app(task: Any) -> Any:
+    """Return the app whose decorator the task's module has used; None for @shared_task."""
+    declared = getattr(sys.modules.get(task.__module__), type(task).__name__, None)
+    is_bound = type(declared) is not Proxy and getattr(declared, "name", None) == task.name
+    return getattr(declared, "app", None) if is_bound else None
 
 
 def app_of_task(name: str | None, sender: str | None) -> Any:
@@ -48,14 +76,11 @@ def app_of_task(name: str | None, sender: str | None) -> Any:
 
     Celery copies every task into every app, so the first app that has the name may be wrong.
     """
-    apps = sorted(celery_apps(), key=lambda app: app.main != sender) or [celery_app()]
+    apps = sorted(celery_apps(), key=lambda app: str(app.main) != sender) or [celery_app()]
     for app in apps:
         import_tasks(app)
         if (task := app.tasks.get(name)) is not None:
-            declared = getattr(sys.modules.get(task.__module__), type(task).__name__, None)
-            is_bound = type(declared) is not Proxy and getattr(declared, "name", None) == name
-            owner = getattr(declared, "app", None) if is_bound else None
-            return owner if owner in apps else app
+            return owner if (owner := _declaring_app(task)) in apps else app
     return apps[0]
 
 
@@ -75,7 +100,8 @@ def import_tasks(app: Any) -> list[Exception]:
     if app in _import_errors:
         return _import_errors[app]
     errors = _import_errors[app] = []
-    if app is celery_app():
+    if app is (current := celery_app()):
+        _with_tasks.update(filter(None, (app, _state.default_app)))
         app.set_default()  # for other threads
     task_modules()
     for receiver in signals.import_modules._live_receivers(app):  # noqa: SLF001
@@ -85,6 +111,8 @@ def import_tasks(app: Any) -> list[Exception]:
     for module in app.loader.default_modules:
         _collect(errors, app.loader.import_task_module, module)
     app.finalize()
+    if celery_app() is not current:  # a module has created another app
+        current.set_current()
     return errors
 
 
@@ -129,7 +157,9 @@ def queue_of(task: Any) -> str | None:
     """Return the queue of a call without arguments, or None if its route names no queue."""
     options = {"queue": queue} if (queue := getattr(task, "queue", None)) else {}
     with suppress(Exception):  # a router is the project's code, and may need the arguments
-        route = task.app.amqp.router.route(options, task.name, (), {}, task)
+        # Routing adds to the queues, all of which a worker serves before Celery 5.7.
+        queues = task.app.amqp.Queues(list(task.app.amqp.queues.values()))
+        route = task.app.amqp.Router(queues).route(options, task.name, (), {}, task)
         return stored_name(route["queue"].name)
     return None
 

@@ -1,6 +1,7 @@
 """Create Celery's queues on first use."""
 
 from contextlib import suppress
+from typing import Any
 
 from django.db import Error, connections
 
@@ -13,6 +14,7 @@ from ..transactions.django_internals import is_in_test_case
 from ..types import QueueConfig
 from .exceptions import NotSupported
 from .models import Record
+from .project import celery_app, is_broker_of
 
 MAX_QUEUES = 10_000
 """No queue is created on first use once the database has this many."""
@@ -24,12 +26,20 @@ def ensure_queue(name: str, *, is_served: bool = True) -> None:
     connection, queue = connections[using], Queue.objects.using(using).filter(name=name)
     if queue.exists():
         return
-    if would_hold_rows(using) and not (is_in_test_case(connection) or connection in migrating):
+    if would_hold_rows(using) and _can_use_other_commits(connection):
         # Otherwise nobody could create or change a queue until the caller's transaction ends.
         with suppress(Error), beside_callers_transaction(using):
             _create(using, name, is_served=is_served)
     if not queue.exists():
         _create(using, name, is_served=is_served)
+
+
+def _can_use_other_commits(connection: Any) -> bool:
+    if is_in_test_case(connection) or connection in migrating:
+        return False
+    with connection.cursor() as cursor:
+        cursor.execute("SHOW transaction_isolation")
+        return bool(cursor.fetchone()[0] == "read committed")
 
 
 def _create(using: str, name: str, *, is_served: bool) -> None:
@@ -50,6 +60,8 @@ def _create(using: str, name: str, *, is_served: bool) -> None:
 
 def created_queues(using: str) -> list[str]:
     """Return the queues that were created for this project's tasks, and still exist."""
+    if not is_broker_of(celery_app()):
+        return []
     rows = Record.objects.using(using).filter(kind="queue")
     existing = rows.filter(name__in=Queue.objects.using(using).values("name"))
     return list(existing.values_list("name", flat=True))

@@ -1,7 +1,7 @@
 """Writes that join the caller's transaction, and are made again if it is rolled back.
 
 A second connection would wait for the caller's own lock on SQLite, and would let a task start
-before the data that it needs is committed. Django has no hook for rollbacks, so two methods of the
+before the data that it needs is committed. Django has no hook for rollbacks, so methods of the
 connection are wrapped until the transaction ends.
 """
 
@@ -14,6 +14,7 @@ from django.db import connections, transaction
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
+from .own_connections import second_connection
 
 logger = get_logger("django_mqlite")
 
@@ -26,21 +27,18 @@ def write_despite_rollback(using: str, write: Write, key: Hashable = None) -> No
     Of several writes with the same `key`, only the last is repeated.
     """
     connection = connections[using]
-    if not (connection.in_atomic_block and in_callers_transaction(using)):
+    is_in_block = connection.in_atomic_block and connection.commit_on_exit  # not without autocommit
+    if not (is_in_block and in_callers_transaction(using)):
         write()
         return
-    savepoints = connection.savepoint_state
-    if _has_failed(connection):
-        connection.needs_rollback = True  # the write is made after the rollback
-    else:
-        write()
     pending = vars(connection).get("mqlite_pending_writes") or PendingWrites(connection)
-    pending.add(object() if key is None else key, savepoints, write)
+    pending.add(object() if key is None else key, write)
 
 
-def _has_failed(connection: Any) -> bool:
-    if connection.needs_rollback or connection.vendor != "postgresql":
-        return bool(connection.needs_rollback)
+def _is_aborted(connection: Any) -> bool:
+    """Return whether PostgreSQL refuses further statements, and would roll back at a commit."""
+    if connection.vendor != "postgresql" or connection.connection is None:
+        return False
     return bool(connection.connection.info.transaction_status.name in ("INERROR", "UNKNOWN"))
 
 
@@ -50,10 +48,14 @@ class PendingWrites:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._writes: dict[Hashable, tuple[int, Write]] = {}
+        self._unwritten: set[Hashable] = set()
+        """The writes that even a commit would not store, because the transaction has failed."""
         self._is_in_test_case = is_in_test_case(connection)
         self._own_savepoints: set[str | None] = set()
         self._hooks = {
             "mqlite_pending_writes": self,
+            "close": self._close,
+            "commit": self._commit,
             "savepoint_rollback": self._savepoint_rollback,
             "set_autocommit": self._set_autocommit,
         }
@@ -61,7 +63,13 @@ class PendingWrites:
         if not self._is_in_test_case:
             on_commit_first(connection, self._remove_hooks)
 
-    def add(self, key: Hashable, savepoints: int, write: Write) -> None:
+    def add(self, key: Hashable, write: Write) -> None:
+        """Make the write, unless the transaction has failed, and remember it."""
+        savepoints = self._connection.savepoint_state
+        if self._connection.needs_rollback or _is_aborted(self._connection):
+            self._unwritten.add(key)
+        else:
+            write()
         self._writes.pop(key, None)
         self._writes[key] = savepoints, write
         self._own_savepoints.update(own_savepoints(self._connection))
@@ -81,7 +89,22 @@ class PendingWrites:
             if not is_own:  # the test has ended
                 del self._writes[key]
             elif not connection.needs_rollback:
-                self._repeat(self._writes[key][1])
+                self._repeat(key)
+
+    def _commit(self) -> None:
+        if _is_aborted(self._connection):
+            self._unwritten.update(self._writes)
+        type(self._connection).commit(self._connection)
+
+    def _close(self) -> None:
+        """Closing ends the transaction, but Django keeps the connection until the block ends."""
+        connection = self._connection
+        type(connection).close(connection)
+        if connection.closed_in_transaction and not self._is_in_test_case:
+            with second_connection(connection.alias):
+                for key in list(self._writes):
+                    self._repeat(key)
+            self._writes.clear()
 
     def _set_autocommit(self, *args: Any, **options: Any) -> None:
         """End the transaction. The outermost block calls this after its commit or rollback."""
@@ -91,13 +114,14 @@ class PendingWrites:
         try:
             connection.set_autocommit(*args, **options)
         finally:
-            if not (is_committed or self._is_in_test_case):
-                for _, write in self._writes.values():
-                    self._repeat(write)
+            for key in [] if self._is_in_test_case else list(self._writes):
+                if not is_committed or key in self._unwritten:
+                    self._repeat(key)
 
-    def _repeat(self, write: Write) -> None:
+    def _repeat(self, key: Hashable) -> None:
+        self._unwritten.discard(key)
         try:
             with transaction.atomic(self._connection.alias):
-                write()
+                self._writes[key][1]()
         except Exception:  # the error that has caused the rollback must reach the caller
             logger.exception("a task or its state was rolled back and could not be stored again")

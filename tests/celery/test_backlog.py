@@ -62,3 +62,16 @@ def test_purge_deletes_only_waiting_celery_tasks(app, add, fail):
         other.pk,
         DeadLetter.objects.get().pk,
     }
+
+
+def test_rate_limited_tasks_count_although_a_worker_has_postponed_them(
+    app, add, clock, monkeypatch
+):
+    node = [{"queues": [{"name": "celery"}], "workers": []}]
+    monkeypatch.setattr("django_mqlite.celery.monitoring.backlog.live_nodes", lambda: {"a": node})
+    add.rate_limit = "1/h"
+    for countdown in (0, 0, 0, 60):
+        add.apply_async((1, 2), countdown=countdown)
+    drain()
+
+    assert app.broker_connection().channel().client.llen("celery") == 2

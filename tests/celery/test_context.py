@@ -5,6 +5,7 @@ from contextvars import ContextVar
 import pytest
 from celery import Celery, chord, current_app, signals
 
+from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 
@@ -59,18 +60,48 @@ def test_body_and_errbacks_run_for_the_tenant_of_the_caller(task, add, fail, sta
     assert starts.count(member.task) == ("loss" not in end)
 
 
-def test_tasks_of_a_second_app_run_bound_to_it(app, task):
-    def owner(self):
-        return [self.app.main, current_app.main]
+def owner(self):
+    return [self.app.main, current_app.main]
 
-    with Celery("second", broker="mqlite://", backend="mqlite://", set_as_current=False) as second:
+
+def test_client_of_another_service_gets_no_tasks_and_no_worker(app, task):
+    task(owner, bind=True)
+    with Celery("client", broker="mqlite://", set_as_current=False) as client:
+        client.task(owner, name="owner", bind=True, shared=False)  # as @shared_task would
+        client.conf.task_default_queue = "billing"
+        client.send_task("billing.charge")
+        result = client.send_task("owner", queue="celery")
+
+        assert len(drain()) == 1
+        assert app.AsyncResult(result.id).get() == ["tests"] * 2
+
+
+@pytest.mark.parametrize(("region", "count"), [("eu", 1), ("us", 2)])
+def test_apps_share_only_equal_entries_of_beat(app, region, count):
+    with Celery("second", broker="mqlite://", set_as_current=False) as second:
+        second.task(owner, shared=False)
+        for each_app, argument in ((app, "eu"), (second, region)):
+            each_app.conf.beat_schedule = {"sync": {"task": "a", "schedule": 5, "args": [argument]}}
+
+        assert len(all_schedules()) == count
+
+
+@pytest.mark.parametrize("name", ["second", None])
+def test_tasks_of_a_second_app_run_bound_to_it(app, task, name):
+    def namesake(self):
+        return owner(self)
+
+    with Celery(name, broker="mqlite://", backend="mqlite://", set_as_current=False) as second:
         second.conf.task_default_queue = "second"
-        tasks = [second.task(owner, name="owner", bind=True, shared=False), task(owner, bind=True)]
+        tasks = [
+            second.task(namesake, name="owner", bind=True, shared=False),
+            task(owner, bind=True),
+        ]
         Queue.objects.sync()
         results = [bound.delay() for bound in tasks]
         drain()
 
-        assert [result.get() for result in results] == [["second"] * 2, ["tests"] * 2]
+        assert [result.get() for result in results] == [[name] * 2, ["tests"] * 2]
 
 
 def test_expected_error_fails_the_task_without_a_dead_letter(task, fail):

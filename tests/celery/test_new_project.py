@@ -30,6 +30,27 @@ from mysite import celery_app
 print(celery_app.broker_connection().channel().client.llen("early"))
 """
 
+FORKS = """
+import multiprocessing
+
+from django.db import connection, transaction
+
+from django_mqlite.models import Message
+from mysite.early import double
+
+forks = multiprocessing.get_context("fork")
+is_closed = forks.Event()
+double.delay(1)
+(late := forks.Process(target=lambda: is_closed.wait() and double.delay(2))).start()
+connection.close()
+is_closed.set()
+late.join()
+with transaction.atomic():
+    (inside := forks.Process(target=double.delay, args=[3])).start()
+    inside.join()
+print("stored or refused:", Message.objects.count() + inside.exitcode)
+"""
+
 TESTS = """
 from celery import chord
 from celery.contrib.testing import tasks
@@ -76,3 +97,9 @@ def test_start_worker_runs_tasks_in_a_test(project):  # noqa: F811
 
     assert "Ran 3 tests" in output
     assert "Traceback" not in output
+
+
+def test_call_in_a_fork_is_stored_or_refused(project):  # noqa: F811
+    project.install_celery(files={"mysite/early.py": APP, "forks.py": FORKS})
+
+    assert "stored or refused: 3" in project.run("manage.py", "shell", "-c", "import forks")

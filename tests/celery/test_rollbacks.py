@@ -121,3 +121,40 @@ def test_state_outlasts_the_rollback_that_ignore_causes(task, where):
     drain()
 
     assert (result.state, result.info) == ("INVALID", {"row": 7})
+
+
+@commits
+def test_manual_savepoint_still_rescues_a_failed_transaction(add, alert):
+    with transaction.atomic():
+        add.delay("kept", 0)
+        savepoint = connection.savepoint()
+        with suppress(DatabaseError), connection.cursor() as cursor:
+            cursor.execute("SELECT missing")
+        alert.delay("failed")
+        transaction.savepoint_rollback(savepoint)
+
+    assert sent() == ["kept", "failed"]
+
+
+@commits
+def test_call_outlasts_an_ignored_error_and_a_closed_connection(alert):
+    with transaction.atomic(), suppress(DatabaseError), connection.cursor() as cursor:
+        alert.delay("ignored")
+        cursor.execute("SELECT missing")
+    with transaction.atomic():
+        alert.delay("closed")
+        connection.close()
+
+    assert sent() == ["ignored", "closed"]
+
+
+@commits
+def test_call_is_not_doubled_without_autocommit(alert):
+    transaction.set_autocommit(False)
+    with transaction.atomic():
+        alert.delay("once")
+    transaction.commit()
+    transaction.rollback()
+    transaction.set_autocommit(True)
+
+    assert sent() == ["once"]

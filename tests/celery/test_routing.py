@@ -169,3 +169,9 @@ def test_link_to_a_missing_queue_fails_its_chain(add):
 
     assert "no queue 'mail'" in DeadLetter.objects.get().dead_letter_description
     assert result.state == "FAILURE"
+
+
+def test_finding_the_routed_queues_does_not_make_a_worker_serve_them(routed):
+    task = routed(task_routes={"shop.mail": "gpu"})
+
+    assert (queue_names(), list(task.app.amqp.queues)) == ({"gpu"}, ["celery"])

@@ -6,7 +6,6 @@ import sys
 from functools import partial
 from typing import Any, NoReturn
 
-from billiard.process import ORIGINAL_DIR
 from celery import signals
 from celery.apps.worker import Worker
 from celery.concurrency.base import BasePool
@@ -19,6 +18,7 @@ from ...worker.options import MAX_PROCESSES, MAX_THREADS
 from ..exceptions import NotSupported
 from ..project import SCHEME, is_broker_of
 from .consumer import Consumer
+from .restart import RESTARTED, execute
 
 logger = get_logger("django_mqlite.worker")
 
@@ -52,6 +52,8 @@ class Blueprint(WorkController.Blueprint):  # type: ignore[misc]
     def apply(self, parent: Any, **options: Any) -> Any:
         _leave_green_threads(parent)
         _disconnect_django_fixup()
+        if os.environ.pop(RESTARTED, None):
+            parent.purge = False
         if autoscale := options.pop("autoscale", None):
             limits = autoscale.split(",") if isinstance(autoscale, str) else autoscale
             parent.concurrency = int(limits[0])
@@ -99,8 +101,7 @@ def _leave_green_threads(worker: Any) -> None:
     if not count:
         _refuse(worker, f"A process that {library} has patched", "use --pool threads without it")
     logger.warning("--pool %s is not supported; tasks run in as many threads instead", library)
-    os.chdir(ORIGINAL_DIR or ".")  # --workdir may be relative
-    os.execv(sys.executable, [sys.executable, *command.split("\0")[1:]])  # noqa: S606
+    execute(command.split("\0")[1:])
 
 
 def _disconnect_django_fixup() -> None:

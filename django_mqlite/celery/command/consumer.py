@@ -15,7 +15,7 @@ from celery.exceptions import WorkerShutdown
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.worker import state
 from django.core.management.base import BaseCommand, SystemCheckError
-from django.db import connections
+from django.db import InterfaceError, OperationalError, connections
 
 from ...checks import checking
 from ...exceptions import MigrationRequired, MqliteError
@@ -34,6 +34,7 @@ from ..monitoring.nodes import Node
 from ..project import import_tasks, stored_name
 from ..queues import ensure_queue
 from .in_tests import prepare_test
+from .restart import restart
 
 logger = get_logger("django_mqlite.worker")
 
@@ -57,6 +58,12 @@ class ProjectSteps(bootsteps.Blueprint):  # type: ignore[misc]
 
 def _do_nothing(*_: Any, **__: Any) -> None:
     pass
+
+
+def _stop_flags() -> list[bool]:
+    """Return whether a warm and a cold shutdown were requested. A set flag may be 0."""
+    flags = (state.should_stop, state.should_terminate)
+    return [flag is not None and flag is not False for flag in flags]
 
 
 class Consumer:
@@ -89,6 +96,12 @@ class Consumer:
         """Run tasks, and then raise the exception that stops Celery's worker."""
         try:
             code = self._run()
+        except (InterfaceError, OperationalError, FileNotFoundError) as error:
+            # The missing file is the fork server's socket, after a cleanup of temporary files.
+            logger.error("the worker has failed: %s", error)
+            self._shutdown.wait(RETRY_INTERVAL)
+            self._restart_unless_stopping()
+            code = 1
         except (MqliteError, SystemCheckError) as error:
             logger.critical("%s", error)
             code = 1
@@ -116,8 +129,17 @@ class Consumer:
             worker.ready_callback(self)
             parts = (options, self._handlers, self._shutdown)
             if forks is None:
-                return launch.run_in_this_process(*parts)
-            return Supervisor(*parts, processes=worker.concurrency, forks=forks).run()
+                self._shutdown.on_exit_now(self._restart_unless_stopping)  # after a stuck task
+                code = launch.run_in_this_process(*parts)
+            else:
+                code = Supervisor(*parts, processes=worker.concurrency, forks=forks).run()
+        self._restart_unless_stopping()
+        return code
+
+    def _restart_unless_stopping(self) -> None:
+        if self._is_program and not any(_stop_flags()):
+            logger.warning("the worker is restarting")
+            restart(self.controller)
 
     def _options(self, queues: list[str]) -> WorkerOptions:
         if not queues:
@@ -184,6 +206,7 @@ class Consumer:
             beat.start()
             self._shutdown.on_request(beat.service.stop)
             stack.callback(beat.join, 5)
+            stack.callback(beat.service.stop)
         if worker.pidlock:
             self._shutdown.on_exit_now(worker.pidlock.release)
 
@@ -199,12 +222,9 @@ class Consumer:
             thread.join()
 
     def _follow(self, ended: Event) -> None:
-        """Turn Celery's flags, which hold an exit code, into a warm or a cold shutdown."""
+        """Turn Celery's flags into a warm or a cold shutdown."""
         while not ended.wait(STOP_INTERVAL):
-            is_warm, is_cold = (
-                flag is not None and flag is not False
-                for flag in (state.should_stop, state.should_terminate)
-            )
+            is_warm, is_cold = _stop_flags()
             if is_cold and self._is_program:
                 self._shutdown.request_within(
                     self.app.conf.get("worker_soft_shutdown_timeout") or 0

@@ -2,8 +2,9 @@
 
 import json
 from base64 import b64encode
+from collections.abc import Collection
 from contextlib import suppress
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from django.db import connections
 from django.db.models import Q
@@ -21,13 +22,22 @@ from ..project import stored_name
 from ..runs import read
 from .nodes import live_nodes, queues_of
 
-T = TypeVar("T")
-
 
 def tasks() -> Any:
     """Return the messages that call a Celery task, in the order in which they would start."""
     messages = Message.objects.using(Message.objects.database).filter(content_type=CELERY)
     return messages.exclude(reply_to__in=CELERY_OWN).order_by("-priority", "pk")
+
+
+def waiting_in(queues: Collection[str]) -> Q:
+    """Select the tasks that are due, including those that a rate limit has postponed."""
+    postponed = Q(queue__in=queues, state=State.SCHEDULED, errors__isnull=False)
+    return Q(queue__in=queues, state=State.ACTIVE) | postponed
+
+
+def delayed_in(queues: Collection[str]) -> Q:
+    """Select the tasks whose `eta` is in the future."""
+    return Q(queue__in=queues, state=State.SCHEDULED, errors__isnull=True)
 
 
 def _has_tables() -> bool:
@@ -42,8 +52,8 @@ def _waiting(queue: str) -> Any:
     if not _has_tables():
         return tasks().none()  # a system check may count before the first `migrate`
     is_served = any(name in queues_of(node) for node in live_nodes().values())
-    waiting = Q(queue=name, state=State.ACTIVE)
-    return tasks().filter(waiting if is_served else waiting | Q(queue=name, state=State.SCHEDULED))
+    waiting = waiting_in([name])
+    return tasks().filter(waiting if is_served else waiting | delayed_in([name]))
 
 
 class Backlog:

@@ -27,7 +27,7 @@ from ..project import celery_app, import_tasks, stored_name
 from ..results import is_storable
 from ..runs import read, write_records
 from ..store import Records
-from .backlog import tasks
+from .backlog import delayed_in, tasks, waiting_in
 from .nodes import KEEP_MS, Description, custom_commands, live_nodes, queues_of
 
 logger = get_logger("django_mqlite")
@@ -173,7 +173,8 @@ class Inspection:
     def _tasks(self, state: str) -> Any:
         if state == State.LOCKED:
             return tasks().filter(state=state, locked_by__in=self._workers)
-        return tasks().filter(state=state, queue__in=self.listed_queues)
+        select = waiting_in if state == State.ACTIVE else delayed_in
+        return tasks().filter(select(self.listed_queues))
 
     def _info(self, message: Message, *, safe: bool = False) -> dict[str, Any]:
         stored = _stored(message)

@@ -11,10 +11,10 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
+from hashlib import sha256
 from multiprocessing.sharedctypes import RawArray
 from threading import Event, Thread
 from typing import Any, Self
-from uuid import uuid4
 
 import psutil
 from celery.utils.collections import AttributeDict
@@ -72,7 +72,8 @@ class Node:
         self, name: str, consumer: Any, queues: Sequence[Any] = (), pool: Description | None = None
     ) -> None:
         self.consumer, self.pid = consumer, os.getpid()
-        self._key = uuid4().hex
+        # A worker that restarts in its process replaces its row.
+        self._key = sha256(f"{name} {this_process()}".encode()).hexdigest()[:32]
         self._description: Description = {
             "name": name,
             "process": asdict(this_process()),

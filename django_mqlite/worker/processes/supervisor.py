@@ -59,7 +59,7 @@ MAX_GROWTH = 4
 class Child:
     """A worker process, and the worker name that its leases are held under."""
 
-    def __init__(self, options: WorkerOptions, forks: ForkServer | None = None) -> None:
+    def __init__(self, options: WorkerOptions, forks: ForkServer | None, index: int) -> None:
         self.shared = SharedMemory(options.threads)
         self.status = self.shared.status
         self.overdue: dict[tuple[int, int], int] = {}
@@ -71,6 +71,8 @@ class Child:
         arguments = (replace(options, supervised=True), unique, self.shared, reader)
         context = multiprocessing.get_context("forkserver") if forks else spawn
         self.process = context.Process(target=work, args=arguments)
+        self.index = vars(self.process)["index"] = index
+        """The child's place in the pool, which its replacement takes over."""
         self.mark = secrets.token_hex(8)
         """The mark of the child's forks, which show only the environment that it started with."""
         mark_subprocesses(self.mark)
@@ -172,10 +174,12 @@ class Supervisor:
             self._failures = 0
         wait_for = self._check_leases(may_give_up=not self._is_busy)
         if self._forks is not None and not self._forks.is_alive:
-            logger.error("the process that forks the worker processes has died; exiting")
+            logger.error("the process that forks the worker processes has died")
             self._shutdown.request(failed=True)
         elif time.monotonic() >= self._start_at:
-            self._children += [Child(self._options, self._forks) for _ in range(self._missing)]
+            taken = {child.index for child in self._children if not child.status.is_retiring}
+            for index in sorted(set(range(self._processes)) - taken)[: self._missing]:
+                self._children.append(Child(self._options, self._forks, index))
         if self._missing:
             wait_for = max(0.0, min(wait_for, self._start_at - time.monotonic()))
         return wait_for

@@ -26,7 +26,7 @@ def call(app, configure):
 def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, call):
     worker = celery(
         *("worker", "-c1", "-n", "one@host", "--max-tasks-per-child=1", "--soft-time-limit=1"),
-        *(f"--pidfile={file('%n.pid')}", f"--logfile={file('%n.log')}"),
+        *(f"--pidfile={file('%n.pid')}", f"--logfile={file('%n%I.log')}"),
     )
 
     first, second = call("where"), call("where")
@@ -48,7 +48,7 @@ def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, cal
         "is_main": True,
         "signals": [*setup, "worker_process_init"],
     }
-    assert file("one.log").read_text().count("printed by a task") == 2
+    assert file("one-1.log").read_text().count("printed by a task") == 2
     assert not file("one.pid").exists()
 
 
@@ -96,7 +96,7 @@ def test_cold_shutdown_fails_the_running_task(start, pool):
 
 
 @exhaustive
-def test_worker_ends_with_its_children_if_the_fork_server_dies(start):
+def test_worker_ends_its_children_and_restarts_if_the_fork_server_dies(start):
     worker = start()
     wait.delay()
     wait_until(notes, "the task")
@@ -105,7 +105,7 @@ def test_worker_ends_with_its_children_if_the_fork_server_dies(start):
 
     server.kill()
 
-    assert worker.exit_code() == 1
+    assert add.delay(1, 2).get(PATIENCE) == 3
     wait_until(lambda: not child.is_running() or child.status() == "zombie", "the child to end")
 
 
@@ -186,3 +186,15 @@ def test_inspection_lists_each_task_under_one_node(app, database, start):
     database.go_on()
     first.stop()
     assert inspect.ping() is None
+
+
+@exhaustive
+def test_thread_pool_restarts_after_a_stuck_task_and_purges_only_once(app, start, call):
+    worker = start("-Pthreads", "--purge", f"--pidfile={file('pid')}")
+
+    stuck = app.send_task("sleep", time_limit=1)
+
+    assert call("where")["pid"] == worker.pid
+    assert type(stuck.get(PATIENCE, propagate=False)).__name__ == "TimeLimitExceeded"
+    worker.terminate()
+    assert worker.exit_code() == 0

@@ -101,7 +101,7 @@ def test_declared_queue_without_a_known_task_gets_threads(options_of, settings, 
 
 REFUSED = {
     **dict.fromkeys(
-        [f"--queues=jobs:{n}" for n in ("0", "-1", "1001", "9" * 5_000, "", "x", "1.5", "1:2")],
+        [f"--queues=jobs:{n}" for n in ("0", "-1", "1001", "9" * 5_000, "", "2x", "1.5", "1:2")],
         "use NAME, or NAME:THREADS with a whole number from 1 to 1000",
     ),
     "--queues=:2": "Invalid queue ':2' in --queues",

@@ -11,7 +11,7 @@ from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.testing import drain
 from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.worker.claiming.startup import NotReady, dormant_queues, served_queues
-from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.options import QueueSelection, WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process
 from django_mqlite.worker.shutdown import Shutdown
 
@@ -33,7 +33,7 @@ def project(settings, monkeypatch):
 
 def work(*included):
     queues = served_queues("default", {}, included, ())
-    standby = dormant_queues({}, included, ())
+    standby = dormant_queues("default", {}, QueueSelection(included or ("*",), ()))
     options = WorkerOptions(using="default", queues=queues, dormant_queues=standby, burst=True)
     run_worker_process(options, {}, Shutdown())
 
@@ -105,4 +105,4 @@ def test_worker_registers_for_a_queue_that_it_adds(monkeypatch):
     ],
 )
 def test_dormant_queues_follow_the_command_line(included, excluded, expected):
-    assert dormant_queues({}, included, excluded) == expected
+    assert dormant_queues("default", {}, QueueSelection(included or ("*",), excluded)) == expected

@@ -111,5 +111,5 @@ def _has_handler(using: str, message: MessageStatus) -> bool:
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
     tasks = get_model("Message").objects.using(using).filter(content_type__in=task_content_types())
-    is_task = tasks.filter(pk=message.id).exists()
-    return is_task and message.queue in open_queues() | created_queues(using)
+    is_open = message.queue in open_queues() or message.queue in created_queues(using)
+    return is_open and tasks.filter(pk=message.id).exists()

@@ -139,11 +139,12 @@ def test_start_is_delayed_only_after_a_child_that_never_registered(
 ):
     now, starts = SimpleNamespace(at=100.0), []
 
-    def dead_child(options):
+    def dead_child(options, forks, index):
         starts.append(now.at)
         shared = SharedMemory(1)
         shared.status.has_started = has_started
         facts = {"name": "child", "mark": "none", "killed": "", "is_silent": False}
+        facts |= {"index": index, "orphan": []}
         process = SimpleNamespace(exitcode=7)
         return SimpleNamespace(shared=shared, status=shared.status, process=process, **facts)
 
