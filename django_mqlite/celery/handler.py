@@ -168,8 +168,6 @@ def _outcome_of(error: BaseException, task: Any) -> Outcome:
 def _trace(run: TaskRun) -> None:
     try:
         info = trace_run(run).info
-    except CommitFailed:
-        raise
     except Reject:  # by a hook, after the commit
         return
     run.message.delivery.has_retry = info is not None and info.state == states.RETRY

@@ -84,10 +84,9 @@ def app_of_task(name: str | None, sender: str | None) -> Any:
     return apps[0]
 
 
-def sends_on_rollback(app: Any, task: Any = None) -> bool:
-    """Return whether a call is sent even if the caller's transaction is rolled back."""
-    option = getattr(task, "send_on_rollback", None)
-    return bool(app.conf.get("task_send_on_rollback") if option is None else option)
+def sends_on_rollback(app: Any) -> bool:
+    """Return whether calls are sent by default even if their transaction is rolled back."""
+    return bool(app.conf.get("task_send_on_rollback"))
 
 
 def is_broker_of(app: Any) -> bool:

@@ -80,13 +80,15 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     store = _prepared(queue, body, options, create)
     if _awaits_migration():
         _after_migration(store)
-    else:  # a chord outlasts a rollback as a whole or not at all
-        write(store, app, None if _is_in_chord(contents) else _registered(app, headers["task"]))
+    else:
+        write(store, app, _rollback_option(contents, app))
 
 
-def _registered(app: Any, name: str) -> Any:
-    """Return the task or None. Reading `app.tasks` would finalize the app of a mere client."""
-    return app._tasks.get(name)  # noqa: SLF001
+def _rollback_option(contents: dict[str, Any], app: Any) -> Any:
+    """Return `send_on_rollback` of the call or its task. A chord is sent whole or not at all."""
+    task = app._tasks.get(contents["headers"]["task"])  # noqa: SLF001 - `tasks` finalizes the app
+    option = contents["properties"].get("send_on_rollback", getattr(task, "send_on_rollback", None))
+    return None if option is None or _is_in_chord(contents) else option
 
 
 def _is_in_chord(contents: dict[str, Any]) -> bool:

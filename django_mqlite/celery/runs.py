@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
-from celery.exceptions import Reject
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import atomic
@@ -34,8 +33,12 @@ T = TypeVar("T")
 Write = Callable[[], object]
 
 
-class CommitFailed(Reject):  # type: ignore[misc]
-    """The run cannot be committed; `reason` is the error. Celery's tracer lets only Reject pass."""
+class CommitFailed(BaseException):
+    """The run cannot be committed. Celery's tracer would record an Exception as the task's own."""
+
+    def __init__(self, reason: Exception) -> None:
+        super().__init__(reason)
+        self.reason = reason
 
 
 @dataclass(slots=True, eq=False)
@@ -53,6 +56,8 @@ class TaskRun:
     successors: list[Write] = field(default_factory=list)
     """The retry or the replacement that the body has published."""
     writes: list[Write] = field(default_factory=list)
+    links: list[Any] = field(default_factory=list)
+    """The rest of the chain. Before Celery 5.6, the tracer loses a link that it fails to send."""
     has_state: bool = False
     """True if the table may have an earlier state of the task, such as STARTED."""
     outcome: Outcome = field(default_factory=Completion)
@@ -166,26 +171,26 @@ def read(query: Callable[[], T]) -> T:
 
 
 @from_anywhere
-def write(action: Write, app: Any = None, task: Any = None) -> None:
+def write(action: Write, app: Any = None, on_rollback: bool | None = None) -> None:
     """Make a write now, or with the completion if the current task has ended or is replaced.
 
-    The task, or else the app, decides whether the write outlasts a rollback by the caller.
+    `on_rollback`, or else the app's setting, decides whether the write outlasts a rollback by the caller.
     """
     run = current_run.get()
     if run is not None and run.is_replacing:
         run.successors.append(action)
     elif run is not None and run.is_collecting:
         run.writes.append(action)
-    elif _outlasts_rollback(app, task):
+    elif _outlasts_rollback(app, on_rollback):
         write_despite_rollback(Message.objects.database, action)
     else:
         action()
 
 
-def _outlasts_rollback(app: Any, task: Any) -> bool:
+def _outlasts_rollback(app: Any, option: bool | None) -> bool:
     if _is_ending_task.get() or not connections[Message.objects.database].in_atomic_block:
         return False
-    return sends_on_rollback(app or celery_app(), task)
+    return sends_on_rollback(app or celery_app()) if option is None else option
 
 
 def write_records(action: Callable[[Records], object], app: Any = None) -> None:

@@ -99,6 +99,8 @@ def ineffective_settings(app: Any) -> list[str]:
             app.conf[key],
         ):
             names.append(f"{key} (an environment variable overrides it)")
+        elif name and not app.conf.get(key) and not DEFAULTS.get(name):
+            continue  # it is turned off, as by default
         elif name not in EFFECTIVE and not name.startswith(tuple(others)):
             names.append(key)
     return sorted(names)

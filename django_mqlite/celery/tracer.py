@@ -100,6 +100,7 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
             result = call_within_limits(run, partial(call, task, *args, **kwargs))
         finally:
             run.is_in_body, run.is_collecting = False, True
+        run.links = list(task.request.chain or ())
         if iscoroutine(result):
             result.close()
             raise NotSupported(
@@ -207,6 +208,7 @@ def mark_as_failure(
         call()
         return
     run.writes.clear()  # the task's body has returned, but its result could not be sent on
+    request.chain = run.links or request.chain
     write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
     if isinstance(exc, tuple(maybe_list(getattr(run.task, "throws", None)) or ())):
         run.outcome = Completion()  # an expected error needs no operator

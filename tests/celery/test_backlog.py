@@ -72,6 +72,6 @@ def test_rate_limited_tasks_count_although_a_worker_has_postponed_them(
     add.rate_limit = "1/h"
     for countdown in (0, 0, 0, 60):
         add.apply_async((1, 2), countdown=countdown)
-    drain()
+    drain(retries=False)
 
     assert app.broker_connection().channel().client.llen("celery") == 2

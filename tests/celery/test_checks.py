@@ -60,6 +60,7 @@ def test_correct_project_passes_every_check(project, settings, tasks):
         CELERY_TASK_TIME_LIMIT_LONG=600,
         CELERY_TASK_SEND_ON_ROLLBACK=True,
         CELERY_WORKER_CONCURRENCY=2,
+        CELERY_BROKER_USE_SSL=None,
     )
     models.Queue.objects.sync()
 
@@ -138,9 +139,10 @@ def test_settings_of_another_backend_and_of_beat_take_effect(project):
 
 
 def test_effective_settings_exist():
-    since_5_7 = {"task_repr_maxlevels", "task_retry_on_worker_lost"}
+    newer = {"task_repr_maxlevels", "task_retry_on_worker_lost", "worker_soft_shutdown_timeout"}
+    newer |= {"worker_log_datefmt", "worker_task_log_datefmt"}
 
-    assert EFFECTIVE - {*NAMES} <= since_5_7
+    assert EFFECTIVE - {*NAMES} <= (newer if celery.VERSION < (5, 7) else set())
 
 
 FANOUT = Queue("all", Exchange("all", "fanout"))

@@ -124,12 +124,10 @@ def test_worker_finds_every_task_and_logs_a_broken_module(run, tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_celerys_worker_refuses_to_start(run):
-    run(*script(MIGRATE))
+def test_celerys_worker_refuses_an_option_by_name(run):
+    log = run("-m", "celery", "-A", "mysite.celery", "worker", "-c", "300", code=1)
 
-    log = run("-m", "celery", "-A", "mysite.celery", "worker", "--pool=solo", code=1)
-
-    assert "run `manage.py runworker`" in log
+    assert "--concurrency 300 is not supported with mqlite://: use 1 to 256" in log
 
 
 @pytest.mark.exhaustive

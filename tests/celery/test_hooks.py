@@ -214,6 +214,7 @@ class Point(pydantic.BaseModel):
     x: int
 
 
+@pytest.mark.skipif(celery.VERSION < (5, 5), reason="a feature of Celery 5.5")
 def test_pydantic_task_converts_its_argument_and_result(task):
     @task(pydantic=True)
     def move(point: Point) -> Point:

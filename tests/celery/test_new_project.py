@@ -1,5 +1,7 @@
 """The first `migrate` of a project that sends early, and its tests with start_worker()."""
 
+import pytest
+
 from tests.neighbors.conftest import project  # noqa: F401 - a fixture
 
 APP = """
@@ -51,6 +53,21 @@ with transaction.atomic():
 print("stored or refused:", Message.objects.count() + inside.exitcode)
 """
 
+IN_THREAD = """
+import sys
+from threading import Event, Thread
+
+from celery.signals import worker_ready
+
+from mysite.early import celery_app, double
+
+is_ready = Event()
+worker_ready.connect(lambda event=is_ready, **_: event.set(), weak=False)
+Thread(target=celery_app.worker_main, args=[["worker", "-c1", "-P", "{}"]], daemon=True).start()
+is_ready.wait(60)
+print("result", double.delay(2).get(60), file=sys.__stdout__)
+"""
+
 TESTS = """
 from celery import chord
 from celery.contrib.testing import tasks
@@ -65,7 +82,8 @@ class Committed(TransactionTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.enterClassContext(start_worker(celery_app, ping_task_timeout=60, shutdown_timeout=60))
+        worker = start_worker(celery_app, ping_task_timeout=60, shutdown_timeout=60)
+        cls.enterClassContext(worker).reload()
 
     def test_tasks(self):
         results = [double.delay(number) for number in range(30)]
@@ -103,3 +121,11 @@ def test_call_in_a_fork_is_stored_or_refused(project):  # noqa: F811
     project.install_celery(files={"mysite/early.py": APP, "forks.py": FORKS})
 
     assert "stored or refused: 3" in project.run("manage.py", "shell", "-c", "import forks")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("pool", ["prefork", "solo"])
+def test_worker_in_a_thread_ends_with_its_program(project, pool):  # noqa: F811
+    project.install_celery(files={"mysite/early.py": APP}, CELERY_RESULT_BACKEND="mqlite://")
+
+    assert "result 4" in project.run("manage.py", "shell", "-c", IN_THREAD.format(pool))

@@ -88,13 +88,14 @@ def test_call_does_not_outlast_its_test(alert):
 @pytest.mark.parametrize(
     ("setting", "option", "count"), [(False, None, 0), (True, None, 1), (True, False, 0)]
 )
-def test_option_of_the_task_overrides_the_setting(app, add, setting, option, count):
+def test_call_overrides_its_task_which_overrides_the_setting(app, add, setting, option, count):
     app.conf.task_send_on_rollback, add.send_on_rollback = setting, option
 
     with rolled_back():
         add.delay(1, 2)
+        add.apply_async((3, 4), send_on_rollback=True)
 
-    assert Message.objects.count() == count
+    assert sent() == [1] * count + [3]
 
 
 @everywhere

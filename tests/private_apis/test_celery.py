@@ -80,7 +80,7 @@ def test_stack_protection_keeps_the_request_of_a_called_task(app):
         return self.request.id
 
     trace._install_stack_protection()
-    own_id.push_request(id="outer")
+    own_id.push_request(id="outer", called_directly=False)
 
     assert Task.__call__(own_id) == "outer"
 

@@ -1,10 +1,11 @@
 """The consumer of Celery's worker, which runs django-mqlite's worker until Celery is stopped."""
 
+import atexit
 import math
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from threading import Event, Thread
+from threading import Event, Thread, current_thread, main_thread
 from types import SimpleNamespace
 from typing import Any
 
@@ -74,6 +75,7 @@ class Consumer:
 
     # Celery calls these when it stops. By then start() has returned, or will notice its flags.
     stop = close = shutdown = cancel_active_requests = cancel_all_unacked_requests = _do_nothing
+    update_strategies = reset_rate_limits = _do_nothing  # for reload(); new tasks are found anyway
 
     def __init__(self, _on_task: Any, *, controller: Any, pool_name: str, **_: Any) -> None:
         self.controller, self.app, self.hostname = controller, controller.app, controller.hostname
@@ -145,6 +147,7 @@ class Consumer:
         if not queues:
             raise NotReady("There is no queue to serve: --exclude-queues names all of them.")
         worker, is_prefork = self.controller, self._pool_name == "prefork"
+        is_solo = self._pool_name == "solo" and current_thread() is main_thread()
         kilobytes = int(worker.max_memory_per_child or 0) if is_prefork else 0
         order = self.app.conf.broker_transport_options.get("queue_order_strategy")
         return WorkerOptions(
@@ -152,7 +155,7 @@ class Consumer:
             queues=tuple(sorted(queues) if order == "sorted" else queues),
             round_robin=order not in ("priority", "sorted"),
             threads=worker.concurrency if self._pool_name == "threads" else 1,
-            in_main_thread=self._pool_name != "threads",
+            in_main_thread=is_prefork or is_solo,
             max_messages=(int(worker.max_tasks_per_child or 0) or None) if is_prefork else None,
             max_memory_mb=math.ceil(kilobytes / 1024) or None,
             shutdown_timeout=math.inf,
@@ -215,9 +218,18 @@ class Consumer:
         ended = Event()
         thread = Thread(target=self._follow, args=(ended,), name="mqlite-signals", daemon=True)
         thread.start()
+
+        def stop() -> None:
+            """Stop a worker that runs in a thread, as it does under Django's autoreloader."""
+            state.should_stop = 0
+            ended.wait()
+
+        if self._pool_name == "prefork":  # otherwise the exit would wait for the children forever
+            atexit.register(stop)
         try:
             yield
         finally:
+            atexit.unregister(stop)
             ended.set()
             thread.join()
 

@@ -52,8 +52,10 @@ def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
     method, arguments = command["method"], command["arguments"]
     if method in INSPECTIONS:
         return _replies(command, lambda node: getattr(node, method)(**arguments))
-    if method == "revoke" and not (command.get("destination") or command.get("pattern")):
-        ids = request_revocation(arguments)
+    if method in ("revoke", "terminate"):
+        if command.get("destination") or command.get("pattern"):
+            raise NotSupported(f"A destination for {method!r} is not supported: leave it out.")
+        ids = request_revocation({"terminate": method == "terminate", **arguments})
         return _replies(command, lambda _: {"ok": f"tasks {set(ids)} flagged as revoked"})
     if method in EVENT_COMMANDS:
         return _replies(command, lambda _: {"error": f"{method}: mqlite:// has no events"})
@@ -62,7 +64,7 @@ def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
         return []
     raise NotSupported(
         f"Celery's command {method!r} is not supported. mqlite:// has {', '.join(INSPECTIONS)}, "
-        "revoke without a destination, and your own commands without a reply. Use the admin or "
+        "revoke, terminate, and your own commands without a reply. Use the admin or "
         "`manage.py mqlite` instead."
     )
 

@@ -39,6 +39,7 @@ def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, cal
     counts = Counter(notes())
     setup = ["celeryd_init", "worker_init", "after_setup_logger", "celeryd_after_setup"]
     once = [*setup, "worker_ready", "worker_shutting_down", "worker_shutdown", "alive", "stopped"]
+    once.remove("after_setup_logger")  # each child sets up its own log file
     assert {name: counts[name] for name in once} == dict.fromkeys(once, 1)
     assert (counts["before where"], counts["refresh abc"]) == (2, 1)
     assert counts["heartbeat_sent"]
@@ -46,7 +47,7 @@ def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, cal
     assert first == {
         "node": "one@host",
         "is_main": True,
-        "signals": [*setup, "worker_process_init"],
+        "signals": [*setup, "after_setup_logger", "worker_process_init"],
     }
     assert file("one-1.log").read_text().count("printed by a task") == 2
     assert not file("one.pid").exists()

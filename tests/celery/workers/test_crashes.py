@@ -44,7 +44,7 @@ def send_chord(task, kinds=KINDS):
 
 
 def chord_rows(database):
-    return database.rows("SELECT kind FROM mqlite_celery WHERE kind <> 'result'")
+    return database.rows("SELECT kind FROM mqlite_celery WHERE kind NOT IN ('result', 'node')")
 
 
 ONCE_EACH = ["retry 0", "retry 1", "replace 0", "add 0 1", "link 0", "add 1 0", "member 0"]
