@@ -174,7 +174,7 @@ def read(query: Callable[[], T]) -> T:
 def write(action: Write, app: Any = None, on_rollback: bool | None = None) -> None:
     """Make a write now, or with the completion if the current task has ended or is replaced.
 
-    `on_rollback`, or else the app's setting, decides whether the write outlasts a rollback by the caller.
+    `on_rollback`, or else the app's setting, decides whether it outlasts the caller's rollback.
     """
     run = current_run.get()
     if run is not None and run.is_replacing:

@@ -22,12 +22,12 @@ EFFECTIVE = frozenset({
     "task_serializer", "task_soft_time_limit", "task_store_eager_result",
     "task_store_errors_even_if_ignored", "task_time_limit", "task_track_started", "timezone",
     "task_queue_max_priority", "task_send_on_rollback", "worker_disable_rate_limits",
-    # Only `celery worker` reads these.
+    # These concern only `celery worker`.
     "broker_read_url", "worker_concurrency", "worker_direct", "worker_hijack_root_logger",
     "worker_log_color", "worker_log_datefmt", "worker_log_format", "worker_max_memory_per_child",
     "worker_max_tasks_per_child", "worker_pool", "worker_redirect_stdouts",
     "worker_redirect_stdouts_level", "worker_soft_shutdown_timeout", "worker_task_log_datefmt",
-    "worker_task_log_format",
+    "worker_task_log_format", "broker_connection_retry", "broker_connection_retry_on_startup",
 })  # fmt: skip
 
 NAMES = (*DEFAULTS, "result_backend_thread_safe", "task_send_on_rollback")

@@ -4,6 +4,7 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from threading import local
 from traceback import walk_stack
 from typing import Any, NoReturn
@@ -14,7 +15,6 @@ from kombu.message import Message as KombuMessage
 from kombu.transport import base
 from kombu.utils.json import dumps
 
-from . import envelope
 from .callers import from_anywhere
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
@@ -50,7 +50,9 @@ class Channel(base.StdChannel):
         if exchange.endswith(MAILBOX):
             from .monitoring.commands import run_command  # noqa: PLC0415 - it imports both workers
 
-            _unread.replies = deque(run_command(message))
+            # The project may accept only the content type of its own JSON serializer.
+            reply = partial(KombuMessage, content_type=message["content_type"], channel=self)
+            _unread.replies = deque(reply(dumps(body)) for body in run_command(message))
         elif exchange != app.conf.event_exchange:  # nobody can receive events
             from_anywhere(publish)(message, bound_queue(exchange, routing_key, app), app)
 
@@ -79,9 +81,6 @@ class Channel(base.StdChannel):
         if not queue.endswith(MAILBOX) or ".reply." not in queue:
             self._consume()
         self.connection.on_reply = callback
-
-    def message_to_python(self, reply: Any) -> KombuMessage:
-        return KombuMessage(dumps(reply), content_type=envelope.JSON, channel=self)
 
     def _consume(self, *_: Any, **__: Any) -> NoReturn:
         raise NotSupported(

@@ -5,7 +5,7 @@ import json
 import pytest
 from django.db import connection as database
 from django.test.utils import CaptureQueriesContext
-from kombu import Queue
+from kombu import Queue, serialization
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
@@ -75,3 +75,12 @@ def test_rate_limited_tasks_count_although_a_worker_has_postponed_them(
     drain(retries=False)
 
     assert app.broker_connection().channel().client.llen("celery") == 2
+
+
+def test_replies_have_the_only_content_type_that_the_project_accepts(app, monkeypatch, request):
+    serialization.register("own", json.dumps, json.loads, "application/x-own-json")
+    request.addfinalizer(lambda: serialization.unregister("own"))
+    app.conf.update(task_serializer="own", accept_content=["own"])
+    monkeypatch.setattr("django_mqlite.celery.monitoring.commands.live_nodes", lambda: {"a": []})
+
+    assert app.control.ping() == [{"a": {"ok": "pong"}}]

@@ -1,0 +1,37 @@
+"""The private parts of asyncio, asgiref, Django and multiprocessing that the Celery app uses."""
+
+import asyncio
+import threading
+from multiprocessing import forkserver
+
+from asgiref.sync import AsyncToSync, async_to_sync
+from django.db import connection, connections
+
+
+def test_fork_server_is_described_by_three_attributes():
+    names = {"_forkserver_address", "_forkserver_alive_fd", "_forkserver_pid"}
+
+    assert names <= vars(forkserver._forkserver).keys()
+
+
+def test_coroutine_that_hides_its_loop_gets_the_connection_of_its_thread():
+    async def find():
+        loop = asyncio.get_running_loop()
+        asyncio._set_running_loop(None)
+        try:
+            return connections["default"]
+        finally:
+            asyncio._set_running_loop(loop)
+
+    assert asyncio.run(find()) is connections["default"]
+
+
+def test_executor_of_async_to_sync_names_the_outer_thread():
+    async def find():
+        return AsyncToSync.executors.current._work_thread
+
+    assert async_to_sync(find)() is threading.current_thread()
+
+
+def test_savepoint_ends_with_its_number(db):
+    assert connection.savepoint().endswith(f"x{connection.savepoint_state}")
