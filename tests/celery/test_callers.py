@@ -109,7 +109,7 @@ def test_sender_replaces_a_connection_that_the_server_has_closed(add):
 @commits
 @pytest.mark.postgresql_only("needs a server")
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
-def test_fork_does_not_send_on_the_connection_of_its_parent(add):
+def test_fork_does_not_send_on_the_connection_of_its_parent(add, subprocesses):
     with transaction.atomic():
         add.delay(1, 2)
         if (pid := os.fork()) == 0:
