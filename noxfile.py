@@ -38,6 +38,12 @@ CELERY_NEIGHBORS = (
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
 )
 
+APPLICATIONS = {
+    "pretalx": (".[celery,sqlite]", "pretalx==2026.2.1", "gunicorn", "faker", "freezegun"),
+    "nautobot": (".[celery,postgres]", "nautobot==3.3.0", "psycopg[binary]"),
+    "pretix": (".[celery,postgres]", "pretix==2026.8.0", "psycopg[binary]", "gunicorn"),
+}
+
 ENGINE_TESTS = [
     *("tests/conformance", "tests/engine", "tests/migrations", "tests/releases", "tests/store"),
     *("tests/model", "tests/concurrency", "tests/crash", "tests/integration/tasks"),
@@ -128,6 +134,20 @@ def celery_neighbors(session: nox.Session) -> None:
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
         pytest(session, "tests/neighbors", "-k", "test_celery_", "--no-skips", env=environment)
+
+
+@nox.session(python=NEWEST[0], tags=["all"])
+@nox.parametrize("name", list(APPLICATIONS), ids=list(APPLICATIONS))
+def applications(session: nox.Session, name: str) -> None:
+    """Run a Celery application with changed settings only; needs PostgreSQL and redis-server."""
+    install(session, NEWEST[1])
+    session.install("--no-compile", "aiosmtpd~=1.4")
+    venv = f"{session.create_tmp()}/{name}"  # its pins conflict with those of the tests
+    session.run_install("python", "-m", "venv", "--clear", "--without-pip", venv)
+    session.run_install("uv", "pip", "install", "-q", "--python", venv, "-e", *APPLICATIONS[name])
+    tests = f"tests/applications/test_{name}.py"
+    options = ("-n", "0", "-o", "faulthandler_timeout=0")  # one `migrate`, which takes minutes
+    pytest(session, tests, *options, "--no-skips", env={"MQLITE_TEST_APPLICATION": venv})
 
 
 @nox.session(tags=["all"])
