@@ -34,19 +34,25 @@ def poll(condition: Callable[[], T], what: str) -> T:
     return wait_until(lambda: condition() or time.sleep(0.5), what, seconds=TIMEOUT)
 
 
+def successful(response: httpx.Response) -> httpx.Response:
+    assert response.is_success, f"{response.status_code} {response.url}: {response.text[:1000]}"
+    return response
+
+
 class Browser(httpx.Client):
     """A client with a session of its own."""
 
     def __init__(self, url: str) -> None:
         super().__init__(base_url=url, follow_redirects=True, timeout=TIMEOUT, trust_env=False)
+        self.headers["Connection"] = "close"  # uWSGI closes connections without announcing it
 
     def open(self, url: httpx.URL | str, **options: Any) -> httpx.Response:
-        return self.get(url, **options).raise_for_status()
+        return successful(self.get(url, **options))
 
     def submit(self, url: str, **fields: object) -> httpx.Response:
         """Post a form, with the CSRF token that an earlier page has set."""
         [token] = [value for name, value in self.cookies.items() if name.endswith("csrftoken")]
-        return self.post(url, data={"csrfmiddlewaretoken": token, **fields}).raise_for_status()
+        return successful(self.post(url, data={"csrfmiddlewaretoken": token, **fields}))
 
     def wait_for_task(self, page: httpx.Response) -> httpx.Response:
         """Reload a progress page of pretalx or pretix until it redirects or returns a file."""

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.applications.site import Browser, Site, poll
+from tests.applications.site import Browser, Site, poll, successful
 
 pytestmark = pytest.mark.exhaustive
 
@@ -80,7 +80,7 @@ def site(tmp_path_factory, database, redis_port):
     )
     site.migrate()
     site.shell(CREATE_USER)
-    with site.serving(f"nautobot-server start --http11-socket 127.0.0.1:{site.port} --threads 4"):
+    with site.serving(f"nautobot-server start --master --http-socket 127.0.0.1:{site.port}"):
         yield site
 
 
@@ -116,9 +116,7 @@ def rows(api, path, **filters):
 
 
 def post(api, path, **body):
-    response = api.post(path, json=body)
-    assert response.is_success, response.text
-    return response.json()
+    return successful(api.post(path, json=body)).json()
 
 
 def start_job(api, name, **data):

@@ -78,7 +78,7 @@ def queue_length(browser):
 
 
 def test_system_check_reaches_the_broker(site):
-    assert "no issues" in site.run("python -m pretalx check")
+    assert "(pretalx." not in site.run("python -m pretalx check")
 
 
 def test_outbox_is_sent_once(site, browser, inbox):

@@ -124,3 +124,4 @@ def test_five_of_eight_buyers_receive_one_ticket_each(site, buyers, inbox):
     assert metric(site, CART_RUNS + ',status="expected-error"}') == 3
     assert site.unfinished_tasks() == 0
     assert "Traceback" not in worker.output
+    assert f"Task {carts[0].url.params['async_id']} has trace" in worker.output
