@@ -142,7 +142,7 @@ def applications(session: nox.Session, name: str) -> None:
     """Run a Celery application with changed settings only; needs PostgreSQL and redis-server."""
     install(session, NEWEST[1])
     session.install("--no-compile", "aiosmtpd~=1.4")
-    venv = f"{session.create_tmp()}/{name}"  # its pins conflict with those of the tests
+    venv = f"{session.virtualenv.location}/{name}"  # its pins conflict with those of the tests
     session.run_install("python", "-m", "venv", "--clear", "--without-pip", venv)
     session.run_install("uv", "pip", "install", "-q", "--python", venv, "-e", *APPLICATIONS[name])
     tests = f"tests/applications/test_{name}.py"
