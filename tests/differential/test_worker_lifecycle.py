@@ -1,0 +1,121 @@
+"""Signals, bootsteps and the shutdown of `celery worker`."""
+
+import os
+import signal
+from types import SimpleNamespace
+
+import psutil
+import pytest
+
+from tests.support.waiting import wait_until
+
+IN_MAIN = [
+    "celeryd_init", "worker_init", "celeryd_after_setup", "worker_ready", "worker_shutting_down",
+    "worker_shutdown",
+]  # fmt: skip
+IN_CHILDREN = [
+    "worker_process_init", "task_prerun", "task_success", "task_postrun", "worker_process_shutdown",
+]  # fmt: skip
+LOGGING = ["after_setup_logger", "after_setup_task_logger"]
+
+
+@pytest.fixture(scope="module")
+def stopped(deploy, migrated):
+    """A worker that ran one task in each of its two processes and has exited."""
+    recorded = [*IN_MAIN, *IN_CHILDREN, *LOGGING, "task_received"]
+    with deploy(migrated, RECORDED_SIGNALS=recorded, HAS_PROBE=True) as site:
+        worker = site.start_worker("-c 2 -n mail@host")
+        task_ids = [site.send("hold", "held") for _ in range(2)]
+        children = sorted(event["pid"] for event in site.wait_for("held", 2))
+        site.wait_for("alive", 2)
+        site.release("held")
+        assert list(map(site.outcome, task_ids)) == [["SUCCESS", None]] * 2
+        worker.stop()
+        yield SimpleNamespace(site=site, main=worker.pid, children=children)
+
+
+def pids(site, key):
+    return sorted(event["pid"] for event in site.events(key))
+
+
+def is_running(pid):
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+@pytest.mark.parametrize("name", IN_MAIN)
+def test_signal_is_sent_once_in_the_main_process(stopped, name):
+    events = stopped.site.events(name)
+
+    assert [(event["pid"], event["sender"]) for event in events] == [(stopped.main, "mail@host")]
+
+
+@pytest.mark.parametrize("name", IN_CHILDREN)
+def test_signal_is_sent_once_in_each_child(stopped, name):
+    assert pids(stopped.site, name) == stopped.children
+
+
+@pytest.mark.parametrize("name", LOGGING)
+def test_logging_signal_is_sent_once(stopped, name):
+    assert pids(stopped.site, name) == [stopped.main]
+
+
+def test_task_received_is_sent_once_for_each_task(stopped):
+    assert pids(stopped.site, "task_received") == [stopped.main] * 2
+
+
+@pytest.mark.parametrize("names", [IN_MAIN, IN_CHILDREN], ids=["main", "children"])
+def test_signals_are_sent_in_order(stopped, names):
+    assert sorted(names, key=lambda name: stopped.site.events(name)[0]["time"]) == names
+
+
+def test_bootstep_and_its_timer_run_in_the_main_process(stopped):
+    calls = [(event["call"], event["pid"]) for event in stopped.site.events("bootstep")]
+
+    assert calls == [(call, stopped.main) for call in ("init", "start", "stop")]
+    assert set(pids(stopped.site, "alive")) == {stopped.main}
+
+
+@pytest.mark.parametrize(
+    ("kill", "number"),
+    [(os.kill, signal.SIGTERM), (os.killpg, signal.SIGINT)],
+    ids=["SIGTERM", "Ctrl+C"],
+)
+def test_warm_shutdown_finishes_only_the_running_task(site, kill, number):
+    site.settings["RECORDED_SIGNALS"] = ["worker_shutting_down"]
+    worker = site.start_worker("-c 1")
+    task_id = site.send("hold", "held")
+    site.send("note", "waiting")
+    site.wait_for("held")
+
+    kill(worker.pid, number)
+    site.wait_for("worker_shutting_down")
+    with pytest.raises(AssertionError, match="still runs"):
+        worker.exit_code(seconds=3)
+    site.release("held")
+    worker.exit_code()
+
+    assert site.outcome(task_id) == ["SUCCESS", None]
+    assert site.events("waiting") == []
+    assert site.evaluate("redis_client().llen('celery')") == 1
+
+
+def test_cold_shutdown_ends_the_running_task(site):
+    worker = site.start_worker("-c 1")
+    site.send("hold", "held")
+    (event,) = site.wait_for("held")
+
+    worker.signal(signal.SIGQUIT)
+
+    worker.exit_code()
+    wait_until(lambda: not is_running(event["pid"]), "the child to exit")
+    assert site.events("held finished") == []
+
+
+def test_killed_child_fails_its_task_and_is_replaced(site):
+    site.start_worker("-c 1")
+
+    assert site.outcome(site.send("die")) == ["FAILURE", "WorkerLostError"]
+    site.drain()
