@@ -27,12 +27,13 @@ def test_tick_is_not_doubled(site, is_embedded):
     worker = site.start_worker("-c 2 -B" if is_embedded else "-c 2")
     beat = worker if is_embedded else site.start("celery -A proj beat")
     site.wait_for("beat_init")
-    site.wait_for("tick", 2)
+    site.drain()
 
-    start, before = time.monotonic(), len(site.events("tick"))
-    site.wait_for("tick", before + 7)
+    start = time.monotonic()
+    site.drain()  # earlier ticks must not count
+    site.wait_for("tick", len(site.events("tick")) + 10)
 
-    assert time.monotonic() - start > 4.5  # doubled ticks would take at most 4 s
+    assert time.monotonic() - start > 7  # doubled ticks would take 5 s
     assert beat.popen.poll() is None
     beat.stop()
 

@@ -99,6 +99,20 @@ def test_stats_describe_the_pool(busy):
     assert (first["pool"]["max-concurrency"], second["pool"]["max-concurrency"]) == (1, 2)
 
 
+def test_stats_lack_clock_and_rusage(busy):
+    missing = {"clock", "rusage", "total", "uptime", "broker"} - set(
+        replies(busy.site, "stats()")[0]
+    )
+
+    assert missing == busy.site.differs("`inspect`", redis=set(), mqlite={"clock", "rusage"})
+
+
+def test_reserved_task_counts_toward_the_queue_length(busy):
+    length = busy.site.evaluate("redis_client().llen('celery')")
+
+    assert length == busy.site.differs("`inspect`", redis=0, mqlite=1)
+
+
 def test_status_command_lists_every_node(busy):
     output = busy.site.run("celery -A proj status -t 3")
 
@@ -140,13 +154,15 @@ def test_call_command_sends_a_task(shared):
 
 
 def test_purge_command_empties_only_the_given_queue(shared):
-    for queue in ("purge:me", "purge:me", "kept"):
-        shared.send("log", queue=queue)
+    for queue in ("kept", "purge:me", "purge:me"):
+        task_id = shared.send("log", queue=queue)
 
     output = shared.run("celery -A proj purge -f -Q purge:me")
 
     assert "Purged 2 messages from 1 known task queue." in output
     assert shared.evaluate("list(map(redis_client().llen, ['purge:me', 'kept']))") == [0, 1]
+    state = shared.differs("Failed, revoked and expired tasks", redis="PENDING", mqlite="REVOKED")
+    assert shared.evaluate(f"app.AsyncResult({task_id!r}).state") == state
 
 
 @pytest.mark.parametrize("queue", ["counted", "counted:too"])

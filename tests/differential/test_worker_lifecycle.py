@@ -22,7 +22,7 @@ LOGGING = ["after_setup_logger", "after_setup_task_logger"]
 @pytest.fixture(scope="module")
 def stopped(deploy, migrated):
     """A worker that ran one task in each of its two processes and has exited."""
-    recorded = [*IN_MAIN, *IN_CHILDREN, *LOGGING, "task_received"]
+    recorded = [*IN_MAIN, *IN_CHILDREN, *LOGGING, "task_received", "worker_before_create_process"]
     with deploy(migrated, RECORDED_SIGNALS=recorded, HAS_PROBE=True) as site:
         worker = site.start_worker("-c 2 -n mail@host")
         task_ids = [site.send("hold", "held") for _ in range(2)]
@@ -66,6 +66,12 @@ def test_task_received_is_sent_once_for_each_task(stopped):
     assert pids(stopped.site, "task_received") == [stopped.main] * 2
 
 
+def test_worker_before_create_process_is_not_sent(stopped):
+    expected = stopped.site.differs("Signals", redis=[stopped.main] * 2, mqlite=[])
+
+    assert pids(stopped.site, "worker_before_create_process") == expected
+
+
 @pytest.mark.parametrize("names", [IN_MAIN, IN_CHILDREN], ids=["main", "children"])
 def test_signals_are_sent_in_order(stopped, names):
     assert sorted(names, key=lambda name: stopped.site.events(name)[0]["time"]) == names
@@ -79,11 +85,11 @@ def test_bootstep_and_its_timer_run_in_the_main_process(stopped):
 
 
 @pytest.mark.parametrize(
-    ("kill", "number"),
-    [(os.kill, signal.SIGTERM), (os.killpg, signal.SIGINT)],
+    ("kill", "number", "exit_code"),
+    [(os.kill, signal.SIGTERM, 0), (os.killpg, signal.SIGINT, 1)],
     ids=["SIGTERM", "Ctrl+C"],
 )
-def test_warm_shutdown_finishes_only_the_running_task(site, kill, number):
+def test_warm_shutdown_finishes_only_the_running_task(site, kill, number, exit_code):
     site.settings["RECORDED_SIGNALS"] = ["worker_shutting_down"]
     worker = site.start_worker("-c 1")
     task_id = site.send("hold", "held")
@@ -95,8 +101,8 @@ def test_warm_shutdown_finishes_only_the_running_task(site, kill, number):
     with pytest.raises(AssertionError, match="still runs"):
         worker.exit_code(seconds=3)
     site.release("held")
-    worker.exit_code()
 
+    assert worker.exit_code() == exit_code
     assert site.outcome(task_id) == ["SUCCESS", None]
     assert site.events("waiting") == []
     assert site.evaluate("redis_client().llen('celery')") == 1
@@ -104,7 +110,7 @@ def test_warm_shutdown_finishes_only_the_running_task(site, kill, number):
 
 def test_cold_shutdown_ends_the_running_task(site):
     worker = site.start_worker("-c 1")
-    site.send("hold", "held")
+    task_id = site.send("hold", "held")
     (event,) = site.wait_for("held")
 
     worker.signal(signal.SIGQUIT)
@@ -112,6 +118,12 @@ def test_cold_shutdown_ends_the_running_task(site):
     worker.exit_code()
     wait_until(lambda: not is_running(event["pid"]), "the child to exit")
     assert site.events("held finished") == []
+    site.start_worker("-c 1")
+    site.drain()
+    is_lost = f"'WorkerLostError' in repr(app.AsyncResult({task_id!r}).result)"
+    expected = site.differs("A worker dies", redis=False, mqlite=True)
+    wait_until(lambda: site.evaluate(is_lost) == expected, "the result of the task")
+    assert len(site.events("held")) == 1
 
 
 def test_killed_child_fails_its_task_and_is_replaced(site):

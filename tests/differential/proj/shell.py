@@ -61,6 +61,11 @@ def redis_client():
     return app.broker_connection().channel().client
 
 
+def receive_events():
+    with app.connection() as broker, suppress(TimeoutError):
+        app.events.Receiver(broker).capture(limit=1, timeout=1, wakeup=False)
+
+
 def large_chord():
     return chord(tasks.repeat.s("x", 11_000) for _ in range(100))(tasks.total_length.s()).id
 

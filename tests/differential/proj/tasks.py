@@ -55,6 +55,11 @@ def sleep():
 
 
 @shared_task
+def wait_for_result(task_id):
+    return add.AsyncResult(task_id).get()
+
+
+@shared_task
 def die():
     os.kill(os.getpid(), signal.SIGKILL)
 
