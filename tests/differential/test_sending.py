@@ -4,6 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.support.workers import IS_POSTGRESQL
+
 from .deployment import get
 
 PLACES = [
@@ -39,6 +41,14 @@ def test_script_sends_a_task(shared, key, code):
     shared.drain()
 
     assert len(shared.events(key)) == 1, output
+
+
+def test_child_forked_inside_atomic_sends_except_on_sqlite(shared):
+    shared.evaluate("transaction.atomic(in_forked_child)(tasks.note, 'forked')")
+    shared.drain()
+
+    expected = 1 if IS_POSTGRESQL else shared.differs("Threads and forks", redis=1, mqlite=0)
+    assert len(shared.events("forked")) == expected
 
 
 def test_script_needs_django_setup_or_the_plugin(shared):

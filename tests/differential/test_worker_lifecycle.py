@@ -63,7 +63,9 @@ def test_logging_signal_is_sent_once(stopped, name):
 
 
 def test_task_received_is_sent_once_for_each_task(stopped):
-    assert pids(stopped.site, "task_received") == [stopped.main] * 2
+    expected = stopped.site.differs("Signals", redis=[stopped.main] * 2, mqlite=stopped.children)
+
+    assert pids(stopped.site, "task_received") == expected
 
 
 def test_worker_before_create_process_is_not_sent(stopped):

@@ -37,7 +37,7 @@ def test_queues_take_turns_and_excluded_queue_waits(site):
 
 
 def test_tuning_flags_are_accepted(site):
-    site.start_worker(
+    worker = site.start_worker(
         "-c 1 -E -O fair --prefetch-multiplier 1 "
         "--without-gossip --without-mingle --without-heartbeat"
     )
@@ -45,6 +45,7 @@ def test_tuning_flags_are_accepted(site):
     site.send("note", "ran")
 
     assert site.wait_for("ran")[0]["node"] == f"celery@{socket.gethostname()}"
+    assert "worker_disable_prefetch" not in worker.output  # the command sets it, not the project
 
 
 @pytest.mark.parametrize(
