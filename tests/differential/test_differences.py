@@ -1,27 +1,12 @@
 """Intended differences in pools, priorities, results and events."""
 
-import pytest
 
+def test_autoscale_starts_its_maximum(site):
+    site.start_worker("--autoscale 3,1 -n mail@host")
 
-@pytest.fixture(scope="module")
-def autoscaled(deploy, migrated):
-    with deploy(migrated) as site:
-        site.start_worker("--autoscale 3,1 -n mail@host --logfile %n%I.log")
-        yield site
+    stats = site.evaluate("inspect('mail@host').stats()")["mail@host"]
 
-
-def test_autoscale_starts_its_maximum(autoscaled):
-    stats = autoscaled.evaluate("inspect('mail@host').stats()")["mail@host"]
-
-    assert len(stats["pool"]["processes"]) == autoscaled.differs("Pools", redis=1, mqlite=3)
-
-
-def test_child_writes_to_the_log_file_of_the_worker(autoscaled):
-    autoscaled.outcome(autoscaled.send("log"))
-
-    (log,) = [path for path in autoscaled.directory.glob("*.log") if "printed" in path.read_text()]
-
-    assert log.name == autoscaled.differs("Log files", redis="mail-1.log", mqlite="mail.log")
+    assert len(stats["pool"]["processes"]) == site.differs("Pools", redis=1, mqlite=3)
 
 
 def test_higher_priority_runs_first(site):

@@ -114,6 +114,15 @@ def test_log_file_has_the_records_of_its_level_and_print(site):
     assert "the task" not in worker.output
 
 
+def test_child_has_its_own_log_file(site):
+    site.start_worker("-c 1 -n mail@host --logfile %n%I.log")
+
+    site.outcome(site.send("log"))
+
+    logs = [path.name for path in site.directory.glob("*.log") if "printed" in path.read_text()]
+    assert logs == ["mail-1.log"]
+
+
 def test_default_log_level_is_warning(site):
     worker = site.start_worker("-c 1")
 
