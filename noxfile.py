@@ -37,6 +37,11 @@ CELERY_NEIGHBORS = (
     *("django-celery-email~=3.0.0", "django-post-office~=3.13.0", "aiosmtpd~=1.4"),
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
 )
+DIFFERENTIAL = (
+    *("redis~=8.2", "tenant-schemas-celery~=5.0.0", "django-tenants~=4.0", "sentry-sdk~=3.1"),
+    *("django-structlog~=11.0", "celery-once~=3.0.1", "celery-singleton~=0.3.1"),
+    *("django-health-check~=4.8", "django-imagekit~=6.1"),
+)
 
 APPLICATIONS = {
     "pretalx": (".[celery,sqlite]", "pretalx==2026.2.1", "gunicorn", "faker", "freezegun"),
@@ -218,13 +223,27 @@ def celery_suite(session: nox.Session) -> None:
 
 
 @nox.session(name="celery-versions", python=OLDEST[0], tags=["all"])
-@nox.parametrize("celery", ["5.6", "5.7"])
+@nox.parametrize("celery", ["5.4", "5.5", "5.6", "5.7"])
 def celery_versions(session: nox.Session, celery: str) -> None:
     """Run the tests of the Celery app with each supported version of Celery."""
     install(session, OLDEST[1])
     session.install("--no-compile", f"celery~={celery}.0")
     for engine in ({}, POSTGRESQL):
         pytest(session, "tests/celery", "tests/private_apis", env=engine)
+
+
+@nox.session(name="celery-differential", python=NEWEST[0], tags=["all"])
+@nox.parametrize(
+    ("celery", "engine"),
+    [("5.4", POSTGRESQL), ("5.5", {}), ("5.6", {}), ("5.7", POSTGRESQL)],
+    ids=["5.4", "5.5", "5.6", "5.7"],
+)
+def celery_differential(session: nox.Session, celery: str, engine: dict[str, str]) -> None:
+    """Run one project on Redis and on mqlite://, and compare the effects; needs redis-server."""
+    install(session, OLDEST[1])
+    session.install("--no-compile", *DIFFERENTIAL, f"celery~={celery}.0", f"Django~={OLDEST[1]}.0")
+    environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
+    pytest(session, "tests/differential", "-n", "0", env=environment)  # tests share their workers
 
 
 @nox.session(name="random", python=False, tags=["all"])

@@ -34,13 +34,14 @@ jobs:
   test-all:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the code of earlier releases comes from the history
       - uses: ./.github/actions/setup
       - uses: mamba-org/setup-micromamba@v2
+      - run: sudo apt-get install -y redis-server
       - run: make test-all
 
   django-prerelease:

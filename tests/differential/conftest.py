@@ -18,8 +18,6 @@ collect_ignore = ["proj"]
 
 def pytest_itemcollected(item):
     item.add_marker(pytest.mark.exhaustive)
-    if IS_POSTGRESQL:
-        item.add_marker(pytest.mark.postgresql_only("selects this folder on PostgreSQL too"))
 
 
 @pytest.fixture(scope="session", params=["redis", "mqlite"])
