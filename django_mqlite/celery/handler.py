@@ -20,7 +20,7 @@ from ..utils.foreign_code import is_interrupt
 from . import chords, envelope
 from .limits import is_postponed
 from .monitoring.nodes import celery_worker, this_node
-from .project import app_of_task, celery_app, celery_apps, import_tasks
+from .project import app_of_task, celery_app, import_tasks, other_apps
 from .runs import CommitFailed, TaskRun, read, records, running
 from .sweep import report
 from .time_limits import hard_limit_ms, update_limits
@@ -39,8 +39,8 @@ def handler_of(message: Message) -> Handler:
 
 
 def _app_of(message: Message) -> Any:
-    if len(apps := celery_apps()) == 1:
-        return apps[0]
+    if not other_apps(app := celery_app()):
+        return app
     return app_of_task(message.subject, envelope.sender_in(bytes(message.body)))
 
 

@@ -40,12 +40,15 @@ def celery_app() -> Any:
 def celery_apps() -> list[Any]:
     """Return the apps whose tasks this project runs, beginning with celery_app()."""
     first = celery_app()
-    if not is_broker_of(first):
-        return []
+    return [first, *other_apps(first)] if is_broker_of(first) else []
+
+
+def other_apps(first: Any) -> list[Any]:
+    """Return the further apps with tasks for django-mqlite. Most projects have none."""
     import_tasks(first)  # its modules may create the others
     others = [app for app in list(_state._apps) if app is not first]  # noqa: SLF001
     others = [app for app in others if is_broker_of(app) and _has_tasks(app, first)]
-    return [first, *sorted(others, key=lambda app: str(app.main))]
+    return sorted(others, key=lambda app: str(app.main))
 
 
 def _has_tasks(app: Any, first: Any) -> bool:
