@@ -37,7 +37,8 @@ class Shutdown:
         self.failed = False
         self.signaled = False
         """True if a signal made a request; the process may have requested shutdown by itself."""
-        self._deadline = math.inf
+        self.deadline = math.inf
+        """The monotonic time after which no handler is awaited, whatever the shutdown timeout."""
         self._event = Event()
         self._wake_callbacks: list[Callable[[], None]] = []
         self._exit_callbacks: list[Callable[[], None]] = []
@@ -55,12 +56,8 @@ class Shutdown:
 
     def request_within(self, seconds: float) -> None:
         """Request shutdown, and wait at most this long for running handlers."""
-        self._deadline = min(self._deadline, time.monotonic() + seconds)
+        self.deadline = min(self.deadline, time.monotonic() + seconds)
         self.request()
-
-    def seconds_until(self, deadline: float) -> float:
-        """Return the time left until a monotonic deadline, or that of request_within()."""
-        return min(deadline, self._deadline) - time.monotonic()
 
     def on_request(self, wake: Callable[[], None]) -> None:
         """Call `wake` when shutdown is requested."""

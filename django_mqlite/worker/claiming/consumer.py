@@ -143,7 +143,9 @@ class Consumer:
         for message in self._pool.running:
             message.delivery.is_worker_stopping = True
         deadline = time.monotonic() + timeout
-        while self._has_unfinished and (left := self._shutdown.seconds_until(deadline)) > 0:
+        while self._has_unfinished:
+            if (left := min(deadline, self._shutdown.deadline) - time.monotonic()) <= 0:
+                break
             self._poll_without_claims(left)
         if self._has_unfinished or self._pool.running:
             self._settles.release_running(self.timed_out)

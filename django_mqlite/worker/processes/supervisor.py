@@ -254,7 +254,7 @@ class Supervisor:
         for child in self._children:
             child.stop()
         deadline = time.monotonic() + self._options.shutdown_timeout + KILL_AFTER
-        while self._children and self._shutdown.seconds_until(deadline) > 0:
+        while self._children and time.monotonic() < min(deadline, self._shutdown.deadline):
             seconds = self._check_leases(may_give_up=False)
             wait([child.process.sentinel for child in self._children], seconds)
             self._remove_exited()
