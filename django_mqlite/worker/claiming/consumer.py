@@ -143,12 +143,13 @@ class Consumer:
         for message in self._pool.running:
             message.delivery.is_worker_stopping = True
         deadline = time.monotonic() + timeout
-        while self._has_unfinished:
-            if (left := min(deadline, self._shutdown.deadline) - time.monotonic()) <= 0:
-                break
+        while self._has_unfinished and (left := self._seconds_until(deadline)) > 0:
             self._poll_without_claims(left)
         if self._has_unfinished or self._pool.running:
             self._settles.release_running(self.timed_out)
+
+    def _seconds_until(self, deadline: float) -> float:
+        return min(deadline, self._shutdown.deadline) - time.monotonic()
 
     def _poll_without_claims(self, max_wait: float) -> None:
         seconds = self.poll(claim=False)
