@@ -13,7 +13,7 @@ from contextlib import suppress
 from multiprocessing import forkserver
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import psutil
 from django.core.cache import close_caches
@@ -33,13 +33,14 @@ class ForkServer:
         self._directory = TemporaryDirectory(prefix="mqlite-")
         address = str(Path(self._directory.name, "forks"))
         reader, self._writer = os.pipe()
+        key = os.urandom(32)
         with socket.create_server(address, family=socket.AF_UNIX) as listener:
             if (pid := os.fork()) == 0:
                 os.close(self._writer)
-                _serve(listener.detach(), reader)
+                _serve(listener.detach(), reader, key)
         os.close(reader)
         self._process = psutil.Process(pid)
-        _register(address, self._writer, pid)
+        _register(address, self._writer, pid, key)
 
     @property
     def is_alive(self) -> bool:
@@ -55,16 +56,19 @@ class ForkServer:
 
     def close(self) -> None:
         """End the server."""
-        _register(None, None, None)
+        _register(None, None, None, None)
         os.close(self._writer)
         kill([self._process])
         self._process.wait()
         self._directory.cleanup()
 
 
-def _register(address: str | None, alive_fd: int | None, pid: int | None) -> None:
+def _register(
+    address: str | None, alive_fd: int | None, pid: int | None, key: bytes | None
+) -> None:
     server = vars(vars(forkserver)["_forkserver"])
     server.update(_forkserver_address=address, _forkserver_alive_fd=alive_fd, _forkserver_pid=pid)
+    server.update(_forkserver_authkey=key)
 
 
 def _close_connections() -> None:
@@ -75,13 +79,18 @@ def _close_connections() -> None:
             connection.close_pool()
 
 
-def _serve(listener: int, alive_fd: int) -> NoReturn:
+def _serve(listener: int, alive_fd: int, key: bytes) -> NoReturn:
     try:
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
             ignore(number)  # they may be sent to the whole group, and the supervisor handles them
         main = vars(sys.modules["__main__"])
         if main.get("__file__"):  # each child would run a script such as ./manage.py again
             main["__file__"] = os.path.normpath(main["__file__"])
-        forkserver.main(listener, alive_fd, [])
+        options: dict[str, Any] = {}
+        if sys.version_info >= (3, 14):  # the server authenticates its client
+            options["authkey_r"], writer = os.pipe()
+            os.write(writer, key)
+            os.close(writer)
+        forkserver.main(listener, alive_fd, [], **options)
     finally:
         os._exit(0)
