@@ -1,4 +1,4 @@
-"""Declared queues that a worker serves only once a task is next in them.
+"""Queues, declared or created on first use, that a worker serves only once a task is next in them.
 
 A call can name any declared queue with `.using(queue_name=…)`. A worker cannot simply serve them
 all: a queue without a handler may belong to an HTTP client, whose messages would fail here.
