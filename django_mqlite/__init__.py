@@ -36,13 +36,19 @@ if typing.TYPE_CHECKING:
     from .handlers import handler
     from .handlers.periodic import periodic
     from .shortcuts import aenqueue, aenqueue_many, apublish, enqueue, enqueue_many, publish
+    from .task_backend.decorator import task
 else:
+    _MODULES = {
+        "handler": ".handlers",
+        "periodic": ".handlers.periodic",
+        "task": ".task_backend.decorator",
+    }
 
     def __getattr__(name: str) -> object:
         """Import Django on first use, because the client and the pytest plugin run without it."""
-        if name not in __all__:
+        if name not in {*__all__, *_MODULES}:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = {"handler": ".handlers", "periodic": ".handlers.periodic"}.get(name, ".shortcuts")
+        module = _MODULES.get(name, ".shortcuts")
         value = globals()[name] = getattr(importlib.import_module(module, __name__), name)
         return value
 
@@ -90,3 +96,6 @@ __all__ = [
     "periodic",
     "publish",
 ]
+
+if typing.TYPE_CHECKING:  # `import *` has to work on Django 5.2 without django-tasks
+    __all__ += ["task"]

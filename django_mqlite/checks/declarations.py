@@ -28,6 +28,7 @@ DECORATORS = {
     "django_mqlite.handlers.handler": "handler",
     "django_mqlite.periodic": "schedule of",
     "django_mqlite.handlers.periodic.periodic": "schedule of",
+    "django_mqlite.task": "task",
     "django.tasks.task": "task",
     "django_tasks.task": "task",
 }

@@ -1,7 +1,7 @@
 """The decorator @periodic, and every schedule of the project: from all sources."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar, Unpack
 
 from django.core.exceptions import ImproperlyConfigured
@@ -9,6 +9,7 @@ from django.utils.module_loading import import_string
 
 from ..conf import configured_schedule, get_settings
 from ..extensions import extensions
+from ..message.former_names import original_path
 from ..schedules import Schedule, ScheduleOptions
 from . import SourceLocation, get_handlers, is_reload, registering_location
 from .discovery import broken_modules
@@ -21,6 +22,7 @@ class Periodic:
     """A schedule that @periodic declares beside its task or handler."""
 
     name: str
+    is_named: bool
     target: Any
     options: Mapping[str, Any]
     location: SourceLocation
@@ -69,7 +71,8 @@ def periodic(*, name: str | None = None, **options: Unpack[ScheduleOptions]) -> 
     """Declare a recurring schedule for the decorated task or handler.
 
     `options` are those of MQLITE['SCHEDULES']; the task or the queue is known from what is
-    decorated. `name` is unique in the project; the default is the path of the function.
+    decorated. `name` is unique in the project; the default is the path of the function, or the
+    first of a task's `former_names`.
 
     Write it above or below `@task` or `@handler`. Repeat it, with names, for several schedules.
     Raises ImproperlyConfigured for an invalid option, or if another schedule has the name.
@@ -79,6 +82,7 @@ def periodic(*, name: str | None = None, **options: Unpack[ScheduleOptions]) -> 
         function: Any = getattr(target, "func", target)
         declared = Periodic(
             name=name or f"{function.__module__}.{function.__qualname__}",
+            is_named=bool(name),
             target=target,
             options=dict(options),
             location=registering_location(),
@@ -103,7 +107,7 @@ def declared_schedules() -> list[Periodic]:
     """Return the schedules of @periodic, without those of broken modules."""
     broken = broken_modules()
     return [
-        declared
+        declared if declared.is_named else replace(declared, name=original_path(declared.name))
         for declared in list(_declared.values())
         if not (broken and declared.location.is_broken(broken))
     ]

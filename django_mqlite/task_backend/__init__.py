@@ -6,9 +6,11 @@ Called task_backend and not tasks, because other task queues import every module
 from ..extensions import register_extension
 from .backend import MqliteBackend
 from .bulk import aenqueue_tasks, enqueue_tasks
+from .calls import Call, Draft
 from .compat import ReturnValueRefused, UnknownTask
 from .extension import TaskExtension
-from .options import Call, Draft, MqliteTask, task_options
+from .options import MqliteTask, task_options
+from .results import MqliteTaskContext, MqliteTaskResult
 from .value_errors import InstanceDoesNotExist, UnknownType
 from .value_types import register_type
 
@@ -18,6 +20,8 @@ __all__ = [
     "InstanceDoesNotExist",
     "MqliteBackend",
     "MqliteTask",
+    "MqliteTaskContext",
+    "MqliteTaskResult",
     "ReturnValueRefused",
     "UnknownTask",
     "UnknownType",

@@ -31,6 +31,7 @@ from ..transactions import after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.validation import checked_text, suggestion_sentence
+from .calls import Call, Draft
 from .checks import check_backend, check_installed
 from .codec import call_key, check_pattern, encoded_call, is_pattern
 from .compat import (
@@ -44,9 +45,8 @@ from .compat import (
     send_signal,
 )
 from .eager import run_when_committed, when_committed
+from .from_messages import new_result, new_result_id, readable_result, registered_task
 from .options import (
-    Call,
-    Draft,
     MqliteTask,
     TaskOptions,
     check_consistent,
@@ -54,7 +54,7 @@ from .options import (
     encode_options,
     options_of,
 )
-from .results import MqliteTaskResult, new_result, new_result_id, readable_result, registered_task
+from .results import MqliteTaskResult
 from .values import Conversion
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ class MqliteBackend(BaseTaskBackend):
     does the tick of a schedule.
     """
 
-    task_class = MqliteTask
+    task_class: Any = MqliteTask
     supports_defer = True
     supports_async_task = True
     supports_get_result = True

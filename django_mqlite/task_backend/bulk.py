@@ -18,17 +18,18 @@ from ..verbs.sending.enqueue import instance_of
 from ..verbs.sending.enqueue_rows import Enqueued, store_many
 from ..verbs.support.decorator import verb
 from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
+from .calls import Call
 from .compat import Task, is_observed, send_signal
 from .eager import run_when_committed
-from .options import Call
-from .results import new_result
+from .from_messages import new_result
+from .results import MqliteTaskResult
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
     from ..models import Message
 
 
-def enqueue_tasks(calls: Iterable[Call]) -> list[Any]:
+def enqueue_tasks(calls: Iterable[Call]) -> list[MqliteTaskResult]:
     """Enqueue the calls atomically, in the caller's transaction; return their TaskResults in order.
 
     Each call is a Call with a task and its arguments: `Call(resize.using(priority=5), 17)`. The
@@ -44,7 +45,7 @@ def enqueue_tasks(calls: Iterable[Call]) -> list[Any]:
     return results_of(calls, store_drafts(message_manager(), draft_calls(calls)))
 
 
-async def aenqueue_tasks(calls: Iterable[Call]) -> list[Any]:
+async def aenqueue_tasks(calls: Iterable[Call]) -> list[MqliteTaskResult]:
     """Run enqueue_tasks() from a coroutine; the arguments, result and errors are the same."""
     return await sync_to_async(enqueue_tasks, thread_sensitive=True)(calls)
 

@@ -9,10 +9,12 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..checks.settings import handlers_can_be_read
 from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
+from ..message.former_names import all_paths
 from ..utils.validation import checked_name, suggestion_sentence
 from .catalog import defined_tasks
 from .codec import is_pattern
 from .compat import InvalidTask
+from .from_messages import registered_task
 from .options import MqliteTask, check_consistent, options_of
 
 
@@ -126,6 +128,9 @@ def _problem_of(task: MqliteTask) -> str | None:
         check_consistent(options)
     except InvalidTask as error:
         return f"cannot be enqueued. {error}"
+    for path in all_paths(task.module_path)[:-1]:
+        if registered_task(path).func is not task.func:
+            return f"has the former name {path!r}, but calls with that name run another task."
     if (group := options.group_id) and "{" in group and not is_pattern(task, group):
         return f"puts all calls in one group: the braces in {group!r} do not name its arguments."
     ignores_keys = queue and not (queue.max_in_flight_per_key or queue.rate_per_key or queue.fair)

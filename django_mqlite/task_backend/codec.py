@@ -14,6 +14,7 @@ from typing import Any, Literal
 from django.apps import apps
 
 from ..exceptions import MessageTooLarge
+from ..message.former_names import original_path
 from ..message.strict_json import encode_json
 from ..message.task_properties import key_with_models
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
@@ -135,7 +136,8 @@ def call_key(
     bound = _bind(task.func, *call, takes_context=task.takes_context)
     first = 1 if task.takes_context else 0
     if pattern is True:
-        return f"{task.module_path}:{_digest(bound.args[first:], bound.kwargs, conversion)}"
+        digest = _digest(bound.args[first:], bound.kwargs, conversion)
+        return f"{original_path(task.module_path)}:{digest}"
     bound.apply_defaults()
     by_name = {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
     formatter = _PlainFormatter(conversion)

@@ -6,6 +6,7 @@ Django 6 too, so its signals are sent and its exceptions match there as well.
 
 import logging
 import sys
+import typing
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -75,12 +76,17 @@ else:
         ) from error
 
 if TYPE_CHECKING:
+    import typing_extensions
+
     AnyTask = Task[..., Any]
-else:  # Django's own Task takes no type arguments
-    AnyTask = Task
+    AnyResult = TaskResult[Any]
+    P = typing_extensions.ParamSpec("P", default=...)
+    R_co = typing_extensions.TypeVar("R_co", default=Any, covariant=True)
+else:  # Django's own classes take no type arguments, and defaults need Python 3.13
+    AnyTask, AnyResult = Task, TaskResult
+    P, R_co = typing.ParamSpec("P"), typing.TypeVar("R_co", covariant=True)
 
 FrameworkInvalidTask = InvalidTask
-FrameworkMismatch = TaskResultMismatch
 
 
 def _also_in_django_tasks(error: type[Exception], *names: str) -> type[Exception]:
@@ -150,11 +156,13 @@ async def asend_signal(name: str, sender: type, result: object) -> None:
 
 __all__ = [
     "TASK_REFRESH_ATTRS",
+    "AnyResult",
     "AnyTask",
     "BaseTaskBackend",
     "FrameworkInvalidTask",
-    "FrameworkMismatch",
     "InvalidTask",
+    "P",
+    "R_co",
     "Task",
     "TaskContext",
     "TaskError",

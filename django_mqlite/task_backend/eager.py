@@ -22,7 +22,8 @@ from ..transactions.django_internals import after_test_transaction, is_in_test_c
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import run_guarded
 from .compat import task_backends
-from .results import MqliteTaskResult, readable_result, shared_backend
+from .from_messages import readable_result, shared_backend
+from .results import MqliteTaskResult
 
 if TYPE_CHECKING:
     from ..models import Message

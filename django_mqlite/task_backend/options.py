@@ -4,18 +4,21 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast
 
 from asgiref.sync import sync_to_async
 
 from .. import timing
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff, retry_policy
+from ..message.former_names import register_former_paths
 from ..timing import Duration, milliseconds, moment
-from ..utils.deprecation import renamed_argument, warn
+from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import integer_from_text, suggestion
-from .compat import AnyTask, FrameworkMismatch, InvalidTask, Task, TaskResultMismatch
+from .calls import CallOptions, Draft, TypedTask
+from .compat import AnyTask, InvalidTask, P, R_co, Task, TaskResultMismatch
+from .results import MqliteTaskResult, stored_result
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -44,6 +47,7 @@ class TaskOptions:
     limit_key: str | Literal[False] | None = None
     debounce: Duration | None = None
     debounce_max: Duration | None = None
+    former_names: Sequence[str] = ()
 
 
 NO_OPTIONS = TaskOptions()
@@ -75,8 +79,9 @@ def task_options(  # noqa: PLR0913 - the options of a task
     limit_key: str | None = None,
     debounce: Duration | None = None,
     debounce_max: Duration | None = None,
+    former_names: Sequence[str] = (),
 ) -> Callable[[F], F]:
-    """Set a task's options, as a decorator below `@task`. None means the queue's own setting.
+    """Set a task's options, as a decorator below Django's `@task`. None means the queue's setting.
 
     `max_attempts`: the task is FAILED after this many failed attempts, including crashes.
     `backoff`: the approximate delay after the first failure, a timedelta or seconds. It doubles
@@ -100,6 +105,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     share equal keys. `.using(limit_key=False)` removes the key.
     `debounce`, `debounce_max`: with `unique`, a call runs after `debounce`. Until then, a repeat
     replaces its arguments and postpones it, by at most `debounce_max` in total.
+    `former_names`: the earlier paths of a renamed or moved task, the oldest first. A name without a
+    dot is in the task's module. Stored calls and schedules with these names run this task.
 
     Works on every version of Django; other backends ignore it. A `message_id` identifies one call,
     so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
@@ -119,6 +126,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
             limit_key=limit_key,
             debounce=debounce,
             debounce_max=debounce_max,
+            former_names=former_names,
         )
     )
     check_consistent(options)
@@ -127,16 +135,39 @@ def task_options(  # noqa: PLR0913 - the options of a task
         if isinstance(function, Task):
             raise TypeError("Write @task_options(…) below @task, directly above the function.")
         setattr(function, _ATTRIBUTE, options)
+        if options.former_names:
+            _register(function, options.former_names)
         return function
 
     return set_options
 
 
+def add_options(function: Callable[..., Any], options: Mapping[str, Any]) -> None:
+    """Apply task_options() to the function, and keep the other options that it already has."""
+    earlier = getattr(function, _ATTRIBUTE, NO_OPTIONS)
+    kept = {field.name: getattr(earlier, field.name) for field in fields(TaskOptions)}
+    del kept["message_id"]
+    task_options(**{**kept, **options})(function)
+
+
+def _register(function: Callable[..., Any], names: object) -> None:
+    module = function.__module__
+    if not (isinstance(names, list | tuple) and all(isinstance(n, str) and n for n in names)):
+        raise InvalidTask(
+            f"former_names must be a list such as ['shop.tasks.greet'], not {safe_repr(names)}"
+        )
+    paths = [name if "." in name else f"{module}.{name}" for name in names]
+    try:
+        register_former_paths(f"{module}.{function.__qualname__}", paths)
+    except ValueError as error:
+        raise InvalidTask(str(error)) from error
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTask(Task):  # type: ignore[type-arg]
+class MqliteTask(TypedTask[P, R_co], AnyTask):
     """A Task with the options of task_options(), and a `message_id` that sets the result's id.
 
-    Set them with `.using(…)`, or with `@task(…)` except on Django 6.0.
+    The attributes are those that `.using(…)` or Django's own `@task(…)` has set.
     """
 
     max_attempts: int | None = None
@@ -165,13 +196,13 @@ class MqliteTask(Task):  # type: ignore[type-arg]
                 duration = timedelta(milliseconds=milliseconds(value, name))
                 object.__setattr__(self, name, duration)
 
-    def using(self, **changes: Any) -> "MqliteTask":
+    def using(self, **changes: Unpack[CallOptions]) -> Self:
         """Return a copy with these options changed. None leaves an option unchanged.
 
         `run_after` is a datetime, or a duration from now, such as 60 or "1h30m". `unique=False`
         also turns off `debounce`.
         """
-        options = {name: value for name, value in changes.items() if value is not None}
+        options: Any = {name: value for name, value in changes.items() if value is not None}
         known = {field.name for field in fields(self)} - {"func", "takes_context"}
         for name in options.keys() - known:
             raise TypeError(f"using() has no option {name!r}{suggestion(name, known)}")
@@ -180,30 +211,32 @@ class MqliteTask(Task):  # type: ignore[type-arg]
         return replace(self, **_overrides(options))
 
     # Positional-only, so that a task may have an argument named `self`.
-    def enqueue(self, /, *args: Any, **kwargs: Any) -> Any:
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
         """Enqueue the task in the caller's transaction and return its TaskResult."""
-        return self.get_backend().enqueue(self, args, kwargs)
+        return cast("MqliteTaskResult[R_co]", self.get_backend().enqueue(self, args, kwargs))
 
-    async def aenqueue(self, /, *args: Any, **kwargs: Any) -> Any:
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
         """Call enqueue() from async code."""
-        return await self.get_backend().aenqueue(self, args, kwargs)
+        return cast("MqliteTaskResult[R_co]", await self.get_backend().aenqueue(self, args, kwargs))
 
-    def get_result(self, result_id: str) -> Any:
+    if TYPE_CHECKING:
+
+        def call(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+        async def acall(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+
+    def get_result(self, result_id: str) -> MqliteTaskResult[R_co]:
         """Return the TaskResult of a call. Raises TaskResultDoesNotExist or TaskResultMismatch."""
-        try:
-            return Task.get_result(self, result_id)
-        except FrameworkMismatch as error:
-            raise TaskResultMismatch(*error.args) from None
+        result = stored_result(self, result_id)
+        if result.task.func != self.func:
+            raise TaskResultMismatch(f"Task does not match (received {result.task.module_path!r})")
+        return result
 
-    async def aget_result(self, result_id: str) -> Any:
+    async def aget_result(self, result_id: str) -> MqliteTaskResult[R_co]:
         """Call get_result() from async code."""
-        try:
-            return await Task.aget_result(self, result_id)
-        except FrameworkMismatch as error:
-            raise TaskResultMismatch(*error.args) from None
+        return await sync_to_async(self.get_result)(result_id)
 
     @renamed_argument("calls", "drafts")
-    def enqueue_many(self, drafts: "Sequence[Draft]") -> list[Any]:
+    def enqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
         """Enqueue one call per Draft, atomically in one statement, and return the TaskResults.
 
         Other backends, for example in tests, enqueue them one by one.
@@ -214,7 +247,7 @@ class MqliteTask(Task):  # type: ignore[type-arg]
         return [backend.enqueue(self, draft.args, draft.kwargs) for draft in drafts]
 
     @renamed_argument("calls", "drafts")
-    async def aenqueue_many(self, drafts: "Sequence[Draft]") -> list[Any]:
+    async def aenqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
         """Call enqueue_many() from async code."""
         return await sync_to_async(self.enqueue_many, thread_sensitive=True)(drafts)
 
@@ -228,33 +261,6 @@ def _run_after(value: datetime | Duration) -> datetime | None:
             "now: pass a datetime"
         )
     return moment(timing.now_ms() + milliseconds(value, "run_after"))
-
-
-class Draft:
-    """The arguments of one call, for enqueue_many() of a task."""
-
-    def __init__(self, /, *args: Any, **kwargs: Any) -> None:
-        self.args = args
-        self.kwargs = kwargs
-
-
-class Call:
-    """A task and the arguments of one call, for enqueue_tasks(): `Call(task, *args, **kwargs)`.
-
-    Without a task, it is a deprecated spelling of Draft.
-    """
-
-    def __init__(self, /, *args: Any, **kwargs: Any) -> None:
-        first = args[0] if args else None
-        self.task: Any = None
-        if isinstance(first, Task):
-            self.task, args = first, args[1:]
-        elif callable(first):  # a function without @task, which cannot be an argument either
-            raise TypeError(f"Call() takes a task and its arguments, not {safe_repr(first)}")
-        else:
-            warn("Call() without a task", "django_mqlite.task_backend.Draft()")
-        self.args = args
-        self.kwargs = kwargs
 
 
 def options_of(task: AnyTask) -> TaskOptions:

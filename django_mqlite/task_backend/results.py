@@ -1,221 +1,71 @@
-"""Conversion of messages to the framework's Task and TaskResult."""
+"""The TaskResult and the TaskContext of this backend."""
 
-import json
-import os
-import sys
-from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, fields, replace
-from functools import cache
-from typing import TYPE_CHECKING, Any, Self
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, cast
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
-from django.core.signals import setting_changed
-from django.dispatch import receiver
-from django.utils.module_loading import import_string
 
 from .. import timing
-from ..extensions import workflow_extensions
-from ..handlers.discovery import task_modules
-from ..message import FROM_OUTSIDE, ORIGIN
-from ..message.typed_json import plain_value
-from ..task_facts import CallFacts, TaskFacts, task_facts
+from ..extensions.tasks import extension_for
+from ..message import TASK
 from .compat import (
     TASK_REFRESH_ATTRS,
+    AnyResult,
     AnyTask,
-    InvalidTask,
-    Task,
+    R_co,
     TaskContext,
-    TaskError,
-    TaskResult,
-    TaskResultStatus,
-    UnknownTask,
+    TaskResultDoesNotExist,
     task_backends,
 )
-from .options import MqliteTask, decode_options
-from .values import StoredValue, decoded
+from .values import StoredValue
 
 if TYPE_CHECKING:
     from ..models import Message
     from .waiting import Waiting
 
 
-def registered_task(path: str) -> AnyTask:
-    """Return the Task that the path names, never another importable object.
-
-    Raises UnknownTask, also if its module cannot be imported.
-    """
-    try:
-        task = import_string(path)
-    except KeyboardInterrupt:
-        raise  # Ctrl-C
-    except BaseException as error:  # an import can raise anything
-        raise UnknownTask(path, f"{type(error).__name__}: {error}") from error
-    if not isinstance(task, Task):
-        raise UnknownTask(path, "the object at this path was not defined with @task")
-    return task
-
-
-def named_task(message: "Message") -> AnyTask:
-    """Return the Task that the message names. Raises UnknownTask.
-
-    A message from outside the project can neither name a module to import nor run another queue's
-    task.
-    """
-    path = message.subject or ""
-    if not _is_from_outside(message):
-        return registered_task(path)
-    module, _, name = path.rpartition(".")
-    task_modules()  # a web server or a reaper may not have imported them
-    namespace: Any = getattr(sys.modules.get(module), "__dict__", {})  # getattr() could import
-    task: AnyTask = namespace.get(name)
-    if not issubclass(type(task), Task):
-        raise UnknownTask(
-            path, "a task that is sent over HTTP must be defined or imported in a task module"
-        )
-    if task.queue_name != message.queue:
-        raise UnknownTask(
-            path, f"it was sent over HTTP to queue {message.queue!r}, which is not its own queue"
-        )
-    return task
-
-
-def _is_from_outside(message: "Message") -> bool:
-    properties = message.properties
-    return isinstance(properties, dict) and properties.get(ORIGIN) == FROM_OUTSIDE
-
-
-def result_of(message: "Message") -> "MqliteTaskResult":
-    """Return the TaskResult of a message. Raises UnknownTask if this code lacks the task."""
-    facts = task_facts(message)
-    return result_from(facts, task_of(message, facts))
-
-
-def readable_result(message: "Message") -> "MqliteTaskResult":
-    """Return the TaskResult of a message, even if this code cannot run the task."""
-    facts = task_facts(message)
-    try:
-        task = task_of(message, facts)
-    except UnknownTask as error:
-        task = _task_as_stored(message, facts, error)
-    result = result_from(facts, task)
-    for extension in workflow_extensions(message):
-        if (batch := extension.batch_of(message)) is not None:
-            object.__setattr__(result, "batch", batch)
-    if facts.typed_result is not None:
-        with suppress(Exception):  # raised again when it is read
-            _ = result.return_value  # here, because a coroutine that reads it cannot query
-    return result
-
-
-def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) -> MqliteTask:
-    """Build the Task that the message names, unchecked. A missing function raises UnknownTask."""
-    try:
-        function = named_task(message).func
-    except UnknownTask:
-        function = _missing_function(unknown)
-    options = _framework_options(message, facts) | decode_options(facts.options)
-    return unchecked_task(func=function, takes_context=False, **options)
-
-
-def unchecked_task(**values: Any) -> MqliteTask:
-    """Return a Task with these fields, for which the constructor might raise InvalidTask."""
-    task = object.__new__(MqliteTask)
-    for field in fields(MqliteTask):
-        object.__setattr__(task, field.name, values.get(field.name))
-    return task
-
-
-def _missing_function(unknown: UnknownTask) -> Callable[..., None]:
-    def missing(*args: Any, **kwargs: Any) -> None:
-        raise UnknownTask(unknown.path, unknown.cause)
-
-    missing.__module__, _, missing.__qualname__ = unknown.path.rpartition(".")
-    missing.__name__ = missing.__qualname__
-    return missing
-
-
-def task_of(message: "Message", call: CallFacts) -> AnyTask:
-    """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it."""
-    path, named = message.subject or "", named_task(message)
-    if call.typed_call is not None and _is_from_outside(message):
-        raise UnknownTask(path, "a task that is sent over HTTP takes only plain JSON")
-    properties = message.properties or {}
-    texts = properties.get("run_after"), properties.get("options")
-    stored = call.backend, message.queue, message.priority, texts
-    last_named, last_stored, task = _last_tasks.get(named.func, (None, None, named))
-    try:
-        if last_named is not named or last_stored != stored:
-            task = _with_stored_options(named, message, call)
-            _last_tasks[named.func] = named, stored, task
-        shared_backend(call.backend).validate_task(task)
-    except InvalidTask as error:
-        raise UnknownTask(path, str(error)) from error
-    return task
-
-
-_last_tasks: dict[object, tuple[AnyTask, object, AnyTask]] = {}
-"""For each function, its task, the options of its last call, and the task with these options."""
-
-
-def _with_stored_options(task: AnyTask, message: "Message", call: CallFacts) -> AnyTask:
-    path = message.subject or ""
-    if call.backend not in task_backends:
-        raise UnknownTask(path, f"its backend {call.backend!r} is not in TASKS")
-    if not hasattr(shared_backend(call.backend), "result_ttl_ms"):
-        raise UnknownTask(path, f"its backend {call.backend!r} is no longer MqliteBackend")
-    options = _framework_options(message, call)
-    if isinstance(task, MqliteTask):
-        options |= decode_options(call.options)
-    is_changed = any(getattr(task, name) != value for name, value in options.items())
-    return replace(task, **options) if is_changed else task
-
-
-@cache
-def shared_backend(alias: str) -> Any:
-    """Return one backend for all threads: the framework would create one for each delivery."""
-    return task_backends[alias]
-
-
-@receiver(setting_changed)
-def _forget_backends(**kwargs: Any) -> None:
-    shared_backend.cache_clear()
-    _last_tasks.clear()
-
-
-def _framework_options(message: "Message", call: CallFacts) -> dict[str, Any]:
-    return {
-        "backend": call.backend,
-        "queue_name": message.queue,
-        "priority": message.priority,
-        "run_after": call.run_after,
-    }
+class Progress(TypedDict):
+    fraction: float
+    text: str
+    updated_at: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
+class MqliteTaskResult(AnyResult, Generic[R_co]):
     """A TaskResult with the `progress` that the task has set, and the counts of a `batch`.
 
     `progress` is None, or a dict with `fraction`, `text` and `updated_at` in epoch milliseconds.
     """
 
-    progress: Any = None
+    progress: Progress | None = None
     batch: Any = None
 
+    if TYPE_CHECKING:  # without django-tasks, type checkers do not know the base class
+        id: str
+        enqueued_at: datetime | None
+        started_at: datetime | None
+        finished_at: datetime | None
+
+        @property
+        def is_finished(self) -> bool: ...
+        @property
+        def attempts(self) -> int: ...
+
     @property
-    def return_value(self) -> Any:
+    def return_value(self) -> R_co:
         """The value that the task returned. Raises ValueError unless the task has succeeded."""
         value = super(MqliteTaskResult, self).return_value
-        return value.value if isinstance(value, StoredValue) else value
+        return cast(R_co, value.value if isinstance(value, StoredValue) else value)
 
     def refresh(self) -> None:
         """Read the result again."""
-        self._copy(self.task.get_backend().get_result(self.id))
+        self._copy(stored_result(self.task, self.id))
 
     async def arefresh(self) -> None:
         """Call refresh() from async code."""
-        self._copy(await self.task.get_backend().aget_result(self.id))
+        await sync_to_async(self.refresh)()
 
     def wait(self, timeout: timing.Duration | None = None) -> Self:
         """Wait until the task has succeeded or failed permanently; update and return this result.
@@ -243,8 +93,8 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         return Waiting(
             self,
             timeout,
-            backend=shared_backend(self.backend),
-            update=lambda message: self._copy(readable_result(message)),
+            backend=task_backends[self.backend],
+            update=lambda message: self._copy(_result_of(message)),
         )
 
     def discard(self) -> bool:
@@ -253,19 +103,32 @@ class MqliteTaskResult(TaskResult):  # type: ignore[type-arg]
         The task fails with the error Discarded, and can be redriven. If it is running, a coroutine
         is cancelled; a function runs on, sees `context.lease_lost`, and its result is ignored.
         """
-        model: type[Message] = apps.get_model("django_mqlite", "Message")
-        message = model.objects.of_task(self.id, self.task.queue_name)
-        is_discarded = message is not None and model.objects.discard(message.pk)
-        if message := model.objects.of_task(self.id, self.task.queue_name):
-            self._copy(readable_result(message))
+        message = _model().objects.of_task(self.id, self.task.queue_name)
+        if message is None or not self._is_same_call(_result_of(message)):
+            return False
+        is_discarded = _model().objects.discard(message.pk)
+        if message := _model().objects.of_task(self.id, self.task.queue_name):
+            self._copy(_result_of(message))
         return is_discarded
 
     async def adiscard(self) -> bool:
         """Call discard() from async code."""
         return await sync_to_async(self.discard)()
 
-    def _copy(self, current: object) -> None:
+    def _is_same_call(self, current: "MqliteTaskResult") -> bool:
+        """Return False for a call in another queue that only has the same `message_id`.
+
+        Unless the id is generated, a call is taken as moved only if it has failed before.
+        """
+        own, other = self.task, current.task
+        if own.queue_name == other.queue_name or getattr(own, "message_id", None) is None:
+            return True
+        return own.module_path == other.module_path and bool(current.errors)
+
+    def _copy(self, current: "MqliteTaskResult") -> None:
         """Update this result, including the arguments, which a debounced repeat replaces."""
+        if not self._is_same_call(current):
+            raise TaskResultDoesNotExist(self.id)
         for name in (*TASK_REFRESH_ATTRS, "progress", "batch", "args", "kwargs"):
             object.__setattr__(self, name, getattr(current, name))
 
@@ -275,6 +138,11 @@ class MqliteTaskContext(TaskContext):
     """A TaskContext that can record progress and report a lost lease."""
 
     message: "Message"
+
+    if TYPE_CHECKING:
+
+        @property
+        def attempt(self) -> int: ...
 
     @property
     def lease_lost(self) -> bool:
@@ -295,82 +163,21 @@ class MqliteTaskContext(TaskContext):
         await self.message.aset_progress(fraction, text)
 
 
-def new_result_id() -> str:
-    """Return a version 7 UUID (RFC 9562): the time in milliseconds, then 74 random bits.
-
-    Consecutive ids are neighbors in the index; random ones would each change a different page.
-    """
-    time, chance = f"{timing.now_ms():012x}", os.urandom(10)
-    digits, variant = chance.hex(), "89ab"[chance[-1] % 4]
-    return f"{time[:8]}-{time[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"
-
-
-def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskResult:
-    """Return the TaskResult of a message that was just stored, which has no history to read."""
-    document = json.loads(bytes(message.body).decode())
-    call = plain_value(document)
-    result = MqliteTaskResult(
-        task=task,
-        id=message.message_id or "",
-        status=TaskResultStatus.READY,
-        enqueued_at=message.enqueued_at,
-        started_at=None,
-        last_attempted_at=None,
-        finished_at=None,
-        args=_SET_LATER,
-        kwargs=_SET_LATER,
-        backend=backend,
-        errors=[],
-        worker_ids=[],
+def stored_result(task: AnyTask, id: str) -> MqliteTaskResult:
+    """Return the result with this id, from the task's own queue if several queues have one."""
+    result = cast(MqliteTaskResult, task.get_backend().get_result(id))
+    is_elsewhere = (
+        isinstance(result, MqliteTaskResult) and result.task.queue_name != task.queue_name
     )
-    _set_arguments(result, call["args"], call["kwargs"])
-    if call is not document:
-        _restore_arguments(result, document)
+    if is_elsewhere and (message := _model().objects.of_task(str(id), task.queue_name)):
+        return _result_of(message)
     return result
 
 
-_SET_LATER: Any = None
-"""A placeholder for the arguments, which the constructor would needlessly convert to JSON types."""
+def _model() -> "type[Message]":
+    return apps.get_model("django_mqlite", "Message")
 
 
-def _set_arguments(result: MqliteTaskResult, args: list[Any], kwargs: dict[str, Any]) -> None:
-    object.__setattr__(result, "args", args)
-    object.__setattr__(result, "kwargs", kwargs)
-
-
-def _restore_arguments(result: MqliteTaskResult, document: Any) -> None:
-    """Give the arguments their types, which the constructor refuses, without a query."""
-    with suppress(Exception):  # a result stays readable, with plain values, in other code
-        call = decoded(document, load_models=False)
-        _set_arguments(result, call["args"], call["kwargs"])
-
-
-def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
-    """Return the TaskResult for the facts of a message."""
-    result = MqliteTaskResult(
-        progress=facts.progress,
-        task=task,
-        id=facts.id,
-        status=TaskResultStatus[facts.status],
-        enqueued_at=facts.enqueued_at,
-        started_at=facts.started_at,
-        last_attempted_at=facts.last_attempted_at,
-        finished_at=facts.finished_at,
-        args=_SET_LATER,
-        kwargs=_SET_LATER,
-        backend=facts.backend,
-        errors=[
-            TaskError(
-                exception_class_path=failure.exception_class_path, traceback=failure.traceback
-            )
-            for failure in facts.errors
-        ],
-        worker_ids=facts.worker_ids,
-    )
-    # Not an argument of the constructor; the framework's own backends set it this way too.
-    value = facts.return_value if facts.typed_result is None else StoredValue(facts.typed_result)
-    object.__setattr__(result, "_return_value", value)
-    _set_arguments(result, facts.args, facts.kwargs)
-    if facts.typed_call is not None:
-        _restore_arguments(result, facts.typed_call)
-    return result
+def _result_of(message: "Message") -> MqliteTaskResult:
+    extension: Any = extension_for(TASK)  # the conversion imports this module
+    return cast(MqliteTaskResult, extension.readable_result(message))

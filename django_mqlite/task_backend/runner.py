@@ -41,16 +41,9 @@ from .compat import (
     normalize_json,
     send_signal,
 )
+from .from_messages import named_task, result_from, result_of, shared_backend, task_of
 from .options import TaskOptions, options_of, stored_options
-from .results import (
-    MqliteTaskContext,
-    MqliteTaskResult,
-    named_task,
-    result_from,
-    result_of,
-    shared_backend,
-    task_of,
-)
+from .results import MqliteTaskContext, MqliteTaskResult
 from .value_errors import InstanceDoesNotExist, UnknownType
 from .values import Conversion, Encoder, decoded
 

@@ -10,7 +10,8 @@ from django.db import transaction
 from ..exceptions import NothingHasRun
 from ..handlers import check_has_run
 from ..task_backend import ReturnValueRefused
-from ..task_backend.results import MqliteTaskContext, shared_backend
+from ..task_backend.from_messages import shared_backend
+from ..task_backend.results import MqliteTaskContext
 from ..task_backend.runner import encoded_value
 from ..utils.error_text import describe_error
 from ..verbs.delivery.under_lease import run_atomically

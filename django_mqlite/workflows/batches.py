@@ -10,10 +10,11 @@ from django.db import connections
 
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
-from ..task_backend import Call
+from ..task_backend import Call, MqliteTaskResult
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
+from ..task_backend.compat import R_co
+from ..task_backend.from_messages import new_result_id, unchecked_task
 from ..task_backend.options import options_of
-from ..task_backend.results import new_result_id, unchecked_task
 from ..transactions import write_transaction
 from ..types import NewMessage
 from ..verbs.delivery.under_lease import retrying
@@ -90,7 +91,7 @@ def _counted(message: Message) -> Batch:
     return members
 
 
-def batch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
+def batch(calls: Iterable[Call], *, then: Call[R_co] | None = None) -> MqliteTaskResult[R_co]:
     """Enqueue the calls in the caller's transaction, and run `then` once all of them have ended.
 
     Returns the TaskResult of `then`, whose `batch` has the counts. The callback also runs if there
@@ -110,13 +111,15 @@ def batch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
     message = _store(Message.objects.database, draft, members)
     if not message.duplicate:
         members.announce()
-    (result,) = results_of([then], [message])
+    result: MqliteTaskResult[R_co] = results_of([then], [message])[0]
     if result.batch is None and not message.duplicate:
         object.__setattr__(result, "batch", _counted(message))
     return result
 
 
-async def abatch(calls: Iterable[Call], *, then: Call | None = None) -> Any:
+async def abatch(
+    calls: Iterable[Call], *, then: Call[R_co] | None = None
+) -> MqliteTaskResult[R_co]:
     """Run batch() from a coroutine; the arguments, result and errors are the same."""
     return await sync_to_async(batch)(calls, then=then)
 

@@ -9,7 +9,7 @@ from asgiref.sync import sync_to_async
 from ..models import Message
 from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
-from ..task_backend.results import shared_backend
+from ..task_backend.from_messages import shared_backend
 from ..task_backend.runner import encoded_value
 from ..transactions import after_commit, write_transaction
 from ..utils.foreign_code import safe_repr

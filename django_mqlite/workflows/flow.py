@@ -55,9 +55,9 @@ class Flow:
         """Run and record a step in one transaction, so that its writes happen exactly once."""
         return self._step(name, function, args, kwargs, atomic=True)  # type: ignore[no-any-return]
 
-    def call(self, name: str, call: Call) -> Any:
+    def call(self, name: str, call: Call[R]) -> R:
         """Enqueue a task or a workflow, wait for it, and return its value. Raises StepFailed."""
-        return self._gather(name, [call], "flow.call()")[0]
+        return self._gather(name, [call], "flow.call()")[0]  # type: ignore[no-any-return]
 
     def gather(self, name: str, calls: Iterable[Call]) -> list[Any]:
         """Enqueue the calls, wait until all have ended, and return their values in order.

@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 
+from ..message.former_names import original_path
 from ..models import DeadLetter
 from ..task_backend import Call
 from ..task_backend.values import Conversion, Encoder
@@ -115,9 +116,8 @@ def digests_of(calls: Sequence[Call]) -> str | None:
     """Return the value of a gather: a list that identifies its tasks, and one for its calls."""
     if len(calls) < 2:
         return None
-    first = calls[:MAX_COMPARED]
-    tasks = [_digest(call.task.module_path) for call in first]
-    return json.dumps([tasks, [_digest([c.task.module_path, c.args, c.kwargs]) for c in first]])
+    first = [[original_path(c.task.module_path), c.args, c.kwargs] for c in calls[:MAX_COMPARED]]
+    return json.dumps([[_digest(path) for path, *_ in first], list(map(_digest, first))])
 
 
 def _digest(value: object) -> str | None:

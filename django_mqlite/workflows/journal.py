@@ -16,8 +16,8 @@ from ..handlers import retries
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..store.rules import MAX_UNCOUNTED_RETRIES
+from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
-from ..task_backend.results import named_task
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..types import Abandonment, Lease, State

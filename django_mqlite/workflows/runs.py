@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable, Sequence
 from functools import partial, wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
 
 from django.db import connections
 
@@ -12,8 +12,9 @@ from ..handlers import Handler, is_generator_function
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import DeadLetter, Message
 from ..task_backend import MqliteTask
-from ..task_backend.compat import InvalidTask, Task, task
-from ..task_backend.options import options_of
+from ..task_backend.compat import InvalidTask, Task
+from ..task_backend.decorator import DeclaredOptions, task
+from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
 from .batches import may_call_back
@@ -32,9 +33,13 @@ R = TypeVar("R")
 
 
 @overload
-def workflow(function: Callable[Concatenate[Flow, P], R], /) -> MqliteTask: ...
+def workflow(
+    function: Callable[Concatenate[Flow, P], R], /, **options: Unpack[DeclaredOptions]
+) -> MqliteTask[P, R]: ...
 @overload
-def workflow(**options: Any) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask]: ...
+def workflow(
+    **options: Unpack[DeclaredOptions],
+) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask[P, R]]: ...
 def workflow(function: Any = None, /, **options: Any) -> Any:
     """Define a workflow, a task whose first parameter is a Flow. Use it in place of @task."""
     if function is None:
@@ -66,12 +71,20 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
         mqlite_role="run",
         mqlite_has_started=_has_started,
     )
-    defined = task(takes_context=True, **options)(run)
+    defined = _defined(run, options)
     if options_of(defined).atomic:
         raise InvalidTask(
             f"The workflow {function.__name__}() cannot be atomic: use atomic_step()."
         )
     return defined
+
+
+def _defined(run: Callable[..., object], options: dict[str, Any]) -> Any:
+    """Return the task. The options that a call can set are also its attributes."""
+    declared = {name: value for name, value in options.items() if name != "message_id"}
+    defined: Any = task(takes_context=True, **declared)(run)
+    own = {name: options[name] for name in options.keys() & NAMES if not callable(options[name])}
+    return defined.using(**own) if own and isinstance(defined, MqliteTask) else defined
 
 
 def _check_function(function: Any, options: dict[str, Any]) -> None:

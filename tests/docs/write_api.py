@@ -29,7 +29,7 @@ def without_members(names: str) -> dict[str, str]:
 
 PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite": without_members(
-        """enqueue enqueue_many publish Draft handler periodic Reject Retry MqliteError
+        """task enqueue enqueue_many publish Draft handler periodic Reject Retry MqliteError
         QueueNotFound TopicNotFound ScheduleNotFound ScheduleExists
         AccessKeyNotFound AccessKeyExists NameConflict
         QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused LimitKeyRefused

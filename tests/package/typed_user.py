@@ -8,7 +8,7 @@ from django.db import transaction
 from django_mqlite import Draft, DuplicateConflict, Reject, enqueue, enqueue_many, handler, publish
 from django_mqlite.conf import sqlite_options
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
-from django_mqlite.task_backend import MqliteTask, task_options
+from django_mqlite.task_backend import task_options
 from django_mqlite.types import BulkCount, Lease, QueueStats
 from django_mqlite.workflows import Call, Flow, StepFailed, batch, cancel, workflow
 from django_mqlite.workflows import send as send_event
@@ -55,7 +55,7 @@ def without_flow(order: int) -> None: ...
 
 
 def use_workflows() -> None:
-    assert_type(fulfill, MqliteTask)
+    assert_type(fulfill.enqueue(17).return_value, str | None)
     run = fulfill.using(priority=1).enqueue(17)
     assert_type(send_event(run, "packed", {"parcel": 1}), bool)
     assert_type(cancel(run.id), bool)

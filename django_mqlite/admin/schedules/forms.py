@@ -18,6 +18,7 @@ from ...exceptions import MqliteError
 from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import broken_modules
 from ...message import TASK
+from ...message.former_names import current_path
 from ...models import Message, Schedule
 from ...schedules import CATCH_UP, OVERLAP
 from ...transactions import write_transaction
@@ -100,13 +101,13 @@ class ScheduleForm(forms.Form):
 
 def is_for_one_of(status: ScheduleStatus, tasks: set[str]) -> bool:
     """Return whether the schedule was created at run time for one of these tasks."""
-    return "task" in (status.options or {}) and status.target in tasks
+    return "task" in (status.options or {}) and current_path(status.target, tasks) in tasks
 
 
 def has_lost_its_task(status: ScheduleStatus) -> bool:
     """Return whether the schedule was created at run time for a task that has been removed."""
     path = (status.options or {}).get("task")
-    if not isinstance(path, str) or path in get_known_tasks():
+    if not isinstance(path, str) or get_known_tasks().keys() & {path, current_path(path)}:
         return False
     return path.rpartition(".")[0] not in broken_modules()
 
@@ -183,6 +184,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         if status is None:
             return HttpResponseRedirect(self.url("changelist"))
         initial = {"catch_up": CATCH_UP[0], "overlap": OVERLAP[0], **(status.options or {})}
+        initial["task"] = current_path(status.target, get_known_tasks())
         if "every" in initial:
             initial["every"] = str(initial["every"])
         data = request.POST if request.method == "POST" else None

@@ -13,6 +13,7 @@ from ...exceptions import DuplicateConflict
 from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import CallSkipped, Enqueue, KnownTask
 from ...message import FROM_OUTSIDE, ORIGIN, TASK
+from ...message.former_names import all_paths, current_path, original_path
 from ...models import Message
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
 from ...types import patterns_of
@@ -100,7 +101,8 @@ def _task_named(name: str, key: Key) -> KnownTask:
     if not name:
         raise invalid_argument("task is empty: send a dotted path such as 'shop.tasks.add'.")
     tasks = _known_tasks()
-    if checked_text(name, "task") not in tasks:
+    name = current_path(checked_text(name, "task"), tasks)
+    if name not in tasks:
         paths = (path for path, task in tasks.items() if task.content_type == TASK)
         allowed = [path for path in paths if key.allows("call", path)]
         raise Refusal(404, "not_found", f"There is no task {name!r}.{_advice(name, allowed)}")
@@ -147,12 +149,13 @@ def _enqueue(context: Context, enqueue: Enqueue) -> Message:
 
 def _once(request: CallTaskRequest, context: Context, enqueue: Callable[[], Message]) -> Message:
     """Return the message of the first call of this task with this access and idempotency key."""
+    task = _task_named(request.task, context.key)
     try:
         stored = enqueue_once(
             context.using,
-            _known_tasks()[request.task].queue,
+            task.queue,
             enqueue,
-            key=_digest(context.key.name, request.task, request.idempotency_key),
+            key=_digest(context.key.name, original_path(task.path), request.idempotency_key),
             data_sha256=_digest(request.args, request.kwargs, request.delay_ms),
         )
     except DuplicateConflict:
@@ -227,7 +230,9 @@ def result_after_wait(message: Message | None, key: Key) -> TaskResult:
 
 def _readable(message: Message | None, key: Key) -> TaskResult | None:
     """Return the result; None unless the message is a task that the key may call."""
-    if not (message and message.message_id and key.allows("call", message.subject or "")):
+    if not (message and message.message_id):
+        return None
+    if not any(key.allows("call", path) for path in all_paths(message.subject or "")):
         return None
     try:
         return _result_of(task_facts(message))

@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import Protocol
 
 from ...message import TASK
+from ...message.former_names import original_path
 from ...types import NewMessage
 from ..rows import MessageRow, QueueLine, Stored
 from ..statement import Statement
@@ -53,7 +54,8 @@ REPLACE_BLOCKED = f"""{SET_CONTENTS}
 
 def series_of(message: NewMessage) -> str:
     """Return the name of the series. It is a hash, because a key may contain arguments."""
-    task = message.subject if message.content_type == TASK else None
+    subject = message.subject if message.content_type == TASK else None
+    task = subject and original_path(subject)
     identity = json.dumps([message.unique_key, message.group_id, task])
     return f"debounce:{sha256(identity.encode()).hexdigest()[:32]}"
 

@@ -17,6 +17,7 @@ from ...formatting import printable
 from ...handlers.known_tasks import KnownTask
 from ...handlers.middleware import Context, current_context
 from ...message import LAST_VISIBLE_AT, encode_json, new_message
+from ...message.former_names import current_path
 from ...schedules import Schedule, ScheduleOptions, read_schedule
 from ...schedules.cron import Cron
 from ...store import for_connection
@@ -142,7 +143,7 @@ def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, d
         new_message(schedule.target, schedule.data, max_body_bytes=limit, **schedule.options)
         return schedule, stored, schedule.target
     tasks = get_known_tasks()
-    checked, task = prepared(schedule, lambda: tasks), tasks[schedule.task]
+    checked, task = prepared(schedule, lambda: tasks), tasks[current_path(schedule.task, tasks)]
     if task.typed_arguments:
         _refuse_enums(name, options)
     return checked, stored, schedule.queue or task.queue
@@ -155,7 +156,8 @@ def context_for(schedule: Schedule, queue: str) -> Context | None:
     data, options = schedule.data, schedule.options
     if schedule.task is not None:
         call = {"args": list(schedule.args), "kwargs": dict(schedule.kwargs)}
-        data, task = encode_json(call, "the call").encode(), get_known_tasks()[schedule.task]
+        data, tasks = encode_json(call, "the call").encode(), get_known_tasks()
+        task = tasks[current_path(schedule.task, tasks)]
         options = {"subject": task.path, "content_type": task.content_type}
     return current_context(new_message(queue, data, max_body_bytes=MAX_OPTIONS_BYTES, **options))
 
@@ -203,12 +205,12 @@ def prepared(schedule: Schedule, known_tasks: KnownTasks) -> Schedule:
     if schedule.task is None:
         return schedule
     tasks = known_tasks()
-    if schedule.task not in tasks:
+    if (path := current_path(schedule.task, tasks)) not in tasks:
         raise ValueError(
             f"There is no task {schedule.task!r} in the task modules."
             f"{suggestion_sentence(schedule.task, tasks)} Define or import it in the tasks.py of "
             "an installed app."
         )
     options = {**schedule.options, **({"queue_name": schedule.queue} if schedule.queue else {})}
-    call = tasks[schedule.task].prepare(list(schedule.args), dict(schedule.kwargs), options)
+    call = tasks[path].prepare(list(schedule.args), dict(schedule.kwargs), options)
     return replace(schedule, enqueue_call=call)

@@ -1,0 +1,80 @@
+"""The arguments and the options of single calls."""
+
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypedDict
+
+from ..timing import Duration
+from ..utils.deprecation import warn
+from ..utils.foreign_code import safe_repr
+from .compat import P, R_co, Task
+
+
+class CallOptions(TypedDict, total=False):
+    """The options of using()."""
+
+    priority: int | None
+    queue_name: str | None
+    backend: str | None
+    run_after: datetime | Duration | None
+    max_attempts: int | None
+    backoff: Duration | None
+    group_id: str | None
+    message_id: str | None
+    ttl: Duration | None
+    unique: bool | str | None
+    timeout: Duration | None
+    limit_key: str | Literal[False] | None
+    debounce: Duration | None
+    debounce_max: Duration | None
+
+
+if TYPE_CHECKING:
+
+    class TypedTask(Protocol[P, R_co]):
+        """A task of this package, of Django or of django-tasks, for type checkers."""
+
+        def call(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+
+else:
+
+    class TypedTask(Generic[P, R_co]):
+        __slots__ = ()
+
+
+class Draft:
+    """The arguments of one call, for enqueue_many() of a task."""
+
+    def __init__(self, /, *args: Any, **kwargs: Any) -> None:
+        self.args = args
+        self.kwargs = kwargs
+
+
+class Call(Generic[R_co]):
+    """A task and the arguments of one call, for enqueue_tasks(): `Call(task, *args, **kwargs)`.
+
+    Without a task, it is a deprecated spelling of Draft.
+    """
+
+    task: Any
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self, task: TypedTask[P, R_co], /, *args: P.args, **kwargs: P.kwargs
+        ) -> None: ...
+
+    else:
+
+        def __init__(self, /, *args: Any, **kwargs: Any) -> None:
+            first = args[0] if args else None
+            self.task = None
+            if isinstance(first, Task):
+                self.task, args = first, args[1:]
+            elif callable(first):  # a function without @task, which cannot be an argument either
+                raise TypeError(f"Call() takes a task and its arguments, not {safe_repr(first)}")
+            else:
+                warn("Call() without a task", "django_mqlite.task_backend.Draft()")
+            self.args = args
+            self.kwargs = kwargs

@@ -1,0 +1,101 @@
+"""The decorator @task, which takes the framework's options and those of task_options()."""
+
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import (
+    Any,
+    Concatenate,
+    Literal,
+    ParamSpec,
+    Protocol,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    overload,
+)
+
+from ..handlers import ExceptionClasses
+from ..handlers.retries import Backoff
+from ..timing import Duration
+from ..utils.foreign_code import safe_repr
+from ..utils.validation import suggestion
+from . import compat
+from .options import MqliteTask, add_options
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+FRAMEWORK_OPTIONS = ("priority", "queue_name", "backend", "takes_context")
+
+
+class DeclaredOptions(TypedDict, total=False):
+    """The options of @task and @workflow."""
+
+    priority: int
+    queue_name: str
+    backend: str
+    max_attempts: int | None
+    backoff: Backoff | None
+    retry_on: ExceptionClasses | None
+    give_up_on: ExceptionClasses | None
+    group_id: str | None
+    ttl: Duration | None
+    unique: bool | str | None
+    timeout: Duration | None
+    atomic: bool | None
+    schedulable: bool
+    limit_key: str | None
+    debounce: Duration | None
+    debounce_max: Duration | None
+    former_names: Sequence[str]
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> MqliteTask[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> MqliteTask[P, R]: ...
+
+
+class _ContextDecorator(Protocol):
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], /
+    ) -> MqliteTask[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> MqliteTask[P, R]: ...
+
+
+@overload
+def task(
+    function: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[DeclaredOptions]
+) -> MqliteTask[P, R]: ...
+@overload
+def task(function: Callable[P, R], **options: Unpack[DeclaredOptions]) -> MqliteTask[P, R]: ...
+@overload
+def task(
+    *, takes_context: Literal[False] = False, **options: Unpack[DeclaredOptions]
+) -> _Decorator: ...
+@overload
+def task(
+    *, takes_context: Literal[True], **options: Unpack[DeclaredOptions]
+) -> _ContextDecorator: ...
+def task(function: Any = None, **options: Any) -> Any:
+    """Define a Django task, with the options of Django's `@task` and of task_options().
+
+    Backends of other packages ignore the options of task_options(). Raises TypeError for an unknown
+    option, and InvalidTask for an invalid one.
+    """
+    known = {*DeclaredOptions.__annotations__, *FRAMEWORK_OPTIONS}
+    for name in options.keys() - known:
+        is_per_call = name in ("run_after", "message_id")
+        advice = ": set it for one call with .using()" if is_per_call else suggestion(name, known)
+        raise TypeError(f"@task has no option {name!r}{advice}")
+    if function is None:
+        return partial(task, **options)
+    if not callable(function):
+        raise TypeError(f"@task takes a function and keyword options, not {safe_repr(function)}")
+    of_framework = {name: options.pop(name) for name in FRAMEWORK_OPTIONS if name in options}
+    if options:
+        add_options(function, options)
+    return compat.task(**of_framework)(function)

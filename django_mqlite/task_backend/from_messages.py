@@ -1,0 +1,283 @@
+"""Conversion of messages to the framework's Task and TaskResult."""
+
+import json
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import fields, replace
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from django.core.signals import setting_changed
+from django.dispatch import receiver
+from django.utils.module_loading import import_string
+
+from .. import timing
+from ..extensions import workflow_extensions
+from ..handlers.discovery import task_modules
+from ..message import FROM_OUTSIDE, ORIGIN
+from ..message.former_names import current_path
+from ..message.typed_json import plain_value
+from ..task_facts import CallFacts, TaskFacts, task_facts
+from .compat import (
+    AnyTask,
+    InvalidTask,
+    Task,
+    TaskError,
+    TaskResultStatus,
+    UnknownTask,
+    task_backends,
+)
+from .options import MqliteTask, decode_options
+from .results import MqliteTaskResult
+from .values import StoredValue, decoded
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+
+def registered_task(path: str) -> AnyTask:
+    """Return the Task that has or once had this path, never another importable object.
+
+    Raises UnknownTask, also if its module cannot be imported.
+    """
+    try:
+        return _imported_task(path)
+    except UnknownTask:
+        task_modules()  # they register the former names
+        if (renamed := current_path(path)) == path:
+            raise
+    return _imported_task(renamed)
+
+
+def _imported_task(path: str) -> AnyTask:
+    try:
+        task = import_string(path)
+    except KeyboardInterrupt:
+        raise  # Ctrl-C
+    except BaseException as error:  # an import can raise anything
+        raise UnknownTask(path, f"{type(error).__name__}: {error}") from error
+    if not isinstance(task, Task):
+        raise UnknownTask(path, "the object at this path was not defined with @task")
+    return task
+
+
+def named_task(message: "Message") -> AnyTask:
+    """Return the Task that the message names. Raises UnknownTask.
+
+    A message from outside the project can neither name a module to import nor run another queue's
+    task.
+    """
+    path = message.subject or ""
+    if not _is_from_outside(message):
+        return registered_task(path)
+    task_modules()  # a web server or a reaper may not have imported them
+    if (task := _loaded_task(path) or _loaded_task(current_path(path))) is None:
+        raise UnknownTask(
+            path, "a task that is sent over HTTP must be defined or imported in a task module"
+        )
+    if task.queue_name != message.queue:
+        raise UnknownTask(
+            path, f"it was sent over HTTP to queue {message.queue!r}, which is not its own queue"
+        )
+    return task
+
+
+def _loaded_task(path: str) -> AnyTask | None:
+    module, _, name = path.rpartition(".")
+    task = getattr(sys.modules.get(module), "__dict__", {}).get(name)  # getattr() could import
+    return task if issubclass(type(task), Task) else None
+
+
+def _is_from_outside(message: "Message") -> bool:
+    properties = message.properties
+    return isinstance(properties, dict) and properties.get(ORIGIN) == FROM_OUTSIDE
+
+
+def result_of(message: "Message") -> "MqliteTaskResult":
+    """Return the TaskResult of a message. Raises UnknownTask if this code lacks the task."""
+    facts = task_facts(message)
+    return result_from(facts, task_of(message, facts))
+
+
+def readable_result(message: "Message") -> "MqliteTaskResult":
+    """Return the TaskResult of a message, even if this code cannot run the task."""
+    facts = task_facts(message)
+    try:
+        task = task_of(message, facts)
+    except UnknownTask as error:
+        task = _task_as_stored(message, facts, error)
+    result = result_from(facts, task)
+    for extension in workflow_extensions(message):
+        if (batch := extension.batch_of(message)) is not None:
+            object.__setattr__(result, "batch", batch)
+    if facts.typed_result is not None:
+        with suppress(Exception):  # raised again when it is read
+            _ = result.return_value  # here, because a coroutine that reads it cannot query
+    return result
+
+
+def _task_as_stored(message: "Message", facts: TaskFacts, unknown: UnknownTask) -> MqliteTask:
+    """Build the Task that the message names, unchecked. A missing function raises UnknownTask."""
+    try:
+        function = named_task(message).func
+    except UnknownTask:
+        function = _missing_function(unknown)
+    options = _framework_options(message, facts) | decode_options(facts.options)
+    return unchecked_task(func=function, takes_context=False, **options)
+
+
+def unchecked_task(**values: Any) -> MqliteTask:
+    """Return a Task with these fields, for which the constructor might raise InvalidTask."""
+    task = object.__new__(MqliteTask)
+    for field in fields(MqliteTask):
+        object.__setattr__(task, field.name, values.get(field.name))
+    return task
+
+
+def _missing_function(unknown: UnknownTask) -> Callable[..., None]:
+    def missing(*args: Any, **kwargs: Any) -> None:
+        raise UnknownTask(unknown.path, unknown.cause)
+
+    missing.__module__, _, missing.__qualname__ = unknown.path.rpartition(".")
+    missing.__name__ = missing.__qualname__
+    return missing
+
+
+def task_of(message: "Message", call: CallFacts) -> AnyTask:
+    """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it."""
+    path, named = message.subject or "", named_task(message)
+    if call.typed_call is not None and _is_from_outside(message):
+        raise UnknownTask(path, "a task that is sent over HTTP takes only plain JSON")
+    properties = message.properties or {}
+    texts = properties.get("run_after"), properties.get("options")
+    stored = call.backend, message.queue, message.priority, texts
+    last_named, last_stored, task = _last_tasks.get(named.func, (None, None, named))
+    try:
+        if last_named is not named or last_stored != stored:
+            task = _with_stored_options(named, message, call)
+            _last_tasks[named.func] = named, stored, task
+        shared_backend(call.backend).validate_task(task)
+    except InvalidTask as error:
+        raise UnknownTask(path, str(error)) from error
+    return task
+
+
+_last_tasks: dict[object, tuple[AnyTask, object, AnyTask]] = {}
+"""For each function, its task, the options of its last call, and the task with these options."""
+
+
+def _with_stored_options(task: AnyTask, message: "Message", call: CallFacts) -> AnyTask:
+    path = message.subject or ""
+    if call.backend not in task_backends:
+        raise UnknownTask(path, f"its backend {call.backend!r} is not in TASKS")
+    if not hasattr(shared_backend(call.backend), "result_ttl_ms"):
+        raise UnknownTask(path, f"its backend {call.backend!r} is no longer MqliteBackend")
+    options = _framework_options(message, call)
+    if isinstance(task, MqliteTask):
+        options |= decode_options(call.options)
+    is_changed = any(getattr(task, name) != value for name, value in options.items())
+    return replace(task, **options) if is_changed else task
+
+
+@cache
+def shared_backend(alias: str) -> Any:
+    """Return one backend for all threads: the framework would create one for each delivery."""
+    return task_backends[alias]
+
+
+@receiver(setting_changed)
+def _forget_backends(**kwargs: Any) -> None:
+    shared_backend.cache_clear()
+    _last_tasks.clear()
+
+
+def _framework_options(message: "Message", call: CallFacts) -> dict[str, Any]:
+    return {
+        "backend": call.backend,
+        "queue_name": message.queue,
+        "priority": message.priority,
+        "run_after": call.run_after,
+    }
+
+
+def new_result_id() -> str:
+    """Return a version 7 UUID (RFC 9562): the time in milliseconds, then 74 random bits.
+
+    Consecutive ids are neighbors in the index; random ones would each change a different page.
+    """
+    time, chance = f"{timing.now_ms():012x}", os.urandom(10)
+    digits, variant = chance.hex(), "89ab"[chance[-1] % 4]
+    return f"{time[:8]}-{time[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"
+
+
+def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskResult:
+    """Return the TaskResult of a message that was just stored, which has no history to read."""
+    document = json.loads(bytes(message.body).decode())
+    call = plain_value(document)
+    result = MqliteTaskResult(
+        task=task,
+        id=message.message_id or "",
+        status=TaskResultStatus.READY,
+        enqueued_at=message.enqueued_at,
+        started_at=None,
+        last_attempted_at=None,
+        finished_at=None,
+        args=_SET_LATER,
+        kwargs=_SET_LATER,
+        backend=backend,
+        errors=[],
+        worker_ids=[],
+    )
+    _set_arguments(result, call["args"], call["kwargs"])
+    if call is not document:
+        _restore_arguments(result, document)
+    return result
+
+
+_SET_LATER: Any = None
+"""A placeholder for the arguments, which the constructor would needlessly convert to JSON types."""
+
+
+def _set_arguments(result: MqliteTaskResult, args: list[Any], kwargs: dict[str, Any]) -> None:
+    object.__setattr__(result, "args", args)
+    object.__setattr__(result, "kwargs", kwargs)
+
+
+def _restore_arguments(result: MqliteTaskResult, document: Any) -> None:
+    """Give the arguments their types, which the constructor refuses, without a query."""
+    with suppress(Exception):  # a result stays readable, with plain values, in other code
+        call = decoded(document, load_models=False)
+        _set_arguments(result, call["args"], call["kwargs"])
+
+
+def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
+    """Return the TaskResult for the facts of a message."""
+    result = MqliteTaskResult(
+        progress=facts.progress,
+        task=task,
+        id=facts.id,
+        status=TaskResultStatus[facts.status],
+        enqueued_at=facts.enqueued_at,
+        started_at=facts.started_at,
+        last_attempted_at=facts.last_attempted_at,
+        finished_at=facts.finished_at,
+        args=_SET_LATER,
+        kwargs=_SET_LATER,
+        backend=facts.backend,
+        errors=[
+            TaskError(
+                exception_class_path=failure.exception_class_path, traceback=failure.traceback
+            )
+            for failure in facts.errors
+        ],
+        worker_ids=facts.worker_ids,
+    )
+    # Not an argument of the constructor; the framework's own backends set it this way too.
+    value = facts.return_value if facts.typed_result is None else StoredValue(facts.typed_result)
+    object.__setattr__(result, "_return_value", value)
+    _set_arguments(result, facts.args, facts.kwargs)
+    if facts.typed_call is not None:
+        _restore_arguments(result, facts.typed_call)
+    return result
