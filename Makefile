@@ -77,7 +77,7 @@ soak: $(INSTALLED) ## Run a producer and a worker for MINUTES=30, and measure th
 	@$(BIN)/python -m benchmarks.workers.soak --minutes $${MINUTES:-30}
 
 screenshots: $(INSTALLED) ## Rewrite the screenshots of docs/admin.md; needs chromium
-	@MQLITE_SCREENSHOTS=docs/screenshots $(PYTEST) tests/browser
+	@MQLITE_SCREENSHOTS=docs/screenshots $(PYTEST) tests/browser/test_busy_shop.py
 
 clean: ## Remove the virtual environments and every cache
 	rm -rf .venv .nox .hypothesis .mypy_cache .pytest_cache .ruff_cache .import_linter_cache build dist

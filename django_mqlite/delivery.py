@@ -76,6 +76,9 @@ class Delivery:
     thread: int | None = None
     """The id of the thread that runs the handler; None for a coroutine."""
 
+    coroutine: Any = None
+    """The outermost coroutine of an async handler's task, while that runs."""
+
     interruption: type[BaseException] | None = None
     """An exception that is due in that thread."""
 
@@ -164,6 +167,7 @@ class Delivery:
         """Record that nothing of the delivery runs any longer."""
         with self.guard:
             self.has_ended, self.timeout_ms, self.thread = True, None, None
+            self.coroutine = None
             if self.on_deadline is not None:
                 self.on_deadline(self)
 

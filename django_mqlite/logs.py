@@ -7,12 +7,13 @@ from contextlib import suppress
 from contextvars import ContextVar
 from traceback import format_exception
 from types import FunctionType
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from django.conf import settings
 from django.utils.log import RequireDebugTrue
 
 from .formatting import printable
+from .message import CELERY, TASK
 
 if TYPE_CHECKING:
     from .models import Message
@@ -29,6 +30,25 @@ class CurrentMessage(NamedTuple):
     def of(cls, message: "Message") -> Self:
         """Return the identifiers of the message, with control characters escaped."""
         return cls(message.queue, message.id, message.message_id and printable(message.message_id))
+
+
+def result_id_of(message: Any) -> str | None:
+    """Return the id of the result of a task's message or row; None for a plain message."""
+    if message.content_type == CELERY:
+        return getattr(message, "correlation_id", None) or message.message_id or ""
+    return message.message_id or "" if message.content_type == TASK else None
+
+
+def task_suffix(task: str | None, result_id: str | None) -> str:
+    """Return what follows "message #7 of orders" in a log line: any task, and its result id."""
+    if result_id is None:
+        return ""
+    return printable(f" ({task}, id={result_id})" if result_id else f" ({task})")
+
+
+def queue_and_task(message: "Message") -> str:
+    """Return the message's queue for a log line, followed by task_suffix()."""
+    return message.queue + task_suffix(message.subject, result_id_of(message))
 
 
 current_message: ContextVar[CurrentMessage | None] = ContextVar("current_message", default=None)

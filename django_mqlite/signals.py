@@ -1,8 +1,8 @@
 """The public signals, and the functions that send them after commit.
 
 Receivers get `queue`, `id` (the sequence number), `message_id` (the id that the producer chose, or
-None), `using` (the database alias), `subject` and `worker` (the worker that held the lease, or
-None). `sender` is the message's class.
+None), `using` (the database alias), `subject`, `result_id` (None unless the message is a task) and
+`worker` (the worker that held the lease, or None). `sender` is the message's class.
 """
 
 import logging
@@ -15,6 +15,7 @@ from django.dispatch import Signal
 
 from .doorbell import ring_after_commit
 from .formatting import printable
+from .logs import result_id_of, task_suffix
 from .message import CELERY
 from .store.rows import Released
 from .timing import moment
@@ -82,6 +83,7 @@ def _send(
         id=message.id,
         message_id=message.message_id,
         subject=message.subject,
+        result_id=result_id_of(message),
         worker=worker,
         delivery_count=message.delivery_count,
         **facts,
@@ -155,7 +157,7 @@ def _log_abandoned(**facts: Any) -> None:
         logging.INFO if facts["requested"] else logging.WARNING,
         "message #%s of %s will be delivered again%s: %s",
         facts["id"],
-        facts["queue"],
+        facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
         " as its handler requested" if facts["requested"] else "",
         printable(facts["error"]),
         extra=_log_extra(facts),
@@ -168,7 +170,7 @@ def _log_dead_lettered(**facts: Any) -> None:
         logging.WARNING if is_logged else logging.ERROR,
         "message #%s of %s is a dead letter: %s %s",
         facts["id"],
-        facts["queue"],
+        facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
         printable(facts["reason"]),
         printable(facts["description"]),
         extra={**_log_extra(facts), "reason": printable(facts["reason"])},

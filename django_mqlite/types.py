@@ -267,6 +267,7 @@ class WorkerRecord:
     `reaps`: it also runs the reaper. A worker without queues runs nothing else.
     `supervisor_pid`: the process that supervises it under `--processes`; otherwise 0.
     `queue_slots`: how many of the `slots` belong to single queues; the other queues share the rest.
+    `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
     """
 
     worker: str
@@ -283,6 +284,32 @@ class WorkerRecord:
     reaps: bool = True
     supervisor_pid: int = 0
     queue_slots: Mapping[str, int] = field(default_factory=dict, hash=False)
+    unknown_tasks: tuple[str, ...] = ()
+
+
+class TaskWarning(NamedTuple):
+    """A probable problem of message `id`, and of further `calls` of its task if that is above 1.
+
+    `text` is a sentence without its subject, in the active language.
+    """
+
+    code: str
+    id: int
+    queue: str
+    task: str
+    text: str
+    calls: int = 1
+
+    def __str__(self) -> str:
+        others = f", like {self.calls - 1:,} more," if self.calls > 1 else ""
+        return f"#{self.id} ({self.task}){others} {self.text}."
+
+
+class RunWait(NamedTuple):
+    """The thing that a workflow's run waits for, in the active language."""
+
+    text: str
+    is_sleep: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

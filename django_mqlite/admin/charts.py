@@ -1,6 +1,6 @@
 """Charts of deliveries and durations as SVG: small ones for tables, and large ones with axes."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -54,6 +54,11 @@ def totals(periods: Sequence[PeriodTally]) -> str:
         "completed": grouped(total.completed),
         "failed": grouped(total.failed),
     }
+
+
+def combined(series: Iterable[Sequence[PeriodTally]]) -> list[PeriodTally]:
+    """Return the sum of each period over several queues."""
+    return [_sum(periods) for periods in zip(*series, strict=True)]
 
 
 def grouped(number: int) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from django.db import Error, connections
 
+from ..logs import queue_and_task
 from ..message import timeout_ms_of
 from ..models import Message
 from ..utils.foreign_code import get_logger, is_interrupt
@@ -119,7 +120,9 @@ class Alarm:
     def _watch(self, soft_ms: float, hard_ms: float) -> None:
         if soft_ms < hard_ms and self._wait_for(soft_ms):
             message = self._message
-            logger.warning("message #%s of %s is past its soft limit", message.pk, message.queue)
+            logger.warning(
+                "message #%s of %s is past its soft limit", message.pk, queue_and_task(message)
+            )
             self._raise(SoftTimeLimitExceeded, until_ms=hard_ms)
         if hard_ms < math.inf and self._wait_for(hard_ms):
             self._raise(Interruption, until_ms=math.inf)

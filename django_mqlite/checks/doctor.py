@@ -10,6 +10,7 @@ from typing import Any
 
 from django.core.checks import run_checks
 
+from ..formatting import printable
 from ..sqlite3.driver import has_wal_reset_bug
 from ..verbs.health import (
     FAILING,
@@ -22,6 +23,7 @@ from ..verbs.health import (
     transaction_problems,
     wal_problems,
 )
+from ..verbs.inspection.task_warnings import LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT
 from ..verbs.upkeep.database_file import find_damage, unused_bytes
 from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
 from . import checking
@@ -214,8 +216,13 @@ ADVICE = {
     "activate it or discard it.",
     OVERDUE: "Start `manage.py runworker` or `manage.py runreaper` with the current code.",
     FAILING: "Correct the schedule or its task; `manage.py mqlite schedules NAME` shows it.",
+    LONG_RUNNING: "`manage.py mqlite why` shows where it is. A `timeout` would end such calls.",
+    UNKNOWN_TASK: "Restart the workers with code that has the task, or discard its calls. If you "
+    "have renamed a Django task, list its old name in `former_names`.",
+    UNUSED_EVENT: "If the sender has misspelled the name, correct it and use `manage.py mqlite "
+    "send-event`. An event for a later step needs no action.",
 }
-"""The advice for each problem of a queue or a schedule."""
+"""The advice for each problem of a queue, a schedule or a call."""
 
 
 def _health_findings(current: Health) -> Iterator[Finding]:
@@ -224,6 +231,9 @@ def _health_findings(current: Health) -> Iterator[Finding]:
     problems += [(problem.code, problem.text) for problem in schedules]
     for code, text in problems:
         yield Finding(level="warning", id="unhealthy", text=text, advice=ADVICE[code])
+    for warning in current.task_warnings:
+        text = printable(str(warning))
+        yield Finding(level="warning", id=warning.code, text=text, advice=ADVICE[warning.code])
 
 
 def facts(diagnosis: Diagnosis) -> dict[str, Any]:

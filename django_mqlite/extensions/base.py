@@ -5,9 +5,11 @@ from contextlib import AbstractContextManager, nullcontext
 from inspect import Signature
 from typing import TYPE_CHECKING, Any, Protocol
 
+from django.db.models import Q
+
 from ..schedules import Schedule
 from ..store.rows import MessageStatus
-from ..types import Explanation
+from ..types import Explanation, RunWait, TaskWarning
 
 if TYPE_CHECKING:
     from ..handlers import Handler
@@ -69,6 +71,10 @@ class Extension:
         """Return the tasks that can be called by name."""
         return ()
 
+    def lacks_task(self, name: str, /) -> bool:
+        """Return True if this code certainly has no such task. The name must not be imported."""
+        return False
+
     def signature_named(self, name: str) -> Signature | None:
         """Return the signature of a known task whose name is not an import path."""
         return None
@@ -113,6 +119,22 @@ class Extension:
     ) -> Explanation:
         """Return the explanation of the message: `usual`, or a better one."""
         return usual
+
+    def warnings(self, using: str, id: int | None = None) -> Iterable[TaskWarning]:
+        """Return the warnings about all runs, or about this one."""
+        return ()
+
+    def runs_condition(self, reason: str, event: str = "") -> Q | None:
+        """Return the condition that `verbs/inspection/runs.py` describes; None without runs."""
+        return None
+
+    def waits_of(self, using: str, ids: Collection[int]) -> Mapping[int, RunWait]:
+        """Return what the runs among these scheduled or deferred messages wait for."""
+        return {}
+
+    def count_timed_waits(self, using: str) -> Mapping[str, int]:
+        """Count the scheduled runs that wait for an event, by queue."""
+        return {}
 
     # Operations on all messages
 

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from ..models import Message
 
 STATES = {
-    State.ACTIVE: gettext_lazy("active"),
-    State.LOCKED: gettext_lazy("locked"),
+    State.ACTIVE: gettext_lazy("ready"),
+    State.LOCKED: gettext_lazy("running"),
     State.SCHEDULED: gettext_lazy("scheduled"),
-    State.DEFERRED: gettext_lazy("deferred"),
+    State.DEFERRED: gettext_lazy("waiting"),
     State.COMPLETED: gettext_lazy("completed"),
     State.DEAD_LETTERED: gettext_lazy("dead-lettered"),
 }
@@ -39,6 +39,8 @@ def listed_state_label(message: "Message") -> str:
         return _("retrying")
     if message.state == State.ACTIVE and message.blocked:
         return _("blocked")
+    if message.run_wait and not message.run_wait.is_sleep:
+        return state_label(State.DEFERRED)
     return state_label(message.state)
 
 

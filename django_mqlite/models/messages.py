@@ -30,6 +30,7 @@ from ..types import (
     LostLease,
     Outcome,
     Rejection,
+    RunWait,
     State,
     fingerprint,
 )
@@ -86,6 +87,9 @@ class Message(GuardedModel):
     limit_key = models.TextField(_("limit key"), null=True)
     turn = models.BigIntegerField(_("turn"), null=True)
     debounce_until = EpochMillisecondsField(_("debounced until"))
+
+    run_wait: RunWait | None = None
+    """Set for lists by attach_waits()."""
 
     objects: ClassVar[MessageManager["Message"]] = MessageManager()  # type: ignore[assignment]
 

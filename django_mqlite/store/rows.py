@@ -185,6 +185,34 @@ class MessageStatus(NamedTuple):
     debounce_until: int
     content_type: str | None = None
     reply_to: str | None = None
+    subject: str | None = None
+
+
+class RunningMessage(NamedTuple):
+    """A message under a lease. `task` is None for a plain message."""
+
+    id: int
+    queue: str
+    task: str | None
+    locked_at: int
+    is_run: int | None
+
+
+class CallGroup(NamedTuple):
+    """The messages of a task, or the plain ones, among the first `limit` of a queue and state.
+
+    `postponed` of them have had an uncounted retry. `first` and `first_postponed` are ids.
+    """
+
+    queue: str
+    state: str
+    task: str | None
+    messages: int
+    first: int
+    postponed: int
+    first_postponed: int | None
+    content_type: str | None
+    limit: int
 
 
 class KeyStatus(NamedTuple):

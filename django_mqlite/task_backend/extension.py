@@ -9,7 +9,7 @@ from ..message import TASK
 from .backend import MqliteBackend, prepare_call
 from .catalog import known_tasks
 from .compat import task_backends
-from .from_messages import readable_result
+from .from_messages import lacks_task, readable_result
 from .runner import handler_of
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ class TaskExtension(Extension):
     handler_of = staticmethod(handler_of)
     known_tasks = staticmethod(known_tasks)
     readable_result = staticmethod(readable_result)
+    lacks_task = staticmethod(lacks_task)
     prepare_call = staticmethod(prepare_call)
 
     def call_of(self, message: "Message") -> Mapping[str, Any]:

@@ -84,6 +84,15 @@ def named_task(message: "Message") -> AnyTask:
     return task
 
 
+def lacks_task(path: str) -> bool:
+    """Return whether the path names a loaded module without that task, and is no former name."""
+    task_modules()
+    namespace = getattr(sys.modules.get(path.rpartition(".")[0]), "__dict__", None)
+    if namespace is None or "__getattr__" in namespace:
+        return False
+    return _loaded_task(path) is None and current_path(path) == path
+
+
 def _loaded_task(path: str) -> AnyTask | None:
     module, _, name = path.rpartition(".")
     task = getattr(sys.modules.get(module), "__dict__", {}).get(name)  # getattr() could import

@@ -13,7 +13,8 @@ from ..formatting import format_duration
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..timing import epoch_ms
-from ..types import QueueOverview, ScheduleRecord, State, WorkerRecord
+from ..types import QueueOverview, ScheduleRecord, State, TaskWarning, WorkerRecord
+from .inspection.task_warnings import longest_running, task_warnings
 from .schedules.records import stored_schedules
 from .schedules.statuses import runtime_findings
 from .sending.match_counts import match_counts
@@ -84,8 +85,9 @@ class Health:
     day, unlike another subscription of the same topic. Paused queues are included only in
     `retrying` and `recent_dead_letters`.
 
-    `jumped_tasks` have become much slower or fail much more often. Only health() reads them. They
-    are not problems, because a liveness probe would then restart workers that are not at fault.
+    `jumped_tasks` have become much slower or fail much more often, and `task_warnings` are about
+    single calls. Only health() reads these two. They are not problems, because a liveness probe
+    would then restart workers that are not at fault.
     """
 
     queue_problems: tuple[QueueProblem, ...]
@@ -103,6 +105,7 @@ class Health:
     lost_workers: tuple[str, ...]
     silent_subscriptions: tuple[str, ...]
     jumped_tasks: tuple[TaskStats, ...] = ()
+    task_warnings: tuple[TaskWarning, ...] = ()
 
     @property
     def is_disk_low(self) -> bool:
@@ -142,6 +145,7 @@ def health(using: str, *, max_age_ms: int = MAX_DUE_AGE_MS) -> Health:
     return replace(
         health_of(overviews, workers, using=using, max_age_ms=max_age_ms, dead=dead),
         jumped_tasks=tuple(task for task in tasks if task.jumps),
+        task_warnings=tuple(task_warnings(using, overviews, live, longest_running(using))),
     )
 
 
@@ -236,7 +240,7 @@ def _stuck_problem(overview: QueueOverview, *, max_age_ms: int, now: int) -> str
     if head is None or head.is_waiting_run or now - head.blocked_since_ms <= max_age_ms:
         return ""
     if head.state == State.DEFERRED:
-        return f"has messages that wait for #{head.id}, which is deferred."
+        return f"has messages that wait for #{head.id}, which is waiting to be activated."
     if head.state == State.SCHEDULED and head.visible_at_ms > now:
         due = format_duration(head.visible_at_ms - now)
         action = "retried" if head.is_retry else "due"

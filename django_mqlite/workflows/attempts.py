@@ -9,6 +9,7 @@ from django.db import transaction
 
 from ..exceptions import NothingHasRun
 from ..handlers import check_has_run
+from ..logs import queue_and_task
 from ..task_backend import ReturnValueRefused
 from ..task_backend.from_messages import shared_backend
 from ..task_backend.results import MqliteTaskContext
@@ -57,9 +58,16 @@ class Attempts:
             return self._journal.record_end(step, "done", self._encoded(returned))
         except ReturnValueRefused as error:  # the work is done, so neither repeat nor undo it
             text = (
-                "run #%s: step %r returned a %s that cannot be stored; using it raises StepFailed"
+                "run #%s of %s: step %r returned a %s that cannot be stored; using it raises "
+                "StepFailed"
             )
-            logger.warning(text, self._journal.run, step.name, type(returned).__name__)
+            logger.warning(
+                text,
+                self._journal.run,
+                queue_and_task(self._journal.message),
+                step.name,
+                type(returned).__name__,
+            )
             return self._journal.record_end(step, "unstored", _as_json(error))
 
     def _atomic_value_of(

@@ -1,6 +1,7 @@
 """The hooks through which the core runs, redrives and explains workflows and batches."""
 
 from . import batches, redrives, runs
+from .display import waiting_runs
 from .display.explain import explain
 from .sweep import StepsExtension
 
@@ -15,3 +16,7 @@ class WorkflowsExtension(StepsExtension):
     check_new_ids = staticmethod(runs.check_new_ids)
     before_redrive = staticmethod(redrives.prepare_redrive)
     before_purge = staticmethod(runs.discard_open_children)
+    runs_condition = staticmethod(waiting_runs.runs_condition)
+    waits_of = staticmethod(waiting_runs.waits_of)
+    count_timed_waits = staticmethod(waiting_runs.count_timed_waits)
+    warnings = staticmethod(waiting_runs.unused_events)

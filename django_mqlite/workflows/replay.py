@@ -11,6 +11,7 @@ from django.db import connections
 
 from ..exceptions import Reject
 from ..handlers.retries import postpone
+from ..logs import queue_and_task
 from ..transactions import in_callers_transaction
 from ..utils.foreign_code import get_logger
 from .exceptions import Cancelled, StepFailed, UnknownVersion, WorkflowError
@@ -125,7 +126,9 @@ class Replay:
                 f"The workflow returned before it reached the recorded step {min(names)!r}. Unless "
                 "that step was removed, move every query that affects control flow into a step."
             )
-            logger.warning("run #%s: %s", self.journal.run, warning)
+            logger.warning(
+                "run #%s of %s: %s", self.journal.run, queue_and_task(self.journal.message), warning
+            )
             self.journal.update(warning=warning)
 
     def _await_unreached_children(self) -> None:

@@ -23,6 +23,8 @@ CREATE UNIQUE INDEX mqlite_steps_pkey ON public.mqlite_steps USING btree (run, n
 
 CREATE INDEX mqlite_steps_unseen ON public.mqlite_steps USING btree (((run + 0))) WHERE unseen;
 
+CREATE INDEX mqlite_steps_waiting ON public.mqlite_steps USING btree (((kind || ''::text)), ((run + 0))) WHERE (((kind || ''::text) = 'event'::text) OR (((state || ''::text) = 'open'::text) AND ((kind || ''::text) <> 'child'::text)));
+
 CREATE OR REPLACE FUNCTION public.mqlite_steps_follow()
  RETURNS trigger
  LANGUAGE plpgsql

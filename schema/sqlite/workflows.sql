@@ -23,6 +23,9 @@ CREATE INDEX mqlite_steps_open ON mqlite_steps ((run + 0), (name || ''), positio
 
 CREATE INDEX mqlite_steps_unseen ON mqlite_steps ((run + 0)) WHERE unseen;
 
+CREATE INDEX mqlite_steps_waiting ON mqlite_steps ((kind || ''), (run + 0))
+     WHERE kind || '' = 'event' OR state || '' = 'open' AND kind || '' <> 'child';
+
 CREATE TRIGGER mqlite_child_delete AFTER DELETE ON mqlite_messages
     WHEN OLD.reply_to LIKE 'workflow:%' AND OLD.state NOT IN ('completed', 'dead_lettered')
     BEGIN

@@ -66,7 +66,7 @@ def pass_time(page, seconds: int) -> None:
     page.evaluate("0")
 
 
-def test_overview_changes_while_a_worker_runs(page, site, boss, shoot, stopped_clock):
+def test_overview_changes_while_a_worker_runs(page, site, boss, stopped_clock):
     page.goto(site.url + OVERVIEW)
     assert "No worker is running" in text_of(page)
     page.evaluate("window.untouched = true")
@@ -85,7 +85,6 @@ def test_overview_changes_while_a_worker_runs(page, site, boss, shoot, stopped_c
         wait_until(shows_worker, "a refresh that shows the worker")
         depth(page, "4").wait_for()
         page.get_by_role("img", name="54 failed").wait_for()
-        shoot("overview")
 
     assert page.evaluate("window.untouched")
 
@@ -182,7 +181,7 @@ def test_pages_work_under_a_strict_content_security_policy(page, site, boss, sto
     assert refused == []
 
 
-def test_dead_letter_is_read_and_redriven(page, site, boss, shoot):
+def test_dead_letter_is_read_and_redriven(page, site, boss):
     with site.worker():
         order_with_declined_card(page, site)
         letter = site.wait_dead()
@@ -193,7 +192,6 @@ def test_dead_letter_is_read_and_redriven(page, site, boss, shoot):
         assert "raise CardDeclined" in text_of(page)
         assert "became a dead letter" in page.get_by_role("region", name="Why").inner_text()
         page.locator("details summary").first.click()
-        shoot("message")
 
         site.correct_cards()
         page.get_by_role("button", name="Redrive").click()
@@ -202,11 +200,10 @@ def test_dead_letter_is_read_and_redriven(page, site, boss, shoot):
         wait_until(lambda: site.state(letter) == "completed", "the redriven message to be done")
 
 
-def test_all_matching_dead_letters_are_redriven_when_confirmed(page, site, boss, shoot):
+def test_all_matching_dead_letters_are_redriven_when_confirmed(page, site, boss):
     site.dead_letters(3, group_id="customer-7", subject="order.placed")
     (other,) = site.dead_letters(1, group_id="customer-8", subject="order.paid")
     page.goto(site.url + DEAD_LETTERS)
-    shoot("dead-letters")
 
     page.locator(".mqlite-filters > summary").click()
     page.get_by_role("textbox", name="Group").fill("customer-7")

@@ -55,7 +55,7 @@ def settled(site, n):
     return message.pk
 
 
-def test_slow_task_is_one_click_from_the_overview(page, site, shoot):
+def test_slow_task_is_one_click_from_the_overview(page, site):
     page.goto(site.url + OVERVIEW)
 
     page.get_by_role("link", name=f"{PLANTED}: median run time rose").click()
@@ -64,9 +64,6 @@ def test_slow_task_is_one_click_from_the_overview(page, site, shoot):
     assert "did not answer" in page.get_by_role("region", name="Last error").inner_text()
     assert '4739, size="large"' in page.get_by_role("region", name="Recent runs").inner_text()
     assert serious_faults(page, page.url) == []
-    page.set_viewport_size({"width": 1280, "height": 680})
-    page.goto(site.url + TASKS)
-    shoot("tasks")
 
 
 @pytest.mark.exhaustive

@@ -251,13 +251,13 @@ ACTIVATE = Action(
     label_for_selected=_("Activate selected messages"),
     label_for_all=_("Activate all matching"),
     question=ngettext_lazy(
-        "Activate %(count)d deferred message?", "Activate %(count)d deferred messages?"
+        "Activate %(count)d waiting message?", "Activate %(count)d waiting messages?"
     ),
     confirm=_("Activate"),
     confirm_single=False,
     done=ngettext_lazy("%(count)d message activated.", "%(count)d messages activated."),
     done_single=_("%(message)s was activated."),
-    refused=_("Nothing was activated: the messages are no longer deferred."),
+    refused=_("Nothing was activated: the messages are no longer waiting."),
     log_text=lambda _options: "Activated.",
 )
 
@@ -313,9 +313,9 @@ EMPTY = Action(
     label_for_selected=_("Delete selected waiting messages"),
     label_for_all=_("Empty queue"),
     question=ngettext_lazy(
-        "Delete %(count)d waiting message or dead letter permanently? Locked and completed "
+        "Delete %(count)d waiting message or dead letter permanently? Running and completed "
         "messages are kept.",
-        "Delete %(count)d waiting messages and dead letters permanently? Locked and completed "
+        "Delete %(count)d waiting messages and dead letters permanently? Running and completed "
         "messages are kept.",
     ),
     confirm=_("Delete permanently"),

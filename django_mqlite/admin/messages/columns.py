@@ -17,8 +17,11 @@ from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
 from ...verbs.inspection.find import PARTS, LastErrorText
-from ..formatting import age, shortened
+from ...verbs.inspection.plain_states import attach_waits
+from ...verbs.inspection.shown_calls import format_call, has_small_body, is_call, load_small_calls
+from ..formatting import age, printable, shortened
 from .content import content_of
+from .filters import selects_runs
 from .page import MessagePage
 from .rows import EMPTY
 
@@ -35,12 +38,14 @@ COLUMNS: dict[str, Sequence[str]] = {
     "": ("listed_state", "short_subject", "group_id", "delivery_count", "enqueued"),
     State.ACTIVE: ("short_subject", "group_id", "behind", "delivery_count", "due"),
     State.LOCKED: ("short_subject", "worker", "held", "shown_progress", "delivery_count"),
-    State.SCHEDULED: ("short_subject", "due", "last_error", "delivery_count"),
-    State.DEFERRED: ("short_subject", "group_id", "delivery_count", "enqueued"),
+    State.SCHEDULED: ("listed_state", "short_subject", "due", "last_error", "delivery_count"),
+    State.DEFERRED: ("short_subject", "waits_for", "group_id", "delivery_count", "enqueued"),
     State.COMPLETED: ("short_subject", "completed", "listed_result", "delivery_count"),
     State.DEAD_LETTERED: ("short_subject", "error", "dead_letter_reason", "delivery_count", "died"),
 }
 """The columns of a list after the number and the queue, by its state; "" for all states."""
+
+RUN_COLUMNS = ("listed_state", "short_subject", "waits_for", "deadline", "enqueued")
 
 ERRORS = ("last_error", "error")
 CONTENT = (*ERRORS, "listed_result", "shown_progress")
@@ -48,7 +53,9 @@ CONTENT = (*ERRORS, "listed_result", "shown_progress")
 
 FIELDS = {
     "listed_state": ("state", "blocked", "delivery_count"),
-    "short_subject": ("subject",),
+    "short_subject": ("subject", "content_type"),
+    "waits_for": ("state",),
+    "deadline": ("visible_at",),
     "behind": ("blocked",),
     "enqueued": ("enqueued_at",),
     "due": ("visible_at",),
@@ -76,13 +83,16 @@ class MessageColumns(MessagePage):
         state = PARTS[state].state if state in PARTS else state
         return state if state in COLUMNS else ""
 
+    def _columns(self, request: HttpRequest) -> Sequence[str]:
+        return RUN_COLUMNS if selects_runs(request) else COLUMNS[self.state_of_list(request)]
+
     def get_list_display(self, request: HttpRequest) -> Any:
         """Return the columns for the state; a queue that the list is filtered by is not one."""
         queue = () if request.GET.get("queue") else ("queue",)
-        return ("id", *queue, *COLUMNS[self.state_of_list(request)])
+        return ("id", *queue, *self._columns(request))
 
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
-        columns = COLUMNS[self.state_of_list(request)]
+        columns = self._columns(request)
         fields = {field for column in columns for field in FIELDS.get(column, (column,))}
         if get_settings().admin_masked_keys and not {*columns}.isdisjoint(CONTENT):
             fields |= {"body", "content_type"}  # for the values to mask
@@ -94,7 +104,11 @@ class MessageColumns(MessagePage):
         rows: list[Any] = super().rows_of(request, ids)
         for message in rows:
             message.content_view = self.content_view(request, message)
-        if "behind" in COLUMNS[self.state_of_list(request)]:
+        using = Message.objects.database
+        load_small_calls(using, (r for r in rows if self.has_view_body_permission(request, r)))
+        if {"listed_state", "waits_for"}.intersection(self._columns(request)):
+            attach_waits(using, rows)
+        if "behind" in self._columns(request):
             heads = Message.objects.heads_of([row.pk for row in rows if row.blocked])
             for message in rows:
                 message.head = heads.get(message.pk)
@@ -104,9 +118,22 @@ class MessageColumns(MessagePage):
     def listed_state(self, message: Message) -> str:
         return listed_state_label(message)
 
-    @admin.display(description=_("subject"), empty_value=EMPTY)
+    @admin.display(description=_("call or subject"), empty_value=EMPTY)
     def short_subject(self, message: Message) -> str | None:
-        return shortened(message.subject)
+        if not is_call(message):
+            return shortened(message.subject)
+        call = format_call(message, content_of(message).body() if has_small_body(message) else None)
+        path = printable(message.subject or "")
+        return format_html('<code class="mqlite-call" title="{}">{}</code>', path, shortened(call))
+
+    @admin.display(description=_("waits for"), empty_value=EMPTY)
+    def waits_for(self, message: Message) -> str | None:
+        return shortened(message.run_wait.text) if message.run_wait else None
+
+    @admin.display(description=_("deadline"), empty_value=EMPTY)
+    def deadline(self, message: Message) -> str | None:
+        is_timed = message.run_wait and message.state == State.SCHEDULED
+        return age(message.visible_at) if is_timed else None
 
     @admin.display(description=_("behind"), empty_value=EMPTY)
     def behind(self, message: "ListedMessage") -> str | None:
@@ -127,7 +154,7 @@ class MessageColumns(MessagePage):
     def worker(self, message: Message) -> str | None:
         return self.linked_worker(message) if message.locked_by else None
 
-    @admin.display(description=_("held for"))
+    @admin.display(description=_("running for"))
     def held(self, message: Message) -> str:
         now = timing.now_ms()
         since = epoch_ms(message.locked_at) if message.locked_at else now

@@ -11,17 +11,16 @@ from django.contrib.admin.views.main import PAGE_VAR, ChangeList
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.dateparse import parse_datetime
-from django.utils.text import format_lazy
 from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...formatting import STATES, state_label
 from ...models import Message
-from ...task_facts import STATUSES
 from ...timing import moment
 from ...types import State
 from ...verbs.inspection.find import BLOCKED, PARTS, RETRYING
+from ...verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from ...verbs.support.task_names import of_task
 from ..base import BaseAdmin, selects_all
 from ..formatting import LazyText
@@ -33,7 +32,11 @@ RELATIVE = re.compile(r"([0-9]{1,4})([mhd])")
 UNITS = {"m": "minutes", "h": "hours", "d": "days"}
 
 
-PART_LABELS = {RETRYING: _("retrying"), BLOCKED: _("blocked")}
+FILTER_LABELS: dict[str, LazyText] = {
+    State.DEFERRED: _("waiting without a deadline"),
+    RETRYING: _("retrying"),
+    BLOCKED: _("blocked"),
+}
 
 
 class QueueFilter(admin.SimpleListFilter):
@@ -56,7 +59,7 @@ class QueueFilter(admin.SimpleListFilter):
 
 
 class StateFilter(admin.SimpleListFilter):
-    """Filter by state, shown with the task status that corresponds to it, or by a part of one."""
+    """Filter by state, or by a part of one."""
 
     title = _("state")
     parameter_name = "state"
@@ -64,10 +67,8 @@ class StateFilter(admin.SimpleListFilter):
     def lookups(
         self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
     ) -> list[tuple[str, LazyText]]:
-        states = [
-            (state.value, format_lazy("{} ({})", STATES[state], STATUSES[state])) for state in State
-        ]
-        return [*states, *PART_LABELS.items()]
+        labels = dict([*STATES.items(), *FILTER_LABELS.items()])
+        return [(str(value), label) for value, label in labels.items()]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         state = self.value() or ""
@@ -77,7 +78,7 @@ class StateFilter(admin.SimpleListFilter):
 
     @staticmethod
     def label_of(value: str) -> str:
-        return str(PART_LABELS[value]) if value in PART_LABELS else state_label(value)
+        return str(FILTER_LABELS[value]) if value in FILTER_LABELS else state_label(value)
 
 
 class TextFilter(admin.SimpleListFilter):
@@ -123,6 +124,40 @@ class TaskFilter(TextFilter):
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         path = self.value()
         return queryset.filter(of_task(path)) if path else queryset
+
+
+class RunsFilter(admin.SimpleListFilter):
+    title = _("workflow runs")
+    parameter_name = "runs"
+
+    def lookups(
+        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
+    ) -> list[tuple[str, LazyText]]:
+        return list(RUN_REASONS.items())
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        if (reason := self.value()) and reason not in RUN_REASONS:
+            raise IncorrectLookupParameters
+        return queryset.filter(runs_condition(reason)) if reason else queryset
+
+
+class EventFilter(TextFilter):
+    title = _("awaited event")
+    parameter_name = "event"
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        event = self.value()
+        return queryset.filter(runs_condition("event", event)) if event else queryset
+
+
+def selects_runs(request: HttpRequest) -> bool:
+    """Return whether the list has only workflow runs."""
+    return bool(request.GET.get("runs") or request.GET.get("event"))
+
+
+def selects_waiting_runs(request: HttpRequest) -> bool:
+    """Return whether the list has only runs that the index of waiting runs finds."""
+    return bool(request.GET.get("runs", "") not in ("", ALL_RUNS) or request.GET.get("event"))
 
 
 class ReasonFilter(TextFilter):

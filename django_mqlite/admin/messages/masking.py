@@ -9,7 +9,6 @@ arguments before theirs, so a positional one is masked if it could belong to a m
 
 import json
 import re
-import sys
 from base64 import b64decode
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -17,13 +16,9 @@ from inspect import Parameter
 from itertools import islice
 from typing import Any
 
-from django.core.exceptions import ImproperlyConfigured
-
-from ...exceptions import MqliteError
-from ...extensions.tasks import extension_for
-from ...message import CELERY
-from ...utils.foreign_code import signature_of
+from ...message import CELERY, TASK
 from ...utils.json_walk import walk
+from ...verbs.inspection.shown_calls import parameters_of
 
 MASK = "********"
 
@@ -60,7 +55,7 @@ class KeyMask:
         if is_celery:
             self._body = self._celery_calls(body, secrets, is_message=True)
         elif task is not None and isinstance(body, dict):
-            self._body = self._call(body, _parameters_of_task(task), secrets)
+            self._body = self._call(body, parameters_of(task, TASK), secrets)
         secrets += self._values_of_keys(body)
         leaves = (item for _, item in walk(secrets) if type(item) in (str, int, float))
         texts = (text for text in map(str, leaves) if len(text) >= MIN_SECRET_LENGTH)
@@ -122,7 +117,9 @@ class KeyMask:
         task = named.get("task") if isinstance(named, dict) else None
         if is_message or isinstance(task, str):
             is_partial = not (is_message or value.get("immutable"))
-            value = self._call(value, _celery_parameters(str(task)), secrets, is_partial=is_partial)
+            value = self._call(
+                value, parameters_of(str(task), CELERY), secrets, is_partial=is_partial
+            )
         if task in CELERY_MAPS and isinstance(kwargs := value.get("kwargs"), dict):
             secrets.append(kwargs.get("it"))
             value = {**value, "kwargs": {**kwargs, "it": MASK}}
@@ -153,28 +150,6 @@ def _spellings(text: str) -> set[str]:
         if len(data := b64decode(text, validate=True)) >= MIN_SECRET_LENGTH:
             spellings |= {repr(data)[2:-1], data.decode(errors="replace")}
     return spellings
-
-
-def _parameters_of_task(path: str) -> list[Parameter]:
-    """Return the parameters that a task's caller fills; none if the task is not imported.
-
-    The path comes from a message, so it must not cause an import.
-    """
-    module, _dot, name = path.rpartition(".")
-    task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
-    try:
-        return list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
-    except (AttributeError, TypeError, ValueError):
-        return []
-
-
-def _celery_parameters(name: str) -> list[Parameter]:
-    """Return the parameters of a Celery task; none if the task is not known."""
-    extension = extension_for(CELERY)
-    with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
-        if extension and (signature := extension.signature_named(name)):
-            return list(signature.parameters.values())
-    return []
 
 
 def _argument_names(parameters: Sequence[Parameter], count: int) -> list[str]:

@@ -22,10 +22,11 @@ from ...models import Message
 from ...types import Page
 from ...utils.validation import MAX_INTEGER, clamped
 from ...verbs.inspection.find import PARTS, RETRYING
+from ...verbs.inspection.runs import RUN_REASONS, has_runs
 from ...verbs.support.task_names import IS_TASK, is_whole_name
 from ..base import selects_all
 from ..formatting import LazyText
-from .actions import ACTIONS, MESSAGE_ACTIONS, Action, is_permitted
+from .actions import ACTIONS, DISCARD, MESSAGE_ACTIONS, Action, is_permitted
 from .bulk_actions import act_on_many
 from .columns import MessageColumns
 from .content import content_of, has_masks
@@ -35,12 +36,16 @@ from .filters import (
     EnqueuedSinceFilter,
     EnqueuedUntilFilter,
     ErrorClassFilter,
+    EventFilter,
     GroupFilter,
     QueueFilter,
+    RunsFilter,
     StateFilter,
     TaskFilter,
     WorkerFilter,
     read_time,
+    selects_runs,
+    selects_waiting_runs,
 )
 from .forms import enqueue, may_enqueue, redrive_edited
 from .page import admin_hooks, sequence_number
@@ -74,6 +79,12 @@ def _bulk_action(action: Action) -> Any:
 
     run.__name__ = action.name
     return admin.action(run, description=action.label_for_selected)
+
+
+def _label_of(parameter: str, value: str) -> str:
+    if parameter == "runs":
+        return str(RUN_REASONS.get(value, value))
+    return StateFilter.label_of(value) if parameter == "state" else value
 
 
 class BaseMessageAdmin(MessageColumns):
@@ -155,7 +166,7 @@ class BaseMessageAdmin(MessageColumns):
         labels: dict[str, LazyText] = {SEARCH_VAR: _("search")}
         labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
         return [
-            (label, StateFilter.label_of(value) if name == "state" else value)
+            (label, _label_of(name, value))
             for name, label in labels.items()
             if (value := request.GET.get(name))
         ]
@@ -177,6 +188,8 @@ class BaseMessageAdmin(MessageColumns):
 
     def _fits_list(self, request: HttpRequest, action: Action) -> bool:
         state = self.state_of_list(request)
+        if selects_waiting_runs(request):  # waking a run does not end its wait
+            return action is DISCARD
         if action.on_queue:
             filters = {name for name, value in request.GET.items() if value}
             return not state and filters - {PAGE_VAR} == {"queue"}
@@ -218,7 +231,8 @@ class BaseMessageAdmin(MessageColumns):
         state = self.fixed_state or request.GET.get("state") or ""
         text = (request.GET.get(SEARCH_VAR) or "").strip() or None
         has_other_filters = any(map(request.GET.get, self.filters_of_query_set))
-        if has_other_filters and self.fixed_state and not values[CONTAINS]:
+        is_indexed = self.fixed_state or selects_waiting_runs(request)
+        if has_other_filters and is_indexed and not values[CONTAINS]:
             return super().find(request, queryset, position)
         task = request.GET.get("task") or None
         if task and not is_whole_name(Message.objects.connection, task):
@@ -273,7 +287,10 @@ class MessageAdmin(BaseMessageAdmin):
         QueueFilter, StateFilter, TaskFilter, EnqueuedSinceFilter, EnqueuedUntilFilter,
         GroupFilter, WorkerFilter, ErrorClassFilter,
     )  # fmt: skip
-    filters_of_query_set = ("worker", "error_class")
+    filters_of_query_set = ("worker", "error_class", "runs", "event")
+
+    def get_list_filter(self, request: HttpRequest) -> Any:
+        return [*super().get_list_filter(request), *((RunsFilter, EventFilter) * has_runs())]
 
     def times(self, request: HttpRequest) -> dict[str, datetime | None]:
         return {name: read_time(request.GET.get(name)) for name in ("since", "until")}
@@ -291,5 +308,9 @@ class MessageAdmin(BaseMessageAdmin):
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         """Show the list, with a link to the form of a new message."""
-        context = {"enqueue_url": self.url("enqueue")} if may_enqueue(self, request) else {}
+        context: dict[str, Any] = {"has_runs": has_runs()}
+        if selects_runs(request):
+            context |= {"title": _("Workflow runs"), "run_reasons": RUN_REASONS}
+        elif may_enqueue(self, request):
+            context["enqueue_url"] = self.url("enqueue")
         return super().changelist_view(request, {**context, **(extra_context or {})})

@@ -14,7 +14,10 @@ from django.utils.translation import gettext
 
 from ...extensions import Extension, workflow_extensions
 from ...models import Message
-from ..formatting import with_links
+from ...timing import moment
+from ...verbs.inspection.plain_states import attach_waits
+from ...verbs.statistics.workers import stack_of
+from ..formatting import preformatted, time_with_age, with_links
 from .actions import ACTIONS
 from .content import ContentView, content_of
 from .forms import EDIT_PERMISSION, may_edit
@@ -151,6 +154,10 @@ class MessagePage(MessageRows):
         context["explanation"] = with_links(
             explanation.text, list(filter(None, named)), lambda id: self.url("change", id)
         )
+        if explanation.code == "waiting_for_event":
+            attach_waits(Message.objects.database, [message])
+        if explanation.facts.get("worker_lives") is not None:
+            context["stack"] = _stack_of(message)
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
             context["edit_url"] = self.url("edit", message.pk)
@@ -189,6 +196,16 @@ class MessagePage(MessageRows):
                 "X-Content-Type-Options": "nosniff",
             },
         )
+
+
+def _stack_of(message: Message) -> dict[str, str]:
+    """Return the stack of the running handler. It quotes code, so it is shown like a traceback."""
+    stack = stack_of(Message.objects.database, message.locked_by, message.lease_fingerprint)
+    if stack is None:
+        return {"text": gettext("Workers record the stack every 15 s. Reload the page.")}
+    if (text := content_of(message).error(stack.text)) is None:
+        return {"text": gettext("Hidden: you do not have the permission “view_body”.")}
+    return {"text": preformatted(text), "time": time_with_age(moment(stack.sampled_at))}
 
 
 def sequence_number(object_id: str) -> int | None:

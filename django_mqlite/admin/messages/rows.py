@@ -14,7 +14,13 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...fields import EpochMillisecondsField
-from ...formatting import debounce_limit, format_duration, format_time, is_debounced, state_label
+from ...formatting import (
+    debounce_limit,
+    format_duration,
+    format_time,
+    is_debounced,
+    listed_state_label,
+)
 from ...formatting.message_fields import Section, View, shown_fields
 from ...message import CELERY
 from ...message.typed_json import plain_value
@@ -90,7 +96,7 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("state"))
     def shown_state(self, message: Message) -> str:
-        return state_label(message.state)
+        return listed_state_label(message)
 
     @admin.display(description=_("group id"))
     def shown_group(self, message: Message) -> str:
@@ -186,7 +192,7 @@ class MessageRows(BaseAdmin):
         """Return the task's path and its arguments, one per line."""
         return preformatted(f"{message.subject or ''}({_arguments(content_of(message).body())})")
 
-    @admin.display(description=_("status"))
+    @admin.display(description=_("result status"))
     def task_status(self, message: Message) -> str:
         return str(task_facts(message).status)
 

@@ -5,8 +5,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from django.utils.timezone import localtime
+from django.utils.translation import gettext
 
 from ...timing import EPOCH, moment
+from ...verbs.inspection.runs import has_runs
+from ..charts import chart, combined, totals
 from .queue_table import Row, queue_row
 from .situation import Fact, Situation, Urls
 from .status_line import status_line
@@ -30,14 +33,21 @@ class Filter:
 
 
 def overview_context(
-    situation: Situation, urls: Urls, request_filter: Filter, jumps: Sequence[Fact]
+    situation: Situation, urls: Urls, request_filter: Filter, of_tasks: Sequence[Fact]
 ) -> dict[str, Any]:
-    """Return the context of the overview's tables; `jumps` are the status line's tasks."""
+    """Return the context of the overview's tables; `of_tasks` go into the status line."""
     rows = [queue_row(overview, situation, urls) for overview in situation.overviews]
     workers = [*situation.workers, *reversed(situation.dead)]
+    shown = {row.name: row for row in rows if request_filter.matches(row)}
+    minutes = combined(row.minutes for row in situation.overviews if row.stats.queue in shown)
+    has_deliveries = any(minute.completed or minute.failed for minute in minutes)
+    unit = gettext("Deliveries per minute")
     return {
-        "facts": status_line(situation, urls, jumps),
-        "rows": [row for row in rows if request_filter.matches(row)],
+        "chart": has_deliveries and chart(minutes, unit=unit, tick_minutes=10),
+        "totals": has_deliveries and totals(minutes),
+        "runs_url": has_runs() and urls.of_messages(runs="waiting"),
+        "facts": status_line(situation, urls, of_tasks),
+        "rows": list(shown.values()),
         "queues": len(rows),
         "workers": [worker_row(worker, situation, urls) for worker in workers],
         "has_workers": bool(situation.workers),

@@ -18,7 +18,7 @@ from ...limits import KeyLimits
 from ...types import DeliveryTimes, KeyStats, QueueOverview, State
 from ...verbs.health import LATE, STUCK, UNSERVED
 from ...verbs.inspection.find import BLOCKED, RETRYING
-from ..charts import grouped, sparkline
+from ..charts import grouped, sparkline, totals
 from .situation import ALARM, PLAIN, QUIET, WARNING, Fact, Situation, Urls
 
 UNITS = (86_400_000, 3_600_000, 60_000, 1_000)
@@ -49,6 +49,12 @@ class Row:
     deliveries: str
 
     @property
+    def listed_figures(self) -> list[Figure]:
+        """The figures of the overview, where the retained messages would look like throughput."""
+        *counts, _completed, times = self.figures
+        return [*counts, times]
+
+    @property
     def has_problem(self) -> bool:
         """True if something in the row is colored."""
         levels = {self.status.level}
@@ -67,15 +73,8 @@ def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> Row:
         status=status_of(overview, situation, urls),
         figures=figures_of(overview, situation, urls),
         chart=sparkline(overview.minutes) if has_deliveries else "",
-        deliveries=_short_totals(overview) if has_deliveries else "",
+        deliveries=totals(overview.minutes) if has_deliveries else "",
     )
-
-
-def _short_totals(overview: QueueOverview) -> str:
-    return gettext("%(completed)s, %(failed)s failed") % {
-        "completed": grouped(overview.completed),
-        "failed": grouped(overview.failed),
-    }
 
 
 def status_of(overview: QueueOverview, situation: Situation, urls: Urls) -> Fact:
@@ -101,6 +100,7 @@ def _linked(text: str, url: str) -> str:
 
 def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
     is_due = overview.stats.due_since_ms is not None
+    is_working = is_due or overview.stats.counts[State.LOCKED] > 0
     conditions = [
         (overview.stats.paused, gettext("paused"), WARNING),
         (UNSERVED in problems, gettext("no worker"), ALARM),
@@ -108,7 +108,7 @@ def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
         (overview.is_busy, gettext("all slots busy"), ALARM if LATE in problems else WARNING),
         (is_due and overview.stats.limits.room == 0, gettext("at its limit"), WARNING),
         (LATE in problems, gettext("late"), ALARM),
-        (overview.workers > 0, gettext("running"), PLAIN),
+        (overview.workers > 0, gettext("working") if is_working else gettext("idle"), PLAIN),
         (is_due, gettext("no worker"), WARNING),
     ]
     return next(
@@ -122,7 +122,9 @@ def _behind(overview: QueueOverview, now: int, urls: Urls) -> Iterable[str]:
     head = overview.head
     if head is None:
         return
-    state = state_label(head.state)
+    state = state_label(State.DEFERRED if head.is_waiting_run else head.state)
+    if head.state == State.SCHEDULED and head.is_retry:
+        state = gettext("retrying")
     if head.state == State.SCHEDULED and head.visible_at_ms > now:
         due = format_duration(head.visible_at_ms - now)
         state = gettext("%(state)s, in %(time)s") % {"state": state, "time": due}
@@ -174,41 +176,28 @@ def figures_of(overview: QueueOverview, situation: Situation, urls: Urls) -> lis
     """Return the figures of a queue, in the order of the columns."""
     stats = overview.stats
     problems = situation.problems_of(stats.queue)
+    plain = situation.counts[stats.queue]
 
-    def count(
-        state: State,
-        note: str = "",
-        note_level: str = QUIET,
-        *,
-        note_url: str = "",
-        column: str = "",
-    ) -> Figure:
-        number = stats.counts[state]
-        return Figure(
-            value=grouped(number),
-            level=PLAIN if number else QUIET,
-            note=note,
-            note_level=note_level,
-            url=urls.of_messages(queue=stats.queue, state=state.value) if number else "",
-            note_url=note_url,
-            column=column,
-        )
+    def count(number: int, note: tuple[str, str] = ("", QUIET), **filters: str) -> Figure:
+        url = urls.of_messages(queue=stats.queue, **filters) if number else ""
+        return Figure(grouped(number), note[0], PLAIN if number else QUIET, note[1], url)
 
+    has_deadlines = plain.waiting > stats.counts[State.DEFERRED]
+    waiting = (
+        count(plain.waiting, runs="waiting")
+        if has_deadlines
+        else count(plain.waiting, state=State.DEFERRED)
+    )
+    recent = _noted(gettext("%(count)s last hour"), stats.recent_dead_letters, ALARM)
+    dead = count(stats.counts[State.DEAD_LETTERED], recent, state=State.DEAD_LETTERED)
     return [
-        count(State.ACTIVE, *_due_for(overview, problems, situation.now)),
-        count(State.LOCKED, *_slots(overview)),
-        count(
-            State.SCHEDULED,
-            *_noted(gettext("%(count)s retrying"), stats.retrying, WARNING),
-            note_url=urls.of_messages(queue=stats.queue, state=RETRYING),
-        ),
-        count(State.DEFERRED, column="wide"),
-        count(
-            State.DEAD_LETTERED,
-            *_noted(gettext("%(count)s last hour"), stats.recent_dead_letters, ALARM),
-            note_url=urls.of_recent_dead_letters(queue=stats.queue),
-        ),
-        count(State.COMPLETED, column="wide"),
+        count(plain.ready, _due_for(overview, problems, situation.now), state=State.ACTIVE),
+        count(plain.running, _slots(overview), state=State.LOCKED),
+        count(plain.retrying, state=RETRYING)._replace(level=WARNING if plain.retrying else QUIET),
+        count(plain.scheduled, state=State.SCHEDULED),
+        waiting,
+        dead._replace(note_url=urls.of_recent_dead_letters(queue=stats.queue)),
+        count(stats.counts[State.COMPLETED], state=State.COMPLETED),
         _times(overview),
     ]
 
@@ -231,11 +220,11 @@ def _rough(ms: int) -> str:
 
 
 def _slots(overview: QueueOverview) -> tuple[str, str]:
-    if not overview.slots:
+    """Name the slots only if they hold back this queue, because other queues use them too."""
+    if not overview.is_busy:
         return "", QUIET
     words = {"busy": grouped(overview.busy), "slots": grouped(overview.slots)}
-    level = WARNING if overview.is_busy else QUIET
-    return gettext("%(busy)s/%(slots)s slots") % words, level
+    return gettext("%(busy)s/%(slots)s slots") % words, WARNING
 
 
 def _times(overview: QueueOverview) -> Figure:

@@ -1,6 +1,6 @@
 """The data of the overview: the queues that a user may view, their health and their workers."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -11,6 +11,7 @@ from ...exceptions import QueueNotFound
 from ...models import Queue
 from ...types import QueueOverview, WorkerRecord
 from ...verbs.health import Health, health_of
+from ...verbs.inspection.plain_states import PlainCounts, plain_counts
 from ...verbs.statistics.workers import dead_workers, registered_workers, split_by_life
 
 ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
@@ -48,6 +49,7 @@ class Situation:
     """The queues that a user may view, with their health and their workers."""
 
     overviews: Sequence[QueueOverview]
+    counts: Mapping[str, PlainCounts]
     health: Health
     workers: Sequence[WorkerRecord]
     """The registered workers, of which some may be gone."""
@@ -76,7 +78,12 @@ class Situation:
         if restricted:
             health = replace(health, schedule_problems=(), paused_schedules=())
         return cls(
-            overviews=overviews, health=health, workers=workers, dead=dead, now=timing.now_ms()
+            overviews=overviews,
+            counts=plain_counts(using, [row.stats for row in overviews]),
+            health=health,
+            workers=workers,
+            dead=dead,
+            now=timing.now_ms(),
         )
 
     def problems_of(self, queue: str) -> set[str]:

@@ -25,9 +25,9 @@ PROBLEMS = "?problems=1"
 """The overview of the queues with problems."""
 
 
-def status_line(situation: Situation, urls: Urls, jumps: Sequence[Fact]) -> list[Fact]:
+def status_line(situation: Situation, urls: Urls, of_tasks: Sequence[Fact]) -> list[Fact]:
     """Return what is wrong, the worst first; if nothing is, a fact that says so."""
-    facts = [*_alarms(situation.health, urls), *jumps, *_warnings(situation, urls)]
+    facts = [*_alarms(situation.health, urls), *of_tasks, *_warnings(situation, urls)]
     return facts or [Fact(gettext("Nothing is wrong: no due message waits for long."), PLAIN)]
 
 

@@ -28,6 +28,7 @@ from ..charts import day_chart, hour_chart
 from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
+from ..overview.calls import calls_context
 from ..overview.context import Filter, overview_context
 from ..overview.queue_table import key_rows, queue_row, time_rows
 from ..overview.situation import Situation, Urls
@@ -120,8 +121,10 @@ class QueueAdmin(BaseAdmin):
         situation = Situation.read(names, restricted=is_restricted)
         tasks = self.admin_of(Task)
         jumps = tasks.status_facts(request, names) if isinstance(tasks, TaskAdmin) else []
+        warnings, running = calls_context(request, self.admin_of(Message), situation)
         return {
-            **overview_context(situation, self._urls(request), chosen, jumps),
+            **overview_context(situation, self._urls(request), chosen, [*jumps, *warnings]),
+            "running": running,
             "filter": chosen,
             "query": request.GET.urlencode(),
             "can_pause": self.has_pause_permission(request),

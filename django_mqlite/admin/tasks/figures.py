@@ -14,9 +14,10 @@ from ...types import DeliveryTimes, PeriodTally
 from ...verbs.statistics.task_counts import HOUR, Period, Window
 from ...verbs.statistics.task_jumps import Jump
 from ...verbs.statistics.task_stats import TaskStats
+from ...verbs.statistics.unfinished_calls import CallCounts
 from ..charts import Bar, chart, duration_chart, grouped, small_chart, sparkline
 from ..formatting import age, printable
-from ..overview.situation import ALARM, PLAIN, QUIET, Fact
+from ..overview.situation import ALARM, PLAIN, QUIET, WARNING, Fact
 
 MAX_NAMED = 3
 """The most tasks that the status line names."""
@@ -43,13 +44,26 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
         "last_run": age(moment(task.last_run_ms)),
         "failed": total.failed and grouped(total.failed),
         "failure_rate": "" if rate is None else format_share(rate),
-        "failure_level": ALARM if is_failing else PLAIN if rate else QUIET,
+        "failure_level": ALARM if is_failing else _failure_level(rate or 0),
         "run": _percentiles(run),
         "run_level": ALARM if is_slow else PLAIN,
         "wait": _percentiles(total.wait),
         "last_failure": failure and age(moment(failure.ended_at)),
         "runs_trend": trend and sparkline(_tallies(trend)),
         "time_trend": trend and _time_trend(trend),
+    }
+
+
+def _failure_level(rate: float) -> str:
+    return ALARM if rate >= 0.5 else WARNING if rate >= 0.05 else PLAIN if rate else QUIET
+
+
+def calls_of(task: TaskStats, calls: CallCounts) -> dict[str, str]:
+    """Return the number of the task's running calls and of its queued ones; "" for none."""
+    running, queued, is_partial = calls.of(task.name, task.queues)
+    return {
+        "running": grouped(running) if running else "",
+        "queued": f"{grouped(queued)}+" if is_partial else grouped(queued) if queued else "",
     }
 
 

@@ -15,11 +15,12 @@ from ...handlers.known_tasks import KnownTask
 from ...models import DeadLetter, Message, Queue, Task
 from ...verbs.statistics.task_counts import DAY, HOUR, Window
 from ...verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
+from ...verbs.statistics.unfinished_calls import call_counts
 from ..formatting import printable
 from ..overview.situation import Fact
 from ..permissions import RestrictedAdmin
 from .base import KEY_PREFIX, BaseTaskAdmin
-from .figures import charts_of, figures_of, jump_facts, unnamed_jump_facts
+from .figures import calls_of, charts_of, figures_of, jump_facts, unnamed_jump_facts
 from .form import run_view
 from .runs import error_classes, runs_of
 
@@ -63,6 +64,7 @@ class TaskAdmin(BaseTaskAdmin):
         queues: Collection[str],
         *,
         known: Iterable[KnownTask] = (),
+        unfinished: Iterable[tuple[str, str]] = (),
         only: str | None = None,
     ) -> list[TaskStats]:
         """Return the tasks that the user may view, with their runs in these queues."""
@@ -79,7 +81,9 @@ class TaskAdmin(BaseTaskAdmin):
                 and (not self.checks_each_row or self.has_view_permission(request, self.row(task)))
             )
 
-        return task_stats(Queue.objects.database, known=known, includes=includes)
+        return task_stats(
+            Queue.objects.database, known=known, unfinished=unfinished, includes=includes
+        )
 
     def _may_hide_tasks(self, request: HttpRequest) -> bool:
         """Return whether the runs that are not counted by name may include hidden ones."""
@@ -103,7 +107,8 @@ class TaskAdmin(BaseTaskAdmin):
             raise PermissionDenied
         known, queues = defined_tasks(), self.queue_names(request)
         word, window = request.GET.get("q", "").strip(), _window(request)
-        tasks = self._visible_tasks(request, queues, known=known.values())
+        calls = call_counts(Queue.objects.database)
+        tasks = self._visible_tasks(request, queues, known=known.values(), unfinished=calls.tasks)
         matches = [task for task in tasks if word.casefold() in task.name.casefold()]
         shown = matches if request.GET.get("all") else matches[: self.list_per_page]
         errors = error_classes(request, self._viewable_admin(request, Message), shown)
@@ -111,6 +116,7 @@ class TaskAdmin(BaseTaskAdmin):
         rows = [
             {
                 **figures_of(task, window, now=now),
+                **calls_of(task, calls),
                 "url": self.task_url(task.name) + query,
                 "error_class": errors.get(task.name),
                 "run_url": self._run_url(request, known.get(task.name), queues),
@@ -138,10 +144,11 @@ class TaskAdmin(BaseTaskAdmin):
         """Show one task. The admin log links here with the prefix of its key."""
         known, queues = defined_tasks(), self.queue_names(request)
         name = unquote(object_id).removeprefix(KEY_PREFIX)
-        task = self._task_or_404(request, name, known, queues)
+        calls = call_counts(Queue.objects.database)
+        task = self._task_or_404(request, name, known, queues, calls.tasks)
         window, now = _window(request), timing.now_ms()
         context = {
-            "task": figures_of(task, window, now=now),
+            "task": figures_of(task, window, now=now) | calls_of(task, calls),
             "original": self.row(printable(name)),  # django-unfold shows this instead of the title
             "charts": charts_of(task, window, now=now),
             **runs_of(request, self._viewable_admin(request, Message), task),
@@ -171,10 +178,13 @@ class TaskAdmin(BaseTaskAdmin):
         name: str,
         known: Mapping[str, KnownTask],
         queues: Collection[str],
+        unfinished: Iterable[tuple[str, str]] = (),
     ) -> TaskStats:
         if not self.has_view_permission(request):
             raise PermissionDenied
-        tasks = self._visible_tasks(request, queues, known=known.values(), only=name)
+        tasks = self._visible_tasks(
+            request, queues, known=known.values(), unfinished=unfinished, only=name
+        )
         if not tasks:
             raise Http404("There is no such task among those that you may view.")
         return tasks[0]

@@ -112,13 +112,26 @@ def message_property(text: str) -> tuple[str, str]:
     return name, value
 
 
+STATE_NAMES = {
+    "ready": State.ACTIVE,
+    "running": State.LOCKED,
+    "waiting": State.DEFERRED,
+    "dead": State.DEAD_LETTERED,
+}
+
+
 def state(text: str) -> State:
-    """Return a state by its name; "dead" and "dead-lettered" are dead_lettered."""
+    """Return a state by its stored name, or by the one that the output shows."""
     try:
-        return State.DEAD_LETTERED if text == "dead" else State(text.replace("-", "_"))
+        return STATE_NAMES.get(text) or State(text.replace("-", "_"))
     except ValueError:
-        known = ", ".join(state.replace("_", "-") for state in State)
+        known = ", ".join(map(_state_name, State))
         raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.") from None
+
+
+def _state_name(state: State) -> str:
+    names = (name for name, named in STATE_NAMES.items() if named == state)
+    return "dead-lettered" if state == State.DEAD_LETTERED else next(names, state.value)
 
 
 def unfinished_state(text: str) -> State:
@@ -126,8 +139,8 @@ def unfinished_state(text: str) -> State:
     found = state(text)
     if found not in UNFINISHED:
         raise ArgumentTypeError(
-            f"Invalid state {text!r}: use one of {', '.join(UNFINISHED)}, because other messages "
-            "have ended."
+            f"Invalid state {text!r}: use one of {', '.join(map(_state_name, UNFINISHED))}, "
+            "because other messages have ended."
         )
     return found
 

@@ -34,7 +34,7 @@ def _health(options: Options, output: Output) -> None:
     result = health(using, max_age_ms=milliseconds(options["max_age"], "--max-age"))
     jumps = [(task.name, jump) for task in result.jumped_tasks for jump in task.jumps]
     problems = list(result.problems)
-    warnings: list[str] = []
+    warnings = list(map(str, result.task_warnings))
     for name, jump in jumps:
         (problems if options["fail_on_jumps"] else warnings).append(f"Task {name}: {jump}.")
     document = {
@@ -42,11 +42,13 @@ def _health(options: Options, output: Output) -> None:
         "problems": problems,
         **{name: getattr(result, name) for name in HEALTH},
         "task_jumps": [{"task": name, **jump_document(jump)} for name, jump in jumps],
+        "task_warnings": [warning._asdict() for warning in result.task_warnings],
     }
+    verdict = ("healthy, with warnings", WARNING) if result.task_warnings else ("healthy", SUCCESS)
     text = [
         *(
             [output.colored(f"PROBLEM: {printable(problem)}", ERROR) for problem in problems]
-            or [output.colored("healthy", SUCCESS)]
+            or [output.colored(*verdict)]
         ),
         *(output.colored(f"WARNING: {printable(warning)}", WARNING) for warning in warnings),
         f"oldest due message: {_ago(result.oldest_due_age)}",

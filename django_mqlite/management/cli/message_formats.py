@@ -4,6 +4,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from django_mqlite.conf import get_settings
 from django_mqlite.formatting import is_debounced, listed_state_label, short_error
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
@@ -11,6 +12,7 @@ from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
+from django_mqlite.verbs.inspection.shown_calls import format_call, has_small_body, is_call
 
 from .output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
 from .table import Column
@@ -96,6 +98,15 @@ def _full_cause(message: Message) -> str | None:
     return shortened(_cause(message, message.dead_letter_description, error), MAX_CAUSE)
 
 
+def _call_or_subject(message: Message) -> str | None:
+    """Return the call of a task, without arguments if the project masks any in the admin."""
+    if not is_call(message):
+        return shortened(message.subject)
+    has_masks = get_settings().admin_masked_keys or get_settings().admin_body
+    body = bytes(message.body) if has_small_body(message) and not has_masks else None
+    return shortened(format_call(message, body), MAX_CAUSE)
+
+
 COLUMNS: dict[str, Value] = {
     "id": lambda message: str(message.pk),
     "state": _marked_state,
@@ -111,7 +122,8 @@ TEXTS: dict[str, Value] = {
     "queue": lambda message: message.queue,
     "group": lambda message: shortened(message.group_id),
     "limit key": lambda message: shortened(message.limit_key),
-    "subject": lambda message: shortened(message.subject),
+    "subject": _call_or_subject,
+    "waits for": lambda message: message.run_wait and shortened(message.run_wait.text),
     "error": lambda message: shortened(_cause(message, None, message.error_class)),
     "last error": _full_cause,
     "body": lambda message: beginning(message.body),

@@ -2,9 +2,15 @@
 
 from argparse import ArgumentParser
 
+from django.db.models import Q
+
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.types import State
 from django_mqlite.utils.validation import optional_error_class
 from django_mqlite.verbs.inspection.find import PARTS
+from django_mqlite.verbs.inspection.plain_states import attach_waits
+from django_mqlite.verbs.inspection.runs import RUN_REASONS, runs_condition
+from django_mqlite.verbs.inspection.shown_calls import load_small_calls
 
 from .arguments import TASK, Options, Subcommand, count, state
 from .message_formats import SUMMARY, columns, document, row
@@ -13,13 +19,13 @@ from .table import text_column
 
 LIST_COLUMNS = (
     "id", "queue", "state", "age", "due", "debounced", "tries", "group", "limit key", "subject",
-    "error",
+    "waits for", "error",
 )  # fmt: skip
 
 
 def _listed_state(text: str) -> str:
-    """Return a state, or "retrying" or "blocked", which the table shows as states."""
-    return text if text in PARTS else state(text)
+    """Return a state, or "retrying", "blocked" or "waiting", which the table shows as states."""
+    return text if text in (*PARTS, "waiting") else state(text)
 
 
 def _add_list_arguments(parser: ArgumentParser) -> None:
@@ -33,6 +39,8 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     )
     add("--group", metavar="ID", help="only of this group")
     add("--task", metavar="NAME", help=TASK)
+    text = f"only workflow runs: {', '.join(RUN_REASONS)}"
+    add("--runs", choices=list(RUN_REASONS), metavar="WHICH", help=text)
     add("--error-class", metavar="CLASS", help="only if the last error is of this class")
     add(
         "--search",
@@ -47,22 +55,34 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     )
 
 
+def _condition(options: Options) -> Q:
+    """Return the condition for the options that find() has no criteria for."""
+    error_class = optional_error_class(options["error_class"])
+    condition = Q(error_class=error_class) if error_class else Q()
+    if options["state"] == "waiting":
+        condition &= Q(state=State.DEFERRED) | runs_condition("waiting")
+    return condition & runs_condition(options["runs"]) if options["runs"] else condition
+
+
 def _list(options: Options, output: Output) -> None:
     messages = Message.objects.db_manager(options["database"])
     stored = messages.using(messages.database)
-    error_class = optional_error_class(options["error_class"])
+    condition = _condition(options)
     page = messages.find(
         queue=options["queue"],
-        state=options["state"],
+        state=None if options["state"] == "waiting" else options["state"],
         group=options["group"],
         task=options["task"],
         text=options["search"],
-        among=stored.filter(error_class=error_class) if error_class else None,
+        among=stored.filter(condition) if condition else None,
         limit=options["limit"],
         after=options["after"],
     )
-    by_id = stored.only(*SUMMARY).in_bulk(page.ids)
+    by_id = stored.only(*SUMMARY, "content_type").in_bulk(page.ids)
     rows = [by_id[id] for id in page.ids if id in by_id]
+    if not output.as_json:
+        attach_waits(messages.database, rows)
+        load_small_calls(messages.database, rows)
     summaries = [{name: getattr(message, name) for name in SUMMARY} for message in rows]
     # A column that is the same in each row because of an option is left out.
     names = [name for name in LIST_COLUMNS if not options.get(name)]

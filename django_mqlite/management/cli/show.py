@@ -14,16 +14,20 @@ from django_mqlite.extensions import workflow_extensions
 from django_mqlite.formatting import (
     debounce_limit,
     format_progress,
+    format_time,
     is_debounced,
+    listed_state_label,
     printable,
-    state_label,
 )
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
 from django_mqlite.task_facts import shown_result
+from django_mqlite.timing import iso, now_ms
 from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
 from django_mqlite.utils.validation import MAX_TEXT
+from django_mqlite.verbs.inspection.plain_states import attach_waits
+from django_mqlite.verbs.statistics.workers import Stack, stack_of
 
 from . import schedules
 from .arguments import Options, Subcommand, add_id, sequence_number
@@ -47,6 +51,7 @@ def _show(options: Options, output: Output) -> None:
         **{name: getattr(message, name) for name in shown_fields(View.SHOW_JSON)},
         "why": explanation_document(explanation),
     }
+    attach_waits(messages.database, [message])
     text = list(_full_text(message, explanation))
     for app in command_hooks(workflow_extensions(message)):
         keys, more = app.show(message)
@@ -69,7 +74,17 @@ def _why(options: Options, output: Output) -> None:
     other_names = ", and no recurring schedule has this name"
     id = sequence_number(messages, options["id"], other_names=other_names)
     explanation = messages.explain(id)
-    output.answer({"id": id, **explanation_document(explanation)}, _explained(id, explanation))
+    answer, text = {"id": id, **explanation_document(explanation)}, [_explained(id, explanation)]
+    if explanation.facts["state"] == State.LOCKED and (stack := _stack(messages.database, id)):
+        answer["stack"] = {"text": stack.text, "sampled_at": iso(stack.sampled_at)}
+        at = format_time(stack.sampled_at, now=now_ms())
+        text += [f"Stack at {at}, most recent call last:", lines(stack.text)]
+    output.answer(answer, "\n".join(text))
+
+
+def _stack(using: str, id: int) -> Stack | None:
+    message = Message.objects.using(using).filter(pk=id).only("locked_by", "lock_token").first()
+    return stack_of(using, message.locked_by, message.lease_fingerprint) if message else None
 
 
 def _schedule(options: Options) -> ScheduleStatus | None:
@@ -114,7 +129,7 @@ def _fact(name: str, message: Message) -> object:
     value = getattr(message, name)
     match name:
         case "state":
-            return state_label(str(value))
+            return listed_state_label(message)
         case "progress":
             return format_progress(value)
         case "debounce_until":

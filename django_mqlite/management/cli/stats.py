@@ -14,13 +14,14 @@ from django_mqlite.models import Queue
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
 from django_mqlite.verbs.health import LATE, STUCK, UNSERVED, health_of
+from django_mqlite.verbs.inspection.plain_states import PlainCounts, plain_counts
 
 from .arguments import Options, Subcommand, interval
 from .output import ERROR, NO_QUEUES, WARNING, Marked, Output, age, repeat
 from .table import Column, text_column
 
 COLUMNS: tuple[Column | str, ...] = (
-    "queue", "active", "blocked", "locked", "scheduled", "retrying", "deferred", "completed",
+    "queue", "ready", "blocked", "running", "scheduled", "retrying", "waiting", "completed",
     "dead-lettered", "oldest due", Column("workers", is_kept=True), "busy", "done/h", "failed/h",
     "wait", "run", text_column("note"),
 )  # fmt: skip
@@ -119,23 +120,26 @@ def _seconds(times: DeliveryTimes | None) -> dict[str, float] | None:
 
 def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[object]]:
     problems = health_of(queues, (), using=using).queue_problems
+    plain = plain_counts(using, [queue.stats for queue in queues])
     for queue in queues:
         name = queue.stats.queue
-        yield _row(queue, {problem.code for problem in problems if problem.queue == name})
+        yield _row(
+            queue, plain[name], {problem.code for problem in problems if problem.queue == name}
+        )
 
 
-def _row(queue: QueueOverview, problems: AbstractSet[str]) -> list[object]:
+def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -> list[object]:
     stats, counts = queue.stats, queue.stats.counts
     is_late = not problems.isdisjoint((LATE, UNSERVED))
     busy = f"{queue.busy}/{queue.slots}" if queue.slots else None
     return [
         stats.queue,
-        counts[State.ACTIVE],
+        plain.ready,
         _marked(stats.blocked, ERROR, STUCK in problems),
-        counts[State.LOCKED],
-        counts[State.SCHEDULED],
+        plain.running,
+        plain.scheduled,
         _marked(stats.retrying, WARNING, stats.retrying > 0),
-        counts[State.DEFERRED],
+        plain.waiting,
         counts[State.COMPLETED],
         _marked(counts[State.DEAD_LETTERED], ERROR, counts[State.DEAD_LETTERED] > 0),
         _marked(age(stats.due_since_ms), ERROR, is_late),

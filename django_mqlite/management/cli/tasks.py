@@ -14,6 +14,7 @@ from django_mqlite.verbs.inspection.find import LastErrorText
 from django_mqlite.verbs.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
 from django_mqlite.verbs.statistics.task_jumps import Jump
 from django_mqlite.verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
+from django_mqlite.verbs.statistics.unfinished_calls import CallCounts, call_counts
 
 from .arguments import Options, Subcommand
 from .output import ERROR, Marked, Output, ago, shortened
@@ -21,7 +22,7 @@ from .table import Column, text_column
 
 COLUMNS: tuple[Column | str, ...] = (
     "task", Column("runs", is_kept=True), "failed", "run", "run p95", "wait", "wait p95",
-    "last run", text_column("jump"), text_column("last error"),
+    "last run", "running", "queued", text_column("jump"), text_column("last error"),
 )  # fmt: skip
 
 
@@ -35,16 +36,26 @@ def _add_arguments(parser: ArgumentParser) -> None:
 def _tasks(options: Options, output: Output) -> None:
     using, word = Message.objects.db_manager(options["database"]).database, options["name"]
     window, now = WINDOWS[options["last"]], timing.now_ms()
+    calls = call_counts(using)
     tasks = task_stats(
         using,
         known=defined_tasks().values(),
+        unfinished=calls.tasks,
         includes=lambda task, queue: word.casefold() in task.casefold(),
     )
     errors = _last_errors(using, tasks)
     output.answer_table(
-        {"tasks": [_document(task, errors.get(task.name), window, now=now) for task in tasks]},
+        {
+            "tasks": [
+                _document(task, errors.get(task.name), window, now=now) | _calls(task, calls)
+                for task in tasks
+            ]
+        },
         COLUMNS,
-        [_row(task, errors.get(task.name), task.counts.total(window, now=now)) for task in tasks],
+        [
+            _row(task, errors.get(task.name), task.counts.total(window, now=now), calls)
+            for task in tasks
+        ],
         empty=f"No task's path contains {word!r}." if word else "There are no tasks.",
         parts=3,
     )
@@ -58,7 +69,13 @@ def _last_errors(using: str, tasks: Iterable[TaskStats]) -> dict[str, str | None
     return {name: short_error(kind, text) for id, name, kind, text in rows if name == names[id]}
 
 
-def _row(task: TaskStats, error: str | None, total: Period) -> list[object]:
+def _calls(task: TaskStats, calls: CallCounts) -> dict[str, int]:
+    running, queued, is_partial = calls.of(task.name, task.queues)
+    return {"running": running, "queued": queued, "may_have_more": is_partial}
+
+
+def _row(task: TaskStats, error: str | None, total: Period, calls: CallCounts) -> list[object]:
+    running, queued, is_partial = calls.of(task.name, task.queues)
     rate = total.failure_rate
     return [
         Marked(task.name, ERROR if task.jumps else ""),
@@ -67,6 +84,8 @@ def _row(task: TaskStats, error: str | None, total: Period) -> list[object]:
         *_cells(total.run),
         *_cells(total.wait),
         ago(task.last_run_ms),
+        running or None,
+        f"{queued:,}+" if is_partial else queued or None,
         Marked("; ".join(map(str, task.jumps)), ERROR),
         shortened(error),
     ]

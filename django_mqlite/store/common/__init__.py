@@ -11,6 +11,7 @@ from typing import Protocol
 from ..statement import Connection
 from .access_keys import AccessKeys
 from .activate import Activate
+from .calls import Calls
 from .claim import Claim
 from .dead_letters import DeadLetters
 from .debounce import Debounce
@@ -44,6 +45,7 @@ class Store(Protocol):
     connection: Connection
 
     activate: Activate
+    calls: Calls
     claim: Claim
     dead_letters: DeadLetters
     debounce: Debounce

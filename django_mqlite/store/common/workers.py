@@ -36,6 +36,18 @@ class Workers(MetaRows, Protocol):
         """Delete the worker's record; return it with its time, or None if there was none."""
         return self._take(f"worker:{worker}")
 
+    def stacks(self, worker: str) -> str | None:
+        """Return the stacks of the worker's running handlers, as JSON."""
+        return self._read(f"stacks:{worker}")
+
+    def write_stacks(self, worker: str, stacks: str, *, now: int) -> None:
+        """Replace the stacks of the worker's running handlers."""
+        self._write(f"stacks:{worker}", stacks, now=now)
+
+    def delete_stacks(self, worker: str) -> None:
+        """Delete the stacks of a worker that has ended."""
+        self._take(f"stacks:{worker}")
+
     def deaths(self) -> str | None:
         """Return the last records of the workers that have died most recently, as JSON."""
         return self._read("deaths")

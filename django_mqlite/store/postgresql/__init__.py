@@ -13,6 +13,7 @@ from ..common import Store, access_keys
 from ..statement import Connection
 from .activate import Activate
 from .base import PostgreSQL
+from .calls import Calls
 from .claim import Claim
 from .dead_letters import DeadLetters
 from .debounce import Debounce
@@ -48,6 +49,7 @@ class PostgreSQLStore(Store):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.activate = Activate(self)
+        self.calls = Calls(self)
         self.claim = Claim(self)
         self.dead_letters = DeadLetters(self)
         self.debounce = Debounce(self)

@@ -17,7 +17,7 @@ class Explain(SQLite, common.Explain):
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                instr(m.properties, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
-               m.content_type, m.reply_to
+               m.content_type, m.reply_to, m.subject
           FROM mqlite_messages AS m
          CROSS JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s

@@ -45,14 +45,20 @@ def counted_runs(using: str, includes: Includes) -> dict[tuple[str, str], TaskCo
 
 
 def task_stats(
-    using: str, *, known: Iterable[KnownTask] = (), includes: Includes = lambda task, queue: True
+    using: str,
+    *,
+    known: Iterable[KnownTask] = (),
+    unfinished: Iterable[tuple[str, str]] = (),
+    includes: Includes = lambda task, queue: True,
 ) -> list[TaskStats]:
     """Return the tasks that have run or are `known`: the largest jumps first, then the busiest.
 
     A task that keeps the processor busy also slows down the others of its worker, but by less.
+    `unfinished` adds the tasks that have running or waiting calls, each with a queue.
     """
-    defined = {task.path: task.queue for task in known if includes(task.path, task.queue)}
-    unrun = dict.fromkeys(defined.items(), TaskCounts())
+    listed = [*((task.path, task.queue) for task in known), *unfinished]
+    unrun = {(task, queue): TaskCounts() for task, queue in listed if includes(task, queue)}
+    defined = {task for task, _queue in unrun}
     now = timing.now_ms()
     return sorted(
         (

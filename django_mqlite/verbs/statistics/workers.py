@@ -1,9 +1,9 @@
 """The register of live workers, and the leases that they hold."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -94,6 +94,7 @@ def _parse_record(worker: str, text: str, seen_at: int) -> WorkerRecord | None:
     known = {name: value for name, value in _parse(text).items() if name in RECORD_FIELDS}
     try:
         known["queues"] = tuple(known["queues"])
+        known["unknown_tasks"] = tuple(known.get("unknown_tasks", ()))
         record = WorkerRecord(worker=worker, seen_at=seen_at, **known)
     except (KeyError, TypeError):
         return None
@@ -124,6 +125,7 @@ def register(
     *,
     previous: Tallies | None = None,
     tasks: TaskCounter | None = None,
+    stacks: Mapping[str, list[str]] | None = None,
     is_last: bool = False,
 ) -> None:
     """Write the record with the current time, and the deliveries that the worker has counted.
@@ -132,9 +134,11 @@ def register(
     record is read often, and they are long. `previous` are the counts of the last call: if the
     worker was taken for dead since then, they are among those of unregistered workers.
     `tasks` are added to the rows of the tasks, all of them if this is the worker's last write.
+    `stacks` has the fingerprints of the leases whose handlers are at each stack.
     """
     values = {name: value for name, value in asdict(record).items() if name in RECORD_FIELDS}
     values["mutes"] = True  # on PostgreSQL, enqueues always notify workers that lack this key
+    sampled_at = timing.now_ms()  # the write may have to wait
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
         store.workers.write_record(record.worker, json.dumps(values), now=now)
@@ -142,8 +146,30 @@ def register(
             keep_tallies(connection, negated(previous), now=now)
         if deliveries:
             store.workers.write_tallies(record.worker, json.dumps(deliveries), now=now)
+        if stacks:
+            document = json.dumps({"sampled_at": sampled_at, "stacks": stacks})
+            store.workers.write_stacks(record.worker, document, now=now)
         if tasks:
             tasks.write(connection, now=now, is_last=is_last)
+
+
+class Stack(NamedTuple):
+    """The frames of a running handler, and the time of the sample in epoch milliseconds."""
+
+    text: str
+    sampled_at: int
+
+
+def stack_of(using: str, worker: str | None, lease_fingerprint: str | None) -> Stack | None:
+    """Return the last stack that the worker has stored for this lease, if any. Reads only."""
+    if not (worker and lease_fingerprint):
+        return None
+    match _parse(for_connection(connections[using]).workers.stacks(worker)):
+        case {"sampled_at": int(at), "stacks": dict(stacks)}:
+            for text, leases in stacks.items():
+                if isinstance(leases, list) and lease_fingerprint in leases:
+                    return Stack(text, at)
+    return None
 
 
 def unregister(using: str, worker: str, *, died: bool = False) -> None:
@@ -156,6 +182,7 @@ def unregister(using: str, worker: str, *, died: bool = False) -> None:
         store = for_connection(connection)
         row = store.workers.take_record(worker)
         text = store.workers.take_tallies(worker)
+        store.workers.delete_stacks(worker)
         if died and row:
             store.workers.lock_totals()
             deaths = _recent_deaths(store.workers.deaths(), now=now)

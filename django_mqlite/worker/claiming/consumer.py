@@ -327,7 +327,8 @@ class Consumer:
             self._sweeps.run()
         self._queues.may_have_work |= self._queues.dormant.discover()
         if self._entry is not None:
-            self._entry.refresh(in_flight=len(self._pool.running))
+            running = self._pool.running
+            self._entry.refresh(in_flight=len(running), running=running)
 
     def _settle_and_claim(self, queues: list[str], *, limit: int) -> None:
         started = time.monotonic()

@@ -10,7 +10,7 @@ from dataclasses import asdict, replace
 from django.db import Error
 
 from ...exceptions import MessageReferenced
-from ...logs import CurrentMessage
+from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
 from ...transactions import is_lock_conflict, is_refusal, short_lock_waits
 from ...transactions.outages import may_have_committed
@@ -144,6 +144,8 @@ class PendingSettles:
         else:
             if settlement.counts:
                 self._count(settlement)
+            if self._entry is not None and settlement.message.delivery.postponed_ms is not None:
+                self._entry.add_unknown(settlement.message)
             self._on_retry()
 
     def _count(self, ended: DeliveryResult | Settlement) -> None:
@@ -237,7 +239,7 @@ def _log_refused(message: Message, error: Exception) -> None:
     logger.error(
         "message #%s of %s cannot be settled: %s",
         message.pk,
-        message.queue,
+        queue_and_task(message),
         summary(error),
         extra=CurrentMessage.of(message)._asdict(),
     )
@@ -247,7 +249,7 @@ def _log_lost_lease(message: Message) -> None:
     logger.warning(
         "the lease of message #%s of %s was lost while its handler ran; its outcome is ignored",
         message.pk,
-        message.queue,
+        queue_and_task(message),
         extra=CurrentMessage.of(message)._asdict(),
     )
 
@@ -256,7 +258,7 @@ def _log_failed_after_settle(message: Message, error: BaseException) -> None:
     logger.error(
         "the handler of message #%s of %s failed after settling the message; it remains settled",
         message.pk,
-        message.queue,
+        queue_and_task(message),
         exc_info=error,
         extra=CurrentMessage.of(message)._asdict(),
     )

@@ -143,6 +143,7 @@ class EventLoop:
             self._run(message), loop=asyncio.get_running_loop(), context=self._new_context()
         )
         self._tasks[id(message)] = task
+        message.delivery.coroutine = task.get_coro()
         task.add_done_callback(lambda done: on_finished(self._end(message, done)))
         if not self._has_thread:
             task.add_done_callback(lambda done: done.get_loop().stop())

@@ -11,7 +11,7 @@ from django.db import Error, connections
 
 from ... import timing
 from ...exceptions import Discarded, LockLost
-from ...logs import CurrentMessage
+from ...logs import CurrentMessage, queue_and_task
 from ...models.messages import PROGRESS_INTERVAL_MS, Message
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
@@ -211,7 +211,7 @@ class LeaseRenewer:
         logger.warning(
             "the lease of message #%s of %s is lost (%s); its handler's outcome will be ignored",
             message.pk,
-            message.queue,
+            queue_and_task(message),
             reason,
             extra=CurrentMessage.of(message)._asdict(),
         )

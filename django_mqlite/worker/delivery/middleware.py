@@ -16,6 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from ...handlers.middleware import middleware_with, path_of
+from ...logs import queue_and_task
 from ...models import Message
 from ...types import HandlerResult
 from ...utils.foreign_code import call_guarded, get_logger, safe_repr
@@ -97,7 +98,7 @@ class Wrappers:
                 "%s failed after the handler of message #%s of %s returned; the error is ignored",
                 path_of(middleware),
                 self._message.pk,
-                self._message.queue,
+                queue_and_task(self._message),
                 exc_info=error,
             )
 

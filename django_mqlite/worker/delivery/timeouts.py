@@ -7,7 +7,7 @@ from weakref import WeakSet
 
 from ...delivery import Delivery
 from ...handlers import Handler
-from ...logs import CurrentMessage
+from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from .handler_calls import is_overdue
@@ -88,4 +88,6 @@ class Timeouts:
         if not self._pool.cancel(message, error):
             message.delivery.is_lost = True
             facts = CurrentMessage.of(message)._asdict()
-            logger.warning("message #%s of %s: %s", message.pk, message.queue, error, extra=facts)
+            logger.warning(
+                "message #%s of %s: %s", message.pk, queue_and_task(message), error, extra=facts
+            )

@@ -5,7 +5,7 @@ Registrations are for monitoring and faster recovery; correctness depends on lea
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache
@@ -17,6 +17,7 @@ from ...extensions.tasks import task_content_types
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State, Tallies, WorkerRecord
+from ...verbs.inspection.shown_calls import is_call
 from ...verbs.statistics.delivery_stats import Tally
 from ...verbs.statistics.task_counter import TaskCounter
 from ...verbs.statistics.workers import is_live, register, registered_workers, unregister
@@ -25,9 +26,12 @@ from ...verbs.upkeep.sweeps import release_worker
 from ..options import WorkerOptions
 from ..subprocesses import kill, marked_by
 from .identity import ProcessIdentity, boot_id, this_process
+from .stacks import sample_stacks
 
 WRITE_INTERVAL = 15.0
 """Seconds between two writes of a worker's registration."""
+
+MAX_UNKNOWN_TASKS = 50
 
 TALLY_BATCH = 128
 """Deliveries that are added to the counts together, which is faster than one by one."""
@@ -49,6 +53,7 @@ class WorkerEntry:
         self._supervisor_pid = starter if options.supervised else 0
         self._started_at = timing.now_ms()
         self._next_write = 0.0
+        self._unknown_tasks: list[str] = []
         self._tally = Tally()
         self._written: Tallies = {}
         self._tasks = TaskCounter()
@@ -77,6 +82,14 @@ class WorkerEntry:
         if len(self._ended) >= TALLY_BATCH:
             self._add_ended()
 
+    def add_unknown(self, message: Message) -> None:
+        """Register the task of a call that this code cannot run, at the next refresh()."""
+        task = message.subject or ""
+        is_new = is_call(message) and task not in self._unknown_tasks
+        if is_new and len(self._unknown_tasks) < MAX_UNKNOWN_TASKS:
+            self._unknown_tasks.append(task)
+            self._next_write = 0.0
+
     def _add_ended(self) -> None:
         for queue, state, due_at, claimed_at, now, task in self._ended:
             claimed_ms = _epoch_ms(claimed_at)
@@ -91,14 +104,16 @@ class WorkerEntry:
         self._add_ended()
         return self._tally.recent(now=timing.now_ms())
 
-    def refresh(self, *, in_flight: int) -> None:
+    def refresh(self, *, in_flight: int, running: Sequence[Message] = ()) -> None:
         """Write the registration if WRITE_INTERVAL has passed since the last write."""
         if time.monotonic() < self._next_write:
             return
         self._next_write = time.monotonic() + WRITE_INTERVAL
-        self._write(in_flight)
+        self._write(in_flight, running)
 
-    def _write(self, in_flight: int, *, is_last: bool = False) -> None:
+    def _write(
+        self, in_flight: int, running: Sequence[Message] = (), *, is_last: bool = False
+    ) -> None:
         deliveries = self._recent()
         register(
             self._options.using,
@@ -116,10 +131,12 @@ class WorkerEntry:
                 started_at=self._started_at,
                 reaps=self._options.reaper,
                 supervisor_pid=self._supervisor_pid,
+                unknown_tasks=tuple(self._unknown_tasks),
             ),
             deliveries,
             previous=self._written,
             tasks=self._tasks,
+            stacks=sample_stacks(running),
             is_last=is_last,
         )
         self._written = deliveries

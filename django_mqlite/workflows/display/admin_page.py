@@ -40,6 +40,8 @@ from .timeline import (
 PAGE = 50
 """The number of steps on a page, or of the children of one step."""
 
+WAKES = ("run_now", "activate")
+
 NAMES = {BATCH: _("Calls of the batch"), CANCEL: _("Cancellation")}
 KINDS = {
     **dict.fromkeys(("wait", "receive", "event"), _("event")),
@@ -98,9 +100,16 @@ class Panel:
             query = urlencode([("name", name) for step in steps for name in step["events"][:1]])
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")
             links.append((gettext("Send an event"), f"{url}?{query}" if query else url))
-        wakes = [action.label for action, _url in actions if action.name in ("run_now", "activate")]
-        is_waiting = any(step["status"] == "waiting" for step in steps)
-        return {"actions": actions, "links": links, "wakes": is_waiting and wakes}
+        waits = [step for step in steps if step["status"] == "waiting"]
+        if waits:  # waking the run helps only if new code no longer has this wait
+            actions.sort(key=lambda item: (item[0].name in WAKES, item[0] is not CANCEL_RUN))
+        return {
+            "actions": actions,
+            "links": links,
+            "wakes": [action.label for action, _url in actions if waits and action.name in WAKES],
+            "is_waiting": bool(waits),
+            "is_awaiting_event": any(step["events"] for step in waits),
+        }
 
     def _timeline(self) -> dict[str, Any]:
         timeline = Timeline(str(self._message._state.db), self._message.pk)

@@ -3,6 +3,7 @@
 This module reads the facts. `states` and `deleted` turn them into text, without queries.
 """
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -20,6 +21,7 @@ from ....utils.validation import checked_id
 from ...statistics.slots import leases_in_slots
 from ...statistics.workers import registered_workers
 from ...support.base import get_model
+from ..task_warnings import warnings_about
 from .context import ExplainContext
 from .deleted import DeletedMessage, explain_deleted
 from .limit_keys import key_reason
@@ -48,7 +50,8 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
                 now=context.now,
                 reaper_runs=context.reaper_runs,
             )
-        return explanation
+        live = list(filter(context.is_live, context.workers))
+        return _with_warnings(explanation, warnings_about(connection.alias, message, live))
     before, after = store.explain.neighbours(stored_id)
     deleted = DeletedMessage(
         id=int(id),
@@ -59,6 +62,16 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
         ids_have_gaps=store.explain.IDS_HAVE_GAPS,
     )
     return explain_deleted(deleted, now=timing.now_ms())
+
+
+def _with_warnings(explanation: Explanation, warnings: Mapping[str, str]) -> Explanation:
+    if not warnings:
+        return explanation
+    added = "".join(
+        _(". Warning: it %(problem)s") % {"problem": text} for text in warnings.values()
+    )
+    facts = {**explanation.facts, "warnings": list(warnings)}
+    return replace(explanation, text=explanation.text + added, facts=facts)
 
 
 def _without_error_texts(message: MessageStatus) -> MessageStatus:

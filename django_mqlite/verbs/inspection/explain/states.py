@@ -47,7 +47,7 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
         runs = context.reaper_runs
         return explanation_of(message, "lease_expired", text, words, **facts, reaper_runs=runs)
     text = _(
-        "locked by %(holder)s until %(until)s, delivery %(delivery_count)d of "
+        "is running on %(holder)s with a lease until %(until)s, delivery %(delivery_count)d of "
         "%(max_delivery_count)d"
     )
     workers = {worker.worker: worker for worker in context.workers}

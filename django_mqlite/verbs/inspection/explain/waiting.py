@@ -3,7 +3,14 @@
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....formatting import format_duration, format_in_flight, format_rate, format_time, short_error
+from ....formatting import (
+    format_duration,
+    format_in_flight,
+    format_rate,
+    format_time,
+    short_error,
+    state_label,
+)
 from ....message import CELERY, CELERY_RETRY
 from ....message.task_properties import CELERY_OWN
 from ....store.rows import MessageStatus
@@ -104,12 +111,18 @@ def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation
         message,
         "behind_head",
         _("waits behind #%(head)d, which is %(head_state)s, %(line)s; #%(head)d: %(head_text)s"),
-        {"head_text": head.text, "line": line},
+        {"head_text": head.text, "line": line, "head_state": _state_of(head)},
         head=head.facts["id"],
         head_state=head.facts["state"],
         head_code=head.code,
         group_id=message.group_id,
     )
+
+
+def _state_of(head: Explanation) -> str:
+    if head.code == "backing_off":
+        return _("retrying")
+    return _("waiting") if head.code == "waiting_for_event" else state_label(head.facts["state"])
 
 
 def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:

@@ -1,0 +1,31 @@
+"""Select workflow runs by what they wait for."""
+
+from django.db.models import Q
+from django.utils.translation import gettext_lazy as _
+
+from ...extensions import extensions
+
+ALL_RUNS = "all"
+
+RUN_REASONS = {
+    ALL_RUNS: _("all runs and batches"),
+    "waiting": _("waiting for an event or children"),
+    "event": _("waiting for an event"),
+    "children": _("waiting for children"),
+    "sleep": _("sleeping"),
+    "unused_event": _("with an unused event"),
+}
+
+
+def has_runs() -> bool:
+    """Return whether the workflows app is installed."""
+    return any(extension.runs_condition(ALL_RUNS) for extension in extensions.values())
+
+
+def runs_condition(reason: str, event: str = "") -> Q:
+    """Return the condition for the runs that wait for `event`, or else for one of RUN_REASONS.
+
+    An index serves it, unless the reason is ALL_RUNS.
+    """
+    conditions = (extension.runs_condition(reason, event) for extension in extensions.values())
+    return next(filter(None, conditions), Q(pk__in=[]))

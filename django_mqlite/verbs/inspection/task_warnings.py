@@ -1,0 +1,121 @@
+"""Find the calls that are probably in trouble although nothing has failed. Reads only."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from django.db import connections
+from django.utils.translation import gettext as _
+
+from ... import timing
+from ...extensions import extensions
+from ...extensions.tasks import extension_for, task_content_types
+from ...formatting import format_duration, format_precise_duration
+from ...store import for_connection
+from ...store.rows import MessageStatus, RunningMessage
+from ...types import UNFINISHED, QueueOverview, State, TaskWarning, WorkerRecord
+from ..statistics.delivery_stats import OUTCOMES
+from ..statistics.task_counts import Period
+from ..statistics.task_stats import counted_runs
+from ..statistics.unfinished_calls import call_groups
+
+LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT = "long_running", "unknown_task", "unused_event"
+
+LONGER_BY_FACTOR, LONGER_BY_MS = 5, 30_000
+"""A call is long-running beyond this multiple of its task's 95th percentile, plus this time."""
+
+MIN_RUNS = 3
+"""The successful runs that a task needs to have a usual run time."""
+
+MAX_CHECKED = 1_000
+"""The most running messages that are checked, and about the most scheduled ones."""
+
+
+def longest_running(using: str) -> list[RunningMessage]:
+    """Return the messages that have been running longest, in that order."""
+    calls = for_connection(connections[using]).calls
+    return calls.longest_running(now=timing.now_ms(), limit=MAX_CHECKED)
+
+
+def task_warnings(
+    using: str,
+    overviews: Sequence[QueueOverview],
+    workers: Sequence[WorkerRecord],
+    running: Iterable[RunningMessage],
+) -> list[TaskWarning]:
+    """Return a warning for each kind of problem, task and queue; `workers` are the live ones."""
+    states = {state for row in overviews for state, count in row.stats.counts.items() if count}
+    warnings = list(_long_running(using, running))
+    if State.SCHEDULED in states and task_content_types():
+        warnings += _unknown_tasks(using, workers)
+    for extension in extensions.values() if states & {State.SCHEDULED, State.DEFERRED} else ():
+        warnings += extension.warnings(using)
+    queues = {overview.stats.queue for overview in overviews}
+    merged: dict[tuple[str, str, str], TaskWarning] = {}
+    for warning in warnings:
+        first = merged.get(key := (warning.code, warning.task, warning.queue))
+        merged[key] = first._replace(calls=first.calls + warning.calls) if first else warning
+    return [warning for warning in merged.values() if warning.queue in queues]
+
+
+def warnings_about(
+    using: str, message: MessageStatus, workers: Sequence[WorkerRecord]
+) -> Mapping[str, str]:
+    """Return the texts of the warnings about one message, by code."""
+    if message.state not in UNFINISHED or not extension_for(message.content_type):
+        return {}
+    if message.state == State.LOCKED:
+        running = [row for row in longest_running(using) if row.id == message.id]
+        return {warning.code: warning.text for warning in _long_running(using, running)}
+    texts = {
+        warning.code: warning.text
+        for extension in (extensions.values() if message.has_workflow_role else ())
+        for warning in extension.warnings(using, message.id)
+    }
+    task = message.subject or ""
+    refusal = _refusal(task, workers) if message.uncounted_retries else ""
+    if text := _absence(task, message.content_type) or refusal:
+        texts[UNKNOWN_TASK] = text
+    return texts
+
+
+def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[TaskWarning]:
+    """Workflows are left out, because only the last delivery of a run is timed."""
+    now = timing.now_ms()
+    calls = [c for c in running if c.task and not c.is_run and now - c.locked_at > LONGER_BY_MS]
+    tasks = {(call.task, call.queue) for call in calls}
+    counted = counted_runs(using, lambda task, queue: (task, queue) in tasks) if calls else {}
+    for call in calls:
+        task, ran_ms = call.task or "", now - call.locked_at
+        counts = counted.get((task, call.queue))
+        if counts is None or counts.outcomes[OUTCOMES.index("completed")] < MIN_RUNS:
+            continue
+        usual = Period(0, run_classes=counts.run_classes).run
+        if usual and ran_ms > usual.p95_ms * LONGER_BY_FACTOR + LONGER_BY_MS:
+            text = _("has been running for %(time)s, but usually takes %(usual)s") % {
+                "time": format_duration(ran_ms),
+                "usual": format_precise_duration(usual.median_ms),
+            }
+            yield TaskWarning(LONG_RUNNING, call.id, call.queue, task, text)
+
+
+def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:
+    """A worker postpones such a call by at most five minutes, so it is among the first due."""
+    for group in call_groups(using, [State.SCHEDULED], limit=MAX_CHECKED):
+        if (task := group.task) is None:
+            continue
+        if text := _absence(task, group.content_type):
+            yield TaskWarning(UNKNOWN_TASK, group.first, group.queue, task, text, group.messages)
+        elif (id := group.first_postponed) and (text := _refusal(task, workers)):
+            yield TaskWarning(UNKNOWN_TASK, id, group.queue, task, text, group.postponed)
+
+
+def _absence(task: str, content_type: str | None) -> str:
+    extension = extension_for(content_type)
+    if extension and extension.lacks_task(task):
+        return _("calls a task that its module does not define")
+    return ""
+
+
+def _refusal(task: str, workers: Iterable[WorkerRecord]) -> str:
+    text = _("was postponed, because worker %(worker)s lacks the task or has another version of it")
+    names = (worker.worker for worker in workers if task in worker.unknown_tasks)
+    return next((text % {"worker": name} for name in names), "")

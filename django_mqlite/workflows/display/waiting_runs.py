@@ -1,0 +1,77 @@
+"""Find the runs that wait, for lists, counts and warnings."""
+
+import json
+from collections.abc import Collection, Iterator
+
+from django.db import connections
+from django.db.models import BigIntegerField, BooleanField, Q, TextField
+from django.db.models.expressions import RawSQL
+from django.db.models.functions import Cast
+from django.db.models.lookups import In, Regex
+from django.utils.translation import gettext as _
+
+from ...message import TASK
+from ...message.task_properties import WORKFLOW_ROLE
+from ...models import Message
+from ...types import RunWait, TaskWarning
+from ...utils.validation import MAX_INTEGER
+from ...verbs.inspection.task_warnings import MAX_CHECKED, UNUSED_EVENT
+from ..models import Step
+from ..store import BATCH, waiting
+from .timeline import awaited_events
+
+
+def runs_condition(reason: str, event: str = "") -> Q:
+    """Return the condition for the runs that wait for `event`, or else for one of RUN_REASONS."""
+    if event:
+        return Q(pk__in=RawSQL(waiting.AWAITING, [event, json.dumps(event)]))  # noqa: S611
+    if reason in waiting.RUN_IDS:
+        return Q(pk__in=RawSQL(waiting.RUN_IDS[reason], []))  # noqa: S611
+    # As text, because the JSON operators of both databases raise errors for some stored values.
+    has_role = Regex(Cast("properties", TextField()), f'"{WORKFLOW_ROLE}": ?"(run|batch)"')
+    return Q(content_type=TASK) & Q(has_role)
+
+
+def _open_steps(using: str, ids: Collection[int]) -> dict[int, Step]:
+    steps = Step.objects.using(using).filter(
+        RawSQL(waiting.OPEN_STEPS, [], BooleanField()),  # noqa: S611
+        In(RawSQL("run + 0", [], BigIntegerField()), list(ids)),
+    )
+    return {step.run: step for step in steps}
+
+
+def waits_of(using: str, ids: Collection[int]) -> dict[int, RunWait]:
+    """Return what each of these suspended runs waits for."""
+    steps = _open_steps(using, ids).items()
+    return {run: RunWait(_subject_of(step), is_sleep=step.kind == "sleep") for run, step in steps}
+
+
+def _subject_of(step: Step) -> str:
+    if step.kind == "sleep":
+        return _("the end of the sleep “%(step)s”") % {"step": step.name}
+    if step.name == BATCH:
+        return _("the calls of its batch")
+    if step.kind == "gather":
+        return _("the calls of step “%(step)s”") % {"step": step.name}
+    return _("the event “%(events)s”") % {"events": _("” or “").join(awaited_events(step))}
+
+
+def count_timed_waits(using: str) -> dict[str, int]:
+    """Count the scheduled runs that wait for an event, by queue."""
+    return {queue: count for queue, count in waiting.TIMED_WAITS.all(connections[using]) if queue}
+
+
+def unused_events(using: str, id: int | None = None) -> Iterator[TaskWarning]:
+    """Warn about the runs, or this one, that wait for an event while another one is unread."""
+    bounds = {"first": id or 0, "last": id or MAX_INTEGER}
+    unread: dict[int, set[str]] = {}
+    for run, event in waiting.UNUSED_EVENTS.all(connections[using], limit=MAX_CHECKED, **bounds):
+        unread.setdefault(run, set()).add(event)
+    steps = _open_steps(using, unread)
+    runs = Message.objects.using(using).filter(pk__in=steps).order_by("pk")
+    text = _("has received the event “%(unused)s”, but waits for “%(events)s”")
+    for run, queue, task in runs.values_list("pk", "queue", "subject"):
+        awaited = awaited_events(steps[run])
+        if awaited and unread[run].isdisjoint(awaited):  # otherwise it is about to continue
+            words = {"unused": min(unread[run]), "events": _("” or “").join(awaited)}
+            yield TaskWarning(UNUSED_EVENT, run, queue, task or "", text % words)

@@ -1,0 +1,157 @@
+"""The overview of a busy shop leads to its planted problems. The manual shows these pages."""
+
+from random import Random
+
+import pytest
+
+from django_mqlite import timing
+from django_mqlite.message import TASK
+from django_mqlite.models import Message, Queue, Task
+from django_mqlite.testing import FakeClock
+from django_mqlite.verbs.statistics.delivery_stats import Tally
+from django_mqlite.verbs.statistics.task_counter import TaskCounter
+from django_mqlite.verbs.statistics.workers import register, unregister
+from tests.support.task_runs import json_call, write
+from tests.support.verbs import record
+
+from .site import ALIAS, QUEUE
+from .test_accessibility import serious_faults
+from .test_admin import DEAD_LETTERS, OVERVIEW
+
+pytestmark = pytest.mark.xdist_group("browser")
+
+WORKERS = ("app-1:4711:9f2c", "app-2:5120:41be")
+OWN_QUEUES = ("images", "invoices")
+TASKS = {
+    "shop.tasks.resize": ("images", 180, 9_000),
+    "shop.tasks.send_invoice": ("invoices", 420, 6_000),
+    "shop.tasks.sync_stock": (QUEUE, 35, 14_000),
+    "shop.tasks.sales_report": ("reports", 9_000, 300),
+}
+"""The queue, the usual milliseconds and the daily runs of each task."""
+
+RUNS = """
+from django_mqlite.testing import drain
+from django_mqlite.workflows import send
+from example_project.shop.tasks import fulfill
+article, _ = Article.objects.get_or_create(name="Teapot")
+customer = Customer.objects.create(name="Ada")
+orders = [Order.objects.create(customer=customer, article=article) for _ in range(9)]
+runs = [fulfill.enqueue(order.pk) for order in orders]
+for run, event in zip(runs, ["packed", "packed", "pakced"]):
+    send(run, event)
+drain("fulfillment")
+"""
+STACK = """\
+  File "/srv/shop/shop/tasks.py", line 48, in sales_report
+    rates = exchange_rates(month)
+  File "/srv/shop/shop/rates.py", line 12, in exchange_rates
+    with urlopen(RATES_URL) as response:"""
+
+
+def count_a_day():
+    random, now, tasks, deliveries = Random(1), timing.now_ms(), TaskCounter(), Tally()
+    for task, (queue, usual_ms, runs) in TASKS.items():
+        for ago in sorted((int(86_400_000 * random.random()) for _ in range(runs)), reverse=True):
+            has_failed = queue == "invoices" and 1_200_000 < ago < 1_900_000
+            state = "scheduled" if has_failed else "completed"
+            waited, ran = (round(ms * random.lognormvariate(0, 0.4)) for ms in (12, usual_ms))
+            tasks.add(task, queue, (now - ago, 0, state, waited, ran))
+            deliveries.add(queue, state, waited_ms=waited, ran_ms=ran, now=now - ago)
+    write(tasks, using=ALIAS)
+    return deliveries.recent(now=now)
+
+
+def enqueue(name, **kwargs):
+    task, messages = f"shop.tasks.{name}", Message.objects.db_manager(ALIAS)
+    return messages.enqueue(TASKS[task][0], json_call(**kwargs), content_type=TASK, subject=task)
+
+
+def start(name, *, ago, **kwargs):
+    with FakeClock(timing.moment(timing.now_ms() - ago * 1_000)):
+        queue, messages = enqueue(name, **kwargs).queue, Message.objects.db_manager(ALIAS)
+        return messages.claim(queue, worker=WORKERS[0], lock_duration=3_000)[0]
+
+
+@pytest.fixture
+def shop(site, log_in):
+    log_in(site.make_superuser())
+    with site.worker():  # it registers the shop's schedule
+        pass
+    site.clear()
+    shell = site.processes.start("runs", "example_project.manage", "shell", "-c", RUNS)
+    assert shell.popen.wait(60) == 0, shell.output()
+    site.processes.forget(shell)
+    queues = Queue.objects.db_manager(ALIAS)
+    for name in OWN_QUEUES:
+        queues.create_queue(name)
+    deliveries = count_a_day()
+    for order in range(4_700, 4_707):
+        invoice = start("send_invoice", ago=1, order_id=order)
+        if order % 2:
+            invoice.abandon(delay=600, error=TimeoutError("the tax service did not answer"))
+        else:
+            invoice.reject("MissingAddress", f"order {order} has no billing address")
+    report = start("sales_report", ago=840, month="November")
+    report.set_progress(0.4, "converting currencies")
+    start("resize", ago=1, image_id=812, size="large")
+    for image in range(813, 837):
+        enqueue("resize", image_id=image, size="large")
+    names = tuple(queue.name for queue in queues.using(ALIAS))
+    first, second = (
+        record(worker, names, host=worker[:5], slots=8, in_flight=busy)
+        for worker, busy in zip(WORKERS, (2, 0), strict=True)
+    )
+    register(ALIAS, first, deliveries, stacks={STACK: [report.lease_fingerprint]})
+    register(ALIAS, second)
+    yield
+    for worker in WORKERS:
+        unregister(ALIAS, worker)
+    site.clear()
+    Task.objects.using(ALIAS).delete()
+    for name in OWN_QUEUES:
+        queues.delete_queue(name)
+
+
+def test_overview_leads_to_each_quiet_problem(page, site, shop, shoot):
+    page.set_viewport_size({"width": 1360, "height": 680})
+    page.goto(site.url + OVERVIEW)
+    page.get_by_role("img", name="Deliveries per minute").wait_for()
+    shoot("overview")
+    assert serious_faults(page, page.url) == []
+
+    page.get_by_role("link", name="has been running for 14 min").click()
+    assert "in exchange_rates" in page.get_by_role("region", name="Stack").inner_text()
+    shoot("message")
+
+    page.goto(site.url + OVERVIEW)
+    page.get_by_role("link", name="has received the event “pakced”").click()
+    buttons = page.get_by_role("group", name="Actions").locator(".mqlite-button")
+    assert buttons.all_inner_texts()[:2] == ["Send an event", "Cancel run"]
+
+    page.goto(site.url + OVERVIEW)
+    page.get_by_role("link", name="Workflow runs").click()
+    page.wait_for_url("**runs=waiting")
+    assert page.get_by_role("cell", name="the event “packed”").count() == 7
+    shoot("runs")
+    assert serious_faults(page, page.url) == []
+
+    page.goto(site.url + DEAD_LETTERS)
+    page.get_by_text("send_invoice(order_id=4700)").wait_for()
+    shoot("dead-letters")
+
+    page.goto(f"{site.url}/admin/django_mqlite/task/")
+    cells = page.get_by_role("row", name="resize").get_by_role("cell")
+    assert cells.all_inner_texts()[:2] == ["1", "24"]
+    shoot("tasks")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("theme", ["", "unfold"])
+def test_counts_of_the_overview_fit_a_phone(page, site, shop, theme):
+    page.set_viewport_size({"width": 390, "height": 800})
+
+    page.goto((site.themed(theme) if theme else site.url) + OVERVIEW)
+
+    for box in (page.locator("html"), page.locator("#mqlite-queues-box")):
+        assert box.evaluate("box => box.scrollWidth <= box.clientWidth")

@@ -1,0 +1,120 @@
+"""Lists show the call of a task, the Tasks page counts calls, and the log names them."""
+
+import html
+import json
+import re
+
+import pytest
+from django.urls import reverse
+
+from django_mqlite import task
+from django_mqlite.models import Message
+from django_mqlite.testing import drain
+from django_mqlite.verbs.statistics import unfinished_calls
+from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, text_of
+from tests.integration.mqlite_command.calls import mqlite
+from tests.support.task_runs import enqueue_call, record
+
+TASKS = reverse("admin:django_mqlite_task_changelist")
+
+
+@task(max_attempts=2, former_names=["accept"])
+def approve(expense_id, token="", *notes):
+    raise ValueError("no budget")
+
+
+@pytest.fixture(autouse=True)
+def _default_queue(clock, make_queue):
+    make_queue("default")
+
+
+def calls(client, url=MESSAGES):
+    found = re.findall(r'class="mqlite-call"[^>]*>([^<]*)</code>', text_of(client.get(url)))
+    return list(map(html.unescape, found))
+
+
+@pytest.mark.parametrize(
+    ("args", "call"),
+    [
+        ([7], "approve(expense_id=7)"),
+        (["<b>\0"], r"approve(expense_id='<b>\x00')"),
+        ([7, None, "a", "b"], "approve(7, None, 'a', 'b')"),
+        (["x" * 5_000], "approve(…)"),
+    ],
+    ids=["named", "escaped", "variadic", "large"],
+)
+def test_lists_show_the_call(viewer, args, call):
+    approve.enqueue(*args).discard()
+
+    assert calls(viewer) == calls(viewer, DEAD_LETTERS) == [call]
+    assert call in mqlite("list")
+
+
+def test_arguments_need_view_body(make_staff):
+    approve.enqueue(7)
+
+    assert calls(make_staff("view_message")) == ["approve(…)"]
+
+
+@pytest.mark.parametrize("name", ["approve", "accept"])
+def test_arguments_are_masked(viewer, settings, name):
+    settings.MQLITE = {"ADMIN_MASKED_KEYS": ["token"]}
+    enqueue_call(f"{__name__}.{name}", 7, "hunter22", queue="default")
+
+    assert calls(viewer) == [f"{name}(expense_id=7, token='********')"]
+    assert "hunter22" not in mqlite("list")
+
+
+def test_list_of_calls_needs_at_most_ten_queries(viewer, django_assert_max_num_queries):
+    for number in range(20):
+        approve.using(run_after=60).enqueue(number)
+
+    with django_assert_max_num_queries(10):
+        assert len(calls(viewer)) == 20
+
+
+def test_log_names_the_task_and_its_result(caplog, django_capture_on_commit_callbacks):
+    result = approve.enqueue(7, "hunter22")
+
+    with django_capture_on_commit_callbacks(execute=True):
+        drain("default", raise_errors=False)
+
+    for outcome in ("will be delivered again", "is a dead letter"):
+        assert f"of default ({approve.module_path}, id={result.id}) {outcome}" in caplog.text
+    assert "hunter22" not in caplog.text
+
+
+def row_of(client, name):
+    (row,) = client.get(f"{TASKS}?q={name}").context["rows"]
+    return row
+
+
+def test_tasks_page_counts_running_and_queued_calls(make_staff):
+    reader = make_staff("view_task")
+    for delay in (None, None, 60):
+        approve.using(run_after=delay).enqueue(7)
+    Message.objects.claim("default")
+    Message.objects.enqueue("default", 1, subject=approve.module_path)
+
+    row = row_of(reader, approve.module_path)
+
+    assert (row["running"], row["queued"]) == ("1", "2")
+    for url in (f"{TASKS}?q={approve.module_path}", row["url"]):
+        assert "not run yet" not in text_of(reader.get(url))
+    (document,) = json.loads(mqlite("tasks", approve.module_path, "--json"))["tasks"]
+    assert (document["running"], document["queued"]) == (1, 2)
+
+
+def test_count_of_a_long_backlog_is_a_lower_bound(make_staff, monkeypatch):
+    monkeypatch.setattr(unfinished_calls, "MAX_COUNTED", 2)
+    for number in range(5):
+        approve.enqueue(number)
+
+    assert row_of(make_staff("view_task"), approve.module_path)["queued"] == "3+"
+
+
+@pytest.mark.parametrize(("failed", "level"), [(0, "quiet"), (1, "warn"), (10, "alarm")])
+def test_failure_rate_has_a_color_without_a_jump(make_staff, failed, level):
+    record("shop.tasks.bill", [(1, 20, n < failed) for n in range(10)], queue="default")
+
+    assert row_of(make_staff("view_task"), "tasks.bill")["failure_level"] == level

@@ -1,0 +1,156 @@
+"""Calls that are stuck without an error are named by the overview, health, doctor and why."""
+
+import html
+import json
+
+import pytest
+from django.contrib import admin
+from django.utils.html import strip_tags
+
+from django_mqlite.models import Message, Queue
+from django_mqlite.testing import drain
+from django_mqlite.verbs.health import health
+from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.workflows import send, workflow
+from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
+from tests.integration.admin.pages import QUEUES, page_of, text_of
+from tests.integration.mqlite_command.calls import mqlite
+from tests.support import task_runs
+from tests.support.verbs import record
+from tests.workflows.shown import order, started
+
+# ruff: noqa: F811 - the fixtures above
+
+
+@workflow
+def inbox(flow):
+    flow.wait("first")
+    flow.receive("next", "paid", "cancelled")
+
+
+@pytest.fixture(autouse=True)
+def _queues(clock, make_queue):
+    make_queue("default")
+    make_queue("jobs", lock_duration=3_600)
+
+
+def long_running(clock, seconds=600, runs=3):
+    task_runs.record("shop.tasks.resize", [(1, 2_000, False)] * runs)
+    task_runs.enqueue_call("shop.tasks.resize", image=7)
+    (message,) = Message.objects.claim("jobs", worker="w1")
+    clock.advance(seconds)
+    return message
+
+
+def unknown_task(clock):
+    message = task_runs.enqueue_call("elsewhere.tasks.gone", queue="default")
+    drain("default", retries=False, raise_errors=False)
+    register("default", record(queues=("default",), unknown_tasks=(message.subject,)))
+    return message
+
+
+def unused_event(clock):
+    message = started(run := order.enqueue())
+    send(run, "<pakced>")
+    return message
+
+
+TEXTS = {
+    long_running: "has been running for 10 min, but usually takes 1.",
+    unknown_task: "was postponed, because worker w1 lacks the task",
+    unused_event: "has received the event “<pakced>”, but waits for “packed”",
+}
+
+
+def shown(client, url=QUEUES):
+    return html.unescape(strip_tags(text_of(client.get(url))))
+
+
+@pytest.mark.parametrize("plant", TEXTS)
+def test_problem_is_a_warning_everywhere(clock, viewer, plant):
+    message, text = plant(clock), TEXTS[plant]
+
+    assert f"{message.subject} #{message.pk} {text}" in shown(viewer)
+    assert f'href="{page_of(message)}" class="warn"' in text_of(viewer.get(QUEUES))
+    assert f"WARNING: #{message.pk} ({message.subject}) {text}" in mqlite("health")
+    assert f"WARNING ({plant.__name__}): #{message.pk}" in mqlite("doctor", "--quick")
+    assert text in mqlite("why", str(message.pk))
+    document = json.loads(mqlite("health", "--json"))
+    assert document["healthy"]
+    assert [warning["code"] for warning in document["task_warnings"]] == [plant.__name__]
+
+
+@pytest.mark.parametrize("plant", TEXTS)
+def test_warning_ends_with_its_message(clock, plant):
+    Message.objects.discard(plant(clock).pk)
+
+    assert health("default").task_warnings == ()
+
+
+@pytest.mark.parametrize("plant", TEXTS)
+@pytest.mark.parametrize("model", [Message, Queue])
+def test_hidden_call_is_not_named(clock, viewer, monkeypatch, plant, model):
+    message = plant(clock)
+    model_admin = admin.site.get_model_admin(model)
+    monkeypatch.setattr(model_admin, "get_queryset", lambda request: model.objects.none())
+
+    assert f"#{message.pk}" not in shown(viewer)
+
+
+def test_user_without_access_to_messages_sees_a_count(clock, make_staff):
+    long_running(clock)
+
+    page = shown(make_staff("view_queue"))
+
+    assert "1 call may be stuck" in page
+    assert "resize" not in page
+
+
+@pytest.mark.parametrize(("seconds", "runs"), [(35, 3), (600, 2)])
+def test_call_without_evidence_is_listed_but_no_warning(clock, viewer, seconds, runs):
+    message = long_running(clock, seconds, runs)
+
+    assert health("default").task_warnings == ()
+    assert f"#{message.pk} resize(image=7)" in shown(viewer)
+
+
+def test_calls_of_one_task_share_a_warning(clock):
+    first, _second = unused_event(clock), unused_event(clock)
+
+    (warning,) = health("default").task_warnings
+
+    assert (warning.id, warning.calls) == (first.pk, 2)
+
+
+def test_deployment_ends_the_warning_about_an_unknown_task(clock):
+    unknown_task(clock)
+
+    register("default", record(queues=("default",)))
+
+    assert health("default").task_warnings == ()
+
+
+def test_only_unread_events_of_other_names_count():
+    send(run := inbox.enqueue(), "first")
+    started(run)
+    assert health("default").task_warnings == ()
+
+    send(run, "first", append=True)
+    started(run)
+    assert "waits for “paid” or “cancelled”" in str(*health("default").task_warnings)
+
+    send(run, "paid")
+    assert health("default").task_warnings == ()
+
+
+def test_stack_belongs_to_its_lease_and_needs_view_body(clock, viewer, make_staff):
+    message = long_running(clock)
+    register("default", record(), stacks={"in <fetch>": [message.lease_fingerprint]})
+
+    assert "in <fetch>" in shown(viewer, page_of(message))
+    assert "in <fetch>" in mqlite("why", str(message.pk))
+    assert "fetch" not in shown(make_staff("view_message"), page_of(message))
+
+    message.abandon(delay=0)
+    Message.objects.claim("jobs", worker="w1")
+    assert "fetch" not in mqlite("why", str(message.pk))
