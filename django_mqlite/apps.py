@@ -26,6 +26,7 @@ from .schema import (
     upgrade_if_migrating,
 )
 from .signals import connect_logging
+from .sqlite3.introspection import skip_collations
 from .store import VENDORS
 from .transactions.pools import track_cursors
 from .verbs.upkeep.loaddata import keep_ids
@@ -45,6 +46,7 @@ class MqliteConfig(AppConfig):
         escape_tracebacks()
         imported_backends()  # this package's backend registers its extension
         connection_created.connect(track_cursors)
+        connection_created.connect(skip_collations)
         pre_save.connect(keep_ids, sender=Message)
         pre_migrate.connect(create_schema_without_migrations, sender=self)
         pre_migrate.connect(prepare_upgrade, sender=self)

@@ -72,3 +72,8 @@ def test_generated_marks_a_field_that_django_never_writes():
 @pytest.mark.skipif(django.VERSION < (6, 0), reason="Django 6.0 added the attribute")
 def test_referenced_fields_is_an_attribute_of_generated_fields():
     assert hasattr(models.GeneratedField, "referenced_fields")
+
+
+def test_sqlite_introspection_has_a_method_for_collations():
+    """`sqlite3/introspection.py` wraps it."""
+    assert callable(sqlite_connection().introspection._get_column_collations)
