@@ -2,12 +2,13 @@
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import get_settings
+from ..utils.byte_order_marks import marked_encoding
 from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.http")
@@ -53,15 +54,26 @@ def configured_tokens() -> tuple[bytes, ...] | None:
 
 def tokens_in(path: Path) -> tuple[bytes, ...]:
     """Return the tokens of a file, one per line; raise ImproperlyConfigured if it has none."""
-    try:
-        text = path.read_text(encoding="utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        raise ImproperlyConfigured(f"Could not read the tokens file {path}: {error}.") from error
-    lines = text.replace(BYTE_ORDER_MARK, "").splitlines()
-    tokens = _checked((COMMENT.sub("", line) for line in lines), f"the tokens file {path}")
+    tokens = _checked(_lines_without_comments(path), f"the tokens file {path}")
     if not tokens:
         raise ImproperlyConfigured(f"The tokens file {path} has no token; write one on each line.")
     return tokens
+
+
+def _lines_without_comments(path: Path) -> Iterator[str]:
+    try:
+        content = path.read_bytes()
+    except OSError as error:
+        raise ImproperlyConfigured(f"Could not read the tokens file {path}: {error}.") from error
+    text = content.decode(marked_encoding(content) or "utf-8", "replace")
+    for number, line in enumerate(text.replace(BYTE_ORDER_MARK, "").splitlines(), 1):
+        token = COMMENT.sub("", line)
+        if "\0" in token or "\N{REPLACEMENT CHARACTER}" in token:
+            raise ImproperlyConfigured(
+                f"Line {number} of the tokens file {path} has an unknown encoding: save the file "
+                "as UTF-8."
+            )
+        yield token
 
 
 def _checked(texts: Iterable[str], where: str) -> tuple[bytes, ...]:

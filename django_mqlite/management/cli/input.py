@@ -1,6 +1,5 @@
 """The input of commands: stdin or a file, its encoding, JSON and JSON Lines."""
 
-import codecs
 import io
 import json
 import shutil
@@ -16,17 +15,10 @@ from typing import Any, BinaryIO, TextIO
 from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
+from django_mqlite.utils.byte_order_marks import marked_encoding
 from django_mqlite.utils.foreign_code import safe_repr
 
 STDIN = "-"
-MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",  # begins like the mark of UTF-16
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-    codecs.BOM_UTF8: "utf-8-sig",
-}
-"""The encoding for each byte order mark."""
 
 
 def add_encoding(parser: ArgumentParser) -> None:
@@ -67,9 +59,8 @@ def open_text(path: str, encoding: str | None) -> Iterator[TextIO]:
 
 
 def _encoding_of(start: bytes, given: str | None) -> str:
-    for mark, name in MARKS.items():
-        if start.startswith(mark):
-            return name
+    if marked := marked_encoding(start):
+        return marked
     if given is None and 0 in start:
         raise CommandError(
             "The input begins with NUL bytes, like UTF-16 without a byte order mark: pass "

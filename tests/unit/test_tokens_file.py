@@ -1,0 +1,38 @@
+"""The encodings of the broker's tokens file."""
+
+import pytest
+from django.core.exceptions import ImproperlyConfigured
+
+from django_mqlite.http.tokens import tokens_in
+
+TOKEN = "0123456789abcdef"
+TEXT = f"# für Zoë\r\n{TOKEN}\r\n"
+UNICODE = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [*(f"\ufeff{TEXT}".encode(name) for name in UNICODE), TEXT.encode("cp1252")],
+    ids=[*UNICODE, "comment in cp1252"],
+)
+def test_tokens_file_is_decoded(tmp_path, content):
+    (tmp_path / "tokens").write_bytes(content)
+
+    assert tokens_in(tmp_path / "tokens") == (TOKEN.encode(),)
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        TOKEN.encode("utf-16-le"),
+        TEXT.encode() + TOKEN.encode("utf-16-le"),
+        TEXT.encode("utf-16")[:-1],
+        f"{TOKEN}ä".encode("cp1252"),
+    ],
+    ids=["no mark", "mixed", "truncated", "token in cp1252"],
+)
+def test_undecodable_token_is_refused_with_advice(tmp_path, content):
+    (tmp_path / "tokens").write_bytes(content)
+
+    with pytest.raises(ImproperlyConfigured, match=r"Line \d of .* save the file as UTF-8"):
+        tokens_in(tmp_path / "tokens")
