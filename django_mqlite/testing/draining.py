@@ -12,16 +12,18 @@ from ..handlers.periodic import all_schedules
 from ..message import CELERY_RETRY
 from ..models import Message, Queue
 from ..schedules import Schedule
-from ..timing import EPOCH, clock_in_use, epoch_ms
+from ..timing import EPOCH, MILLISECOND, clock_in_use, epoch_ms
 from ..transactions import in_callers_transaction
 from ..types import UNFINISHED, State
-from ..utils.foreign_code import safe_repr
+from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_integer
 from ..worker.inline.connections import worker_connections
 from ..worker.inline.worker import AWAITS_TOKEN, claim, deliver
 from ..worker.upkeep.dispatcher import Dispatcher
 from ..worker.upkeep.reaper import run_round, urgent_sweeps
 from .fake_clock import FakeClock
+
+logger = get_logger("django_mqlite.testing")
 
 
 class TooManyDeliveries(AssertionError):
@@ -100,7 +102,22 @@ def drain(
                 error = deliver(message, handlers, manager.database)
                 if raise_errors and error is not None:
                     raise error
+    _warn_about_real_times(queues or (*served, *open_queues()), manager.database)
     return deliveries
+
+
+def _warn_about_real_times(queues: Sequence[str], using: str) -> None:
+    """Log a hint if a message is not due only because the FakeClock started in the past."""
+    clock = clock_in_use()
+    if not (isinstance(clock, FakeClock) and (times := clock._missed_times())):  # noqa: SLF001
+        return
+    scheduled = Message.objects.using(using).filter(queue__in=queues, state=State.SCHEDULED)
+    if message := scheduled.filter(visible_at__range=times).first():
+        logger.warning(
+            "%s is not due until %s, but the FakeClock is at %s. A FakeClock does not change "
+            'timezone.now(): use FakeClock(timezone.now()), or a duration such as run_after="1d".',
+            *(message, message.visible_at, clock.now),
+        )
 
 
 def _check_switches(**switches: object) -> None:
@@ -137,9 +154,7 @@ def _fake_clock() -> Iterator[FakeClock]:
     if isinstance(clock, FakeClock):
         yield clock
         return
-    fake = FakeClock(EPOCH)
-    fake.ms = clock.now_ms()
-    with fake:
+    with FakeClock(EPOCH + MILLISECOND * clock.now_ms()) as fake:
         yield fake
 
 
