@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
@@ -29,7 +30,14 @@ from ..utils.validation import (
     optional_text,
 )
 from .support.base import MessageT, Verbs, from_rows, get_model, require_queue
-from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step
+from .support.batches import (
+    Change,
+    Progress,
+    change_ids,
+    no_later_than,
+    optional_limit,
+    repeat_step,
+)
 from .support.decorator import async_twin, verb
 from .support.message_ids import sequence_number, sequence_numbers
 from .support.references import referenced, require_unreferenced
@@ -152,6 +160,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         reason: str | None = None,
         error_class: str | None = None,
         task: AnyTask | str | None = None,
+        until: datetime | None = None,
         into: str | None = None,
         rate: float | str | None = None,
         force: bool = False,
@@ -164,7 +173,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         `error_class` those whose last error was of this class, without its module, such as
         "ConnectionRefusedError". `into`, `rate` and `force` are as in redrive(). Messages that
         become dead letters during the call are not redriven. `progress` is called after each batch
-        with the number so far.
+        with the number so far. `until`, an aware datetime, spares later dead letters.
 
         `task` selects the messages of a Task, given as such, by its path or by its short name. A
         short name raises ValueError unless exactly one task has it, in the code or in messages.
@@ -179,7 +188,9 @@ class DeadLetterVerbs(Verbs[MessageT]):
             task=task,
             progress=progress,
         )
-        return self._in_queue(queue, selection, self._redrive_action(into, rate, force=force))
+        return self._in_queue(
+            queue, selection, self._redrive_action(into, rate, force=force), until
+        )
 
     aredrive_queue = async_twin(redrive_queue)
 
@@ -253,6 +264,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         reason: str | None = None,
         error_class: str | None = None,
         task: AnyTask | str | None = None,
+        until: datetime | None = None,
         everything: bool = False,
         progress: Progress | None = None,
     ) -> BulkCount:
@@ -275,7 +287,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
                 "purge_queue() deletes messages: pass limit, older_than, reason, error_class, "
                 "task or everything=True."
             )
-        return self._in_queue(queue, selection, self._purge_batch)
+        return self._in_queue(queue, selection, self._purge_batch, until)
 
     apurge_queue = async_twin(purge_queue)
 
@@ -292,12 +304,14 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     apeek = async_twin(peek)
 
-    def _in_queue(self, queue: str, selection: Selection, action: Change) -> BulkCount:
+    def _in_queue(
+        self, queue: str, selection: Selection, action: Change, until: datetime | None
+    ) -> BulkCount:
         queue = checked_text(queue, "queue")
         reason = optional_text(selection.reason, "reason")
         error_class = optional_error_class(selection.error_class)
         limit = optional_limit(selection.limit)
-        finished_before = self._last_finished_at(queue, selection.older_than)
+        finished_before = no_later_than(until, self._last_finished_at(queue, selection.older_than))
         task = task_path(self.connection, selection.task)
         last = Finish(at=-1, id=0)
 

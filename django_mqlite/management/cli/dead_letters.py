@@ -2,9 +2,11 @@
 
 from argparse import ArgumentParser
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any
 
 from django.core.management.base import CommandError
+from django.db.models import Max
 
 from django_mqlite.managers import DeadLetterManager
 from django_mqlite.models import DeadLetter, Message, Queue
@@ -50,7 +52,7 @@ def _redrive(options: Options, output: Output) -> None:
         _answer_bulk(queue, "redriven", letters.redrive(ids, **destination), output)
         return
     is_bounded = any(options[name] for name in SELECTIONS)
-    count = _count(letters, options)
+    count, until = _count(letters, options)
     redriven = BulkCount()
     if not is_bounded:
         _confirm_redrive(count, options, output)
@@ -60,6 +62,7 @@ def _redrive(options: Options, output: Output) -> None:
                 queue,
                 # Without a bound no more than were confirmed, even if there are more by now.
                 limit=options["limit"] if is_bounded else count,
+                until=until,
                 progress=progress,
                 **filters(options),
                 **destination,
@@ -95,7 +98,7 @@ def _purge(options: Options, output: Output) -> None:
     queue = options["queue"]
     letters = DeadLetter.objects.db_manager(options["database"])
     ids = checked_ids(letters, queue, options["ids"]) if options["ids"] else None
-    count = _count(letters, options) if ids is None else len(ids)
+    count, until = _count(letters, options) if ids is None else (len(ids), None)
     purged = BulkCount()
     if count:
         selected = plural(count, "dead letter") + of_task(options)
@@ -106,7 +109,7 @@ def _purge(options: Options, output: Output) -> None:
             else:
                 # At most the confirmed number, even if there are more dead letters by now.
                 purged = letters.purge_queue(
-                    queue, limit=count, progress=progress, **filters(options)
+                    queue, limit=count, until=until, progress=progress, **filters(options)
                 )
     _answer_bulk(queue, "purged", purged, output)
 
@@ -130,9 +133,11 @@ def filters(options: Options) -> dict[str, Any]:
     return {name: options[name] for name in ("older_than", "reason", "error_class", "task")}
 
 
-def _count(letters: DeadLetterManager[DeadLetter], options: Options) -> int:
+def _count(letters: DeadLetterManager[DeadLetter], options: Options) -> tuple[int, datetime | None]:
+    """Return the number of selected dead letters, and the time of the newest that matches."""
     matching = letters.matching(options["queue"], **filters(options))
-    return matching[: options["limit"]].count()
+    newest = matching.aggregate(newest=Max("finished_at"))["newest"]
+    return matching[: options["limit"]].count(), newest
 
 
 def checked_ids(

@@ -1,16 +1,18 @@
 """Commands that delete messages for good: empty a queue, and prune completed messages."""
 
 from argparse import ArgumentParser
+from collections.abc import Mapping
 
 from django.core.management.base import CommandError
 
+from django_mqlite import timing
 from django_mqlite.formatting import state_label
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
 from django_mqlite.types import BulkCount, State
+from django_mqlite.verbs.confirmed import prepare_empty
 
 from .arguments import Options, Subcommand, add_yes, count, duration
 from .dead_letters import kept_lines
-from .message_actions import counts_of_queue
 from .output import Output, plural, require_terminal
 
 DELETED = (State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED)
@@ -23,11 +25,11 @@ def _add_empty_arguments(parser: ArgumentParser) -> None:
 
 def _empty(options: Options, output: Output) -> None:
     queue = options["queue"]
-    counts = counts_of_queue(queue, options)
+    counts = _counts_of_queue(queue, options)
     require_terminal(options)
-    total = sum(counts[state] for state in DELETED)
+    pending = prepare_empty(Message.objects.db_manager(options["database"]), queue)
     deleted = BulkCount()
-    if total:
+    if total := len(pending.ids):
         parts = [f"{counts[state]:,} {state_label(state)}" for state in DELETED if counts[state]]
         question = (
             f"Delete {plural(total, 'message')} of queue {queue} ({', '.join(parts)})? "
@@ -35,11 +37,8 @@ def _empty(options: Options, output: Output) -> None:
         )
         output.confirm(question, options)
         with output.progress("messages", total) as progress:
-            # At most the confirmed number, even if there are more messages by now.
-            deleted = Message.objects.db_manager(options["database"]).empty_queue(
-                queue, limit=total, progress=progress
-            )
-    locked = counts_of_queue(queue, options)[State.LOCKED]
+            deleted = pending.apply(progress)
+    locked = _counts_of_queue(queue, options)[State.LOCKED]
     text = f"{plural(deleted, 'message')} of queue {queue} deleted."
     if locked:
         text += f"\nKept because they are being handled: {plural(locked, 'message')}"
@@ -47,6 +46,13 @@ def _empty(options: Options, output: Output) -> None:
         {"queue": queue, "deleted": deleted, "kept": list(deleted.kept), "locked": locked},
         text + kept_lines(deleted),
     )
+
+
+def _counts_of_queue(queue: str, options: Options) -> Mapping[str, int]:
+    """Return the number of the queue's messages by state. Raises QueueNotFound."""
+    queues = Queue.objects.db_manager(options["database"])
+    name = queues.named(queue).name
+    return next(stats.counts for stats in queues.stats() if stats.queue == name)
 
 
 def _add_prune_arguments(parser: ArgumentParser) -> None:
@@ -70,6 +76,8 @@ def _prune(options: Options, output: Output) -> None:
     if not (options["all"] or selected):
         raise CommandError("Nothing is selected: pass --older-than, --limit or --all.")
     queue, messages = options["queue"], Message.objects.db_manager(options["database"])
+    age_ms = timing.milliseconds(options["older_than"] or 0, "older_than")
+    selection["until"] = timing.moment(timing.now_ms() - age_ms)
     pruned = messages.prune_completed(queue, **selection, everything=options["all"], dry_run=True)
     where = f"queue {queue}" if queue else "all queues"
     done = "would be deleted"

@@ -1,13 +1,14 @@
 """Commands that act on messages by number or by queue, such as cancel, discard and activate."""
 
 from argparse import ArgumentParser
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from django_mqlite.formatting import printable, state_label
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import UNFINISHED, Explanation, State
+from django_mqlite.verbs.confirmed import PendingChange, prepare_activate, prepare_discard
 
 from .arguments import (
     Options,
@@ -103,57 +104,31 @@ class Action:
 class InQueue:
     """A verb for the messages of a queue in some states. `confirm` is the question."""
 
-    verb: Callable[..., int]
-    """The manager's method. With several states, it takes `state`, `error_class` and `task`."""
+    prepare: Callable[..., PendingChange]
+    """The selection. With several states, it takes `state`, `error_class` and `task`."""
     states: Sequence[State]
     confirm: str
 
     def run(self, options: Options, output: Output, *, done: str) -> None:
-        """Act on no more messages than were confirmed, even if there are more by then."""
+        """Act only on the messages that were confirmed."""
         require_terminal(options)
         options = with_task_path(options)
-        name = options["queue"]
+        name = Queue.objects.db_manager(options["database"]).named(options["queue"]).name
         messages = Message.objects.db_manager(options["database"])
         selection = {
             option: options[option]
-            for option in ("state", "error_class", "task")
+            for option in ("state", "error_class", "task", "limit")
             if options.get(option) is not None
         }
-        count = self._count(messages, options, **selection)
+        pending = self.prepare(messages, name, **selection)
         changed = 0
-        if count:
+        if count := len(pending.ids):
             selected = plural(count, "message") + of_task(options)
             output.confirm(self.confirm.format(count=selected, queue=name), options)
             with output.progress("messages", count) as progress:
-                changed = self.verb(messages, name, limit=count, progress=progress, **selection)
+                changed = pending.apply(progress)
         text = f"{plural(changed, 'message')} of queue {name} {done}."
         output.answer({"queue": name, done: changed}, text)
-
-    def _count(
-        self,
-        messages: MessageManager[Message],
-        options: Options,
-        *,
-        state: State | None = None,
-        error_class: str | None = None,
-        task: str | None = None,
-    ) -> int:
-        queue, limit = options["queue"], options["limit"]
-        if error_class is not None or task is not None:
-            total = len(
-                messages.unfinished_ids_of_class(queue, error_class, state=state, task=task)
-            )
-        else:
-            counts = counts_of_queue(queue, options)
-            total = sum(counts[each] for each in self.states if state in (None, each))
-        return total if limit is None else min(total, limit)
-
-
-def counts_of_queue(queue: str, options: Options) -> Mapping[str, int]:
-    """Return the number of the queue's messages by state. Raises QueueNotFound."""
-    queues = Queue.objects.db_manager(options["database"])
-    name = queues.named(queue).name
-    return next(stats.counts for stats in queues.stats() if stats.queue == name)
 
 
 def _refusal(action: Action, explanation: Explanation) -> str:
@@ -236,7 +211,7 @@ ACTIONS = (
         confirm="Discard {count}? They become dead letters, and running handlers are cancelled or "
         "lose their lease.",
         in_queue=InQueue(
-            verb=MessageManager.discard_queue,
+            prepare=prepare_discard,
             states=UNFINISHED,
             confirm="Discard {count} of queue {queue}? They become dead letters, and running "
             "handlers are cancelled or lose their lease.",
@@ -251,7 +226,7 @@ ACTIONS = (
         wakes=True,
         refused=_state,
         in_queue=InQueue(
-            verb=MessageManager.activate_queue,
+            prepare=prepare_activate,
             states=(State.DEFERRED,),
             confirm="Activate {count} of queue {queue}?",
         ),

@@ -9,7 +9,7 @@ from django.core.management.base import CommandError
 
 from django_mqlite import timing
 from django_mqlite.formatting import format_duration, format_limits
-from django_mqlite.models import Queue
+from django_mqlite.models import Message, Queue
 from django_mqlite.types import QueueConfig
 
 from .arguments import Options, Subcommand, add_yes
@@ -106,19 +106,24 @@ def _delete_queue(options: Options, output: Output) -> None:
     queues = Queue.objects.db_manager(options["database"])
     queue = queues.named(options["queue"])
     queues.check_deletable(queue.name, everything=True)
-    require_terminal(options)
-    count = count_messages(queue.name, options)
-    output.confirm(
-        f"Delete queue {queue.name} with {plural(count, 'message')}? This is permanent.", options
-    )
+    confirm_deletion(f"queue {queue.name}", queue.name, options, output)
     queues.delete_queue(queue.name, everything=True)
     output.answer({"queue": queue.name, "deleted": True}, f"Queue {queue.name} deleted.")
 
 
-def count_messages(queue: str, options: Options) -> int:
-    """Return the number of the queue's messages in all states."""
+def confirm_deletion(subject: str, queue: str, options: Options, output: Output) -> None:
+    """Confirm the deletion of a queue; raise CommandError if messages arrive in the meantime."""
+    require_terminal(options)
+    messages = Message.objects.db_manager(options["database"])
+    newest = messages.newest_id()
     stats = Queue.objects.db_manager(options["database"]).stats()
-    return sum(sum(row.counts.values()) for row in stats if row.queue == queue)
+    count = sum(sum(row.counts.values()) for row in stats if row.queue == queue)
+    output.confirm(f"Delete {subject} with {plural(count, 'message')}? This is permanent.", options)
+    if not options["yes"] and messages.arrivals(newest, queue=queue, limit=1):
+        raise CommandError(
+            f"Queue {queue} has received new messages, so nothing was deleted. Run the command "
+            "again, or pass --yes to delete the queue with all its messages."
+        )
 
 
 def _add_queues(parser: ArgumentParser) -> None:

@@ -11,10 +11,8 @@ from .arguments import Options, Subcommand, add_yes
 from .output import (
     Output,
     cell,
-    plural,
-    require_terminal,
 )
-from .queues import count_messages
+from .queues import confirm_deletion
 from .table import text_column
 
 
@@ -79,13 +77,7 @@ def _unsubscribe(options: Options, output: Output) -> None:
     subscriptions = Subscription.objects.db_manager(options["database"])
     if not subscriptions.filter(subscription=name).exists():
         raise CommandError(f"There is no subscription {name!r}.")
-    require_terminal(options)
-    count = count_messages(name, options)
-    output.confirm(
-        f"Delete subscription {name} and its queue with {plural(count, 'message')}? "
-        "This is permanent.",
-        options,
-    )
+    confirm_deletion(f"subscription {name} and its queue", name, options, output)
     deleted = subscriptions.unsubscribe(name)
     output.answer(
         {"subscription": name, "deleted": deleted},

@@ -1,9 +1,12 @@
 """Two loops that change many messages in batches, so that other writers get a turn."""
 
 from collections.abc import Callable, Sequence
+from datetime import datetime
 
+from ...timing import epoch_ms
 from ...transactions import yield_to_other_writers
 from ...types import BulkCount
+from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_integer
 
 BATCH = 1_000
@@ -50,6 +53,13 @@ def repeat_step(
         if selected < size:
             break
     return done
+
+
+def no_later_than(until: object, time_ms: int) -> int:
+    """Return the earlier time in epoch milliseconds. `until` is None or an aware datetime."""
+    if not isinstance(until, datetime | None):
+        raise TypeError(f"until must be an aware datetime, not {safe_repr(until)}")
+    return time_ms if until is None else min(time_ms, epoch_ms(until))
 
 
 def optional_limit(limit: int | None) -> int | None:

@@ -1,6 +1,7 @@
 """Delete messages that an operator no longer wants: empty a queue, prune completed messages."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 from itertools import islice
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -15,7 +16,7 @@ from ...transactions import write_transaction, yield_to_other_writers
 from ...types import UNFINISHED, BulkCount, State
 from ...utils.validation import checked_text, optional_text
 from ..support.base import M, Verbs, require_queue
-from ..support.batches import BATCH, Progress, optional_limit, repeat_step
+from ..support.batches import BATCH, Progress, no_later_than, optional_limit, repeat_step
 from ..support.decorator import async_twin, verb
 from ..support.message_ids import sequence_numbers
 from ..support.references import referenced
@@ -93,6 +94,7 @@ class DeletionVerbs(Verbs[M]):
         queue: str | None = None,
         *,
         older_than: Duration | None = None,
+        until: datetime | None = None,
         everything: bool = False,
         limit: int | None = None,
         dry_run: bool = False,
@@ -105,7 +107,7 @@ class DeletionVerbs(Verbs[M]):
         least that long ago. Requires `older_than`, `limit` or `everything=True`. The oldest of each
         queue go first, at most `limit`. With `dry_run`, nothing is deleted, and the result is the
         number that would be. Messages that a foreign key of the project refers to are kept, and the
-        result's `referenced` lists them.
+        result's `referenced` lists them. `until`, an aware datetime, spares those completed later.
 
         Each batch of 1,000 is one transaction, and `progress` is called after each with the number
         so far. Raises QueueNotFound.
@@ -120,7 +122,8 @@ class DeletionVerbs(Verbs[M]):
         if queue is not None:
             require_queue(self.connection, queue)
         queues = self._store.queues.queue_names() if queue is None else [queue]
-        ids = self._completed(queues, finished_before=timing.now_ms() - age_ms)
+        finished_before = no_later_than(until, timing.now_ms() - age_ms)
+        ids = self._completed(queues, finished_before=finished_before)
         prune = self._count_prunable if dry_run else self._prune_batch
 
         def step(size: int, done: BulkCount) -> tuple[int, int]:
