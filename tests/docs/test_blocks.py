@@ -20,6 +20,7 @@ from pkgutil import resolve_name
 import pytest
 import yaml
 from django.core.management import BaseCommand, CommandError, get_commands, load_command_class
+from django.template import Template
 
 import django_mqlite
 from django_mqlite.message import MessageOptions
@@ -161,8 +162,10 @@ def check_procfile(block: Block) -> None:
 CHECKS = {
     "": check_procfile,
     "console": check_console,
+    "django": lambda block: Template(block.text),
     "dockerfile": check_dockerfile,
     "ini": check_ini,
+    "javascript": lambda block: None,  # tests/browser runs it
     "json": lambda block: json.loads(block.text),
     "pycon": check_session,
     "python": check_python,

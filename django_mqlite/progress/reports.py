@@ -1,0 +1,158 @@
+"""Find the message of a call and report its progress, without loading its body."""
+
+from dataclasses import dataclass, replace
+from typing import Any
+from uuid import UUID
+
+from django.db.models import QuerySet
+from django.utils.translation import gettext, gettext_lazy, ngettext
+
+from ..extensions import workflow_extensions
+from ..message import TASK
+from ..message.typed_json import plain_value
+from ..models import Message
+from ..types import State
+from ..utils.error_text import stored_failures
+from ..utils.validation import checked_text
+from .tokens import Token
+
+LABELS = {
+    "waiting": gettext_lazy("Waiting…"),
+    "running": gettext_lazy("In progress…"),
+    "retrying": gettext_lazy("Trying again…"),
+    "successful": gettext_lazy("Done."),
+    "failed": gettext_lazy("Failed."),
+    "unknown": gettext_lazy("The outcome is not available."),
+    "expired": gettext_lazy("Reload the page to see the progress."),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """The content of a progress bar. `percent` is None for an indeterminate bar."""
+
+    status: str
+    label: str
+    finished: bool
+    percent: int | None
+    text: str = ""
+    batch: dict[str, int] | None = None
+    result: Any = None
+    error: str | None = None
+    outcome: str = ""
+    """The error, or the result if it is a string."""
+
+
+def new_report(status: str, percent: int | None = None, **facts: Any) -> Report:
+    """Return a report with the label of `status`. Only a running task's bar is indeterminate."""
+    return Report(
+        status=status,
+        label=str(LABELS[status]),
+        finished=status not in ("waiting", "running", "retrying"),
+        percent=percent if status == "running" else percent or 0,
+        **facts,
+    )
+
+
+def find_call(result: Any) -> Message | None:
+    """Return the message of a TaskResult, or the newest one with this result id, or None.
+
+    Raises ValueError for an id that tasks of several queues have, and TypeError for other values.
+    """
+    if isinstance(result, str | UUID):
+        calls = _calls_with_id(str(result))
+        if len({call.queue for call in calls}) > 1:
+            raise ValueError(
+                f"Tasks of several queues have the id {result!r}: pass the TaskResult to "
+                "{% mqlite_progress %}, or give each call its own message_id."
+            )
+    elif hasattr(result, "task") and hasattr(result, "enqueued_at"):
+        origin = result.task.queue_name, result.enqueued_at
+        calls = [c for c in _calls_with_id(result.id) if (c.queue, c.enqueued_at) == origin]
+    else:
+        raise TypeError(
+            "{% mqlite_progress %} takes the TaskResult of a Django task, a workflow or a batch, "
+            f"or its id, not a value of type {type(result).__name__}."
+        )
+    return max(calls, key=lambda call: call.pk, default=None)
+
+
+def _calls_with_id(id: str) -> list[Message]:
+    """Leave the queue and the order to the caller, so that only one index fits the query."""
+    try:
+        checked_text(id, "id")
+    except ValueError:  # it may come from a URL
+        return []
+    return list(_tasks().filter(message_id=id).only("queue", "enqueued_at"))
+
+
+def _tasks() -> QuerySet[Message]:
+    """Read from the primary, because a replica may not have a new task yet."""
+    return Message.objects.using(Message.objects.database).filter(content_type=TASK)
+
+
+def read_report(token: Token) -> Report:
+    """Return the report of the token's call, with one query, or two for a batch."""
+    columns = ["state", "delivery_count", "uncounted_retries", "properties", "progress"]
+    if token.show_result:
+        columns += ["result"]
+    if token.show_error:
+        columns += ["errors", "dead_letter_reason", "dead_letter_description"]
+    message = _tasks().filter(pk=token.number, enqueued_at=token.enqueued_at).only(*columns).first()
+    if message is None:  # a deleted message may have succeeded, failed or never run
+        return new_report("unknown")
+    batches = (extension.batch_of(message) for extension in workflow_extensions(message))
+    batch = next(filter(None, batches), None)
+    report = _task_report(message) if batch is None else _batch_report(message, batch)
+    if token.show_result and message.state == State.COMPLETED:
+        result = plain_value(message.result)
+        return replace(report, result=result, outcome=result if isinstance(result, str) else "")
+    if token.show_error and message.state == State.DEAD_LETTERED:
+        error = _error_text(message)
+        return replace(report, error=error, outcome=error)
+    return report
+
+
+def _task_report(message: Message) -> Report:
+    status = _status(message, has_begun=bool(message.progress))
+    if status == "successful":  # the last text, such as "row 90 of 100", is out of date
+        return new_report(status, 100)
+    match message.progress:
+        case {"fraction": int(fraction) | float(fraction), "text": str(text)}:
+            return new_report(status, round(100 * fraction), text=text)
+        case _:
+            return new_report(status)
+
+
+def _batch_report(message: Message, batch: Any) -> Report:
+    counts = {name: getattr(batch, name) for name in ("total", "succeeded", "failed", "pending")}
+    ended = batch.total - batch.pending
+    status = _status(message, has_begun=ended > 0)
+    text = gettext("%(succeeded)d of %(total)d succeeded.") % counts
+    if batch.failed:
+        text += " " + ngettext("%(failed)d failed.", "%(failed)d failed.", batch.failed) % counts
+        status = "failed" if status == "successful" else status
+    percent = 100 * ended // batch.total if batch.total else 100
+    return new_report(status, percent, text=text, batch=counts)
+
+
+def _status(message: Message, *, has_begun: bool) -> str:
+    match message.state:
+        case State.COMPLETED:
+            return "successful"
+        case State.DEAD_LETTERED:
+            return "failed"
+        case State.LOCKED:
+            return "running"
+        case State.ACTIVE | State.SCHEDULED if message.delivery_count or message.uncounted_retries:
+            return "retrying"
+        case _:
+            return "running" if has_begun else "waiting"
+
+
+def _error_text(message: Message) -> str:
+    """Return the message of the last exception, or another cause of the end; no traceback."""
+    failures = stored_failures(message.errors)
+    if failures and message.dead_letter_reason == "MaxDeliveryCountExceeded":
+        return failures[-1].get("message") or ""
+    return message.dead_letter_description or message.dead_letter_reason or ""
