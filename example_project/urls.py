@@ -6,4 +6,5 @@ from django.urls import include, path
 urlpatterns = [
     path("", include("example_project.shop.urls")),
     path("admin/", admin.site.urls),
+    path("progress/", include("django_mqlite.progress.urls")),
 ]

@@ -1,12 +1,13 @@
-"""The workflow that fulfills an order; `manage.py runworker` imports this module by its name."""
+"""The shop's workflow and task; `manage.py runworker` imports this module by its name."""
 
 import logging
 from datetime import timedelta
 
+from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Cancelled, Flow, StepFailed, WaitTimeout, workflow
 
 from . import payment
-from .models import Order
+from .models import Article, Order
 
 logger = logging.getLogger(__name__)
 
@@ -43,3 +44,12 @@ def set_status(order_id: int, status: Order.Status) -> None:
 
 def ask_for_review(order_id: int) -> None:
     logger.info("Please review order %d.", order_id)
+
+
+@task(queue_name="fulfillment", takes_context=True)
+def import_stock(context, stock: dict[str, int]) -> str:
+    """Set the stock of each article, and report the progress."""
+    for number, (name, count) in enumerate(stock.items(), 1):
+        Article.objects.update_or_create(name=name, defaults={"stock": count})
+        context.set_progress(number / len(stock), f"{number} of {len(stock)}: {name}")
+    return f"Articles imported: {len(stock)}."

@@ -2,12 +2,13 @@
 
 from datetime import timedelta
 
+from django.core.files.uploadedfile import SimpleUploadedFile
 from django.test import TestCase
 
 from django_mqlite import enqueue
 from django_mqlite.testing import FakeClock, drain
 
-from .models import Order
+from .models import Article, Order
 
 
 class FulfillmentTests(TestCase):
@@ -49,3 +50,22 @@ class FulfillmentTests(TestCase):
         self.accept()
 
         self.assert_order("accepted", is_refunded=False)
+
+
+class StockTests(TestCase):
+    def upload(self, content):
+        return self.client.post("/stock/", {"file": SimpleUploadedFile("stock.csv", content)})
+
+    def test_spreadsheet_export_is_imported(self):
+        self.upload("Inventory\r\nStock;Name\r\n3;crêpe pan\r\n;\r\n".encode("utf-16"))
+
+        drain(raise_errors=True)
+
+        assert Article.objects.get(name="crêpe pan").stock == 3
+        self.assertContains(self.client.get("/stock/"), "Articles imported: 1.")
+
+    def test_ambiguous_row_is_refused_with_its_line(self):
+        for row in (b"mug,1.200", b"mug,1,200", b"Total,3"):
+            self.assertContains(self.upload(b"name,stock\ncup,3\n" + row), "Line 3")
+
+        assert drain() == []

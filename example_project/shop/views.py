@@ -61,7 +61,7 @@ def cancel_order(request: HttpRequest, pk: int) -> HttpResponse:
 def front(request: HttpRequest) -> HttpResponse:
     orders = Order.objects.select_related("customer", "article").prefetch_related("handlings")
     context = {
-        "articles": Article.objects.order_by("pk"),
+        "articles": Article.objects.order_by("pk")[:10],
         "cards": Order.Card.choices,
         "customers": Customer.objects.order_by("pk"),
         "orders": orders.order_by("-pk")[:15],
