@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
-from django.db.models import Model, QuerySet
+from django.db.models import Case, Model, Q, QuerySet, When
 from django.http import HttpRequest
 from django.utils.html import format_html
 from django.utils.translation import gettext
@@ -13,6 +13,7 @@ from django.utils.translation import gettext_lazy as _
 from ... import timing
 from ...conf import get_settings
 from ...formatting import format_duration, listed_state_label, short_error
+from ...message.mail import MAIL
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
@@ -84,15 +85,19 @@ class MessageColumns(MessagePage):
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
         columns = COLUMNS[self.state_of_list(request)]
         fields = {field for column in columns for field in FIELDS.get(column, (column,))}
+        rows = self.get_queryset(request)
         if get_settings().admin_masked_keys and not {*columns}.isdisjoint(CONTENT):
-            fields |= {"body", "content_type"}  # for the values to mask
-        rows = self.get_queryset(request).only("id", "queue", *sorted(fields))
+            fields |= {"content_type"}  # the body has the values to mask, but a mail may be huge
+            rows = rows.annotate(listed_body=Case(When(~Q(content_type=MAIL), then="body")))
+        rows = rows.only("id", "queue", *sorted(fields))
         has_error = not {*columns}.isdisjoint(ERRORS)
         return rows.annotate(last_error_text=LastErrorText()) if has_error else rows
 
     def rows_of(self, request: HttpRequest, ids: Sequence[Any]) -> list[Model]:
         rows: list[Any] = super().rows_of(request, ids)
         for message in rows:
+            if hasattr(message, "listed_body"):
+                message.body = message.listed_body or b""
             message.content_view = self.content_view(request, message)
         if "behind" in COLUMNS[self.state_of_list(request)]:
             heads = Message.objects.heads_of([row.pk for row in rows if row.blocked])

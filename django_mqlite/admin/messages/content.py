@@ -25,6 +25,7 @@ from django.utils.translation import gettext
 from ...conf import get_settings
 from ...formatting import format_progress
 from ...message import CELERY, decode
+from ...message.mail import MAIL, masked_mail
 from ...message.task_properties import CELERY_OWN
 from ...message.typed_json import plain_value
 from ...models import Message
@@ -63,7 +64,7 @@ class ContentView:
 
     def body(self) -> str | None:
         """Return the body as indented JSON, as text or, if nothing is masked, as a hex dump."""
-        if self.is_unmasked:
+        if self.is_unmasked and self._message.content_type != MAIL:
             return readable_body(bytes(self._message.body), self._message.content_type)
         return self._shown(self._masked_body, "body")
 
@@ -124,6 +125,8 @@ class ContentView:
     def _data(self) -> Any:
         """The body as JSON or text if it is either, whatever its content type; else its bytes."""
         body = bytes(self._message.body)
+        if self._message.content_type == MAIL:
+            return masked_mail(body)
         data: Any = body
         with suppress(ValueError):
             data = decode(body, self._message.content_type)

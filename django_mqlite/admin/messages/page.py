@@ -13,6 +13,7 @@ from django.utils.module_loading import import_string
 from django.utils.translation import gettext
 
 from ...extensions import Extension, workflow_extensions
+from ...message.mail import MAIL
 from ...models import Message
 from ..formatting import with_links
 from .actions import ACTIONS
@@ -200,7 +201,7 @@ def sequence_number(object_id: str) -> int | None:
 def _downloaded(message: Message) -> bytes:
     """Return the bytes of the body, or the text of a masked one."""
     content = content_of(message)
-    if content.is_unmasked:
+    if content.is_unmasked and message.content_type != MAIL:
         return bytes(message.body)
     return (content.body() or "").encode(errors="backslashreplace")
 

@@ -1,5 +1,6 @@
 """Messages as JSON documents, and as rows of a table."""
 
+import json
 from base64 import b64encode
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -7,6 +8,7 @@ from typing import Any
 from django_mqlite.formatting import is_debounced, listed_state_label, short_error
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
+from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
@@ -96,6 +98,13 @@ def _full_cause(message: Message) -> str | None:
     return shortened(_cause(message, message.dead_letter_description, error), MAX_CAUSE)
 
 
+def body_preview(message: Message) -> str | None:
+    """Return the beginning of the body; a mail is masked."""
+    if message.content_type == MAIL:
+        return shortened(json.dumps(masked_mail(bytes(message.body))))
+    return beginning(message.body)
+
+
 COLUMNS: dict[str, Value] = {
     "id": lambda message: str(message.pk),
     "state": _marked_state,
@@ -114,7 +123,7 @@ TEXTS: dict[str, Value] = {
     "subject": lambda message: shortened(message.subject),
     "error": lambda message: shortened(_cause(message, None, message.error_class)),
     "last error": _full_cause,
-    "body": lambda message: beginning(message.body),
+    "body": body_preview,
 }
 
 

@@ -19,6 +19,7 @@ from django_mqlite.formatting import (
     state_label,
 )
 from django_mqlite.formatting.message_fields import View, shown_fields
+from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.models import Message, Schedule
 from django_mqlite.task_facts import shown_result
 from django_mqlite.types import Explanation, ScheduleStatus, State
@@ -133,7 +134,8 @@ def _fact_label(name: str, message: Message) -> str:
 def _body_text(message: Message) -> Iterator[str]:
     body = bytes(message.body)
     try:
-        text = message.data if isinstance(message.data, str) else _pretty(message.data)
+        data = masked_mail(body) if message.content_type == MAIL else message.data
+        text = data if isinstance(data, str) else _pretty(data)
     except (TypeError, ValueError, RecursionError):
         text = body[: MAX_BODY // 3].hex(" ")
     cut = f", truncated to {MAX_BODY:,} characters" if len(text) > MAX_BODY else ""

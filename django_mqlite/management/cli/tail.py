@@ -10,8 +10,8 @@ from django_mqlite.models import Message
 from django_mqlite.types import State
 
 from .arguments import Options, Subcommand
-from .message_formats import document
-from .output import Output, beginning, cell, repeat, shortened
+from .message_formats import body_preview, document
+from .output import Output, cell, repeat, shortened
 
 POLL_INTERVAL = 0.2
 """Seconds. Messages that are enqueued, handled and deleted between two polls are not shown."""
@@ -45,7 +45,7 @@ def _tail_line(message: Message) -> str:
     at, text = message.finished_at or message.enqueued_at, message.dead_letter_reason
     state = state_label(message.state)
     facts = (message.queue, state, shortened(message.group_id), shortened(message.subject))
-    parts = (at, f"#{message.pk}", *facts, text or beginning(message.body))
+    parts = (at, f"#{message.pk}", *facts, text or body_preview(message))
     return "  ".join(map(cell, parts))
 
 

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Sequence
 
+from ...message.mail import MAIL
 from ..common import find as common
 from ..rows import Criteria, MessageRow, Position
 from ..rules import TASK_TYPES
@@ -296,12 +297,13 @@ class Find(PostgreSQL, common.Find):
         SELECT low FROM bisected WHERE low >= high
     """)
 
-    # Reads the bodies of messages that were found by their ids.
-    CONTAINING = Statement("""
+    # Reads the bodies of messages that were found by their ids. A search must not reveal a mail.
+    CONTAINING = Statement(f"""
         SELECT m.id
           FROM mqlite_messages AS m
          WHERE m.id = ANY(%(ids)s::bigint[])
-           AND (position(%(bytes)s::bytea IN m.body) > 0
+           AND (m.content_type IS DISTINCT FROM '{MAIL}'
+                AND position(%(bytes)s::bytea IN m.body) > 0
                 OR strpos(m.errors::text, %(escaped)s) > 0
                 OR strpos(m.dead_letter_description, %(text)s::text) > 0)
     """)

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Sequence
 
+from ...message.mail import MAIL
 from ..common import find as common
 from ..rows import MessageRow
 from ..rules import TASK_TYPES
@@ -247,12 +248,13 @@ class Find(SQLite, common.Find):
         SELECT low FROM bisected WHERE low >= high
     """)
 
-    # Reads the bodies of messages that were found by their ids.
-    CONTAINING = Statement("""
+    # Reads the bodies of messages that were found by their ids. A search must not reveal a mail.
+    CONTAINING = Statement(f"""
         SELECT m.id
           FROM json_each(%(ids)s) AS listed
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
-         WHERE instr(m.body, %(bytes)s) OR instr(m.errors, %(escaped)s)
+         WHERE m.content_type IS NOT '{MAIL}' AND instr(m.body, %(bytes)s)
+            OR instr(m.errors, %(escaped)s)
             OR instr(m.dead_letter_description, %(text)s)
     """)
 
