@@ -146,7 +146,6 @@ def celery_neighbors(session: nox.Session) -> None:
 def applications(session: nox.Session, name: str) -> None:
     """Run a Celery application with changed settings only; needs PostgreSQL and redis-server."""
     install(session, NEWEST[1])
-    session.install("--no-compile", "aiosmtpd~=1.4")
     venv = f"{session.virtualenv.location}/{name}"  # its pins conflict with those of the tests
     session.run_install("python", "-m", "venv", "--clear", "--without-pip", venv)
     session.run_install("uv", "pip", "install", "-q", "--python", venv, "-e", *APPLICATIONS[name])

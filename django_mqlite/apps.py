@@ -16,6 +16,7 @@ from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
 from .extensions import optional_apps
+from .extensions.mail import register_mail
 from .logs import escape_tracebacks
 from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
 from .schema import (
@@ -44,6 +45,7 @@ class MqliteConfig(AppConfig):
         connect_logging()
         escape_tracebacks()
         imported_backends()  # this package's backend registers its extension
+        register_mail()
         connection_created.connect(track_cursors)
         pre_save.connect(keep_ids, sender=Message)
         pre_migrate.connect(create_schema_without_migrations, sender=self)

@@ -15,6 +15,7 @@ from django.utils.module_loading import import_string
 
 from .exceptions import MqliteError, Restorable
 from .limits import read_rate
+from .message.mail import MAIL_QUEUE
 from .message.size_limits import DEFAULT_MAX_BODY_BYTES
 from .schedules import Schedule, read_schedule
 from .timing import Duration, milliseconds
@@ -98,6 +99,8 @@ class Settings:
     listen: bool | Mapping[str, Any] = True
     tokens: tuple[str, ...] = ()
     cors: str | None = None
+    mail_backend: str | None = None
+    mail_options: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
 TASK_FLAGS = ("TYPED_ARGUMENTS", "STRICT_ARGUMENTS", "EAGER")
@@ -131,9 +134,16 @@ def _queues(raw: Any, where: str) -> dict[str, QueueConfig]:
     queues, mistakes = {}, Mistakes()
     for name, options in raw.items():
         with mistakes.collected():
-            queues[_queue_name(name, where)] = queue_config(options, f"{where}[{name!r}]")
+            queues[_queue_name(name, where)] = declared_config(name, options, f"{where}[{name!r}]")
     mistakes.raise_any()
     return queues
+
+
+def declared_config(name: str, options: Any, where: str) -> QueueConfig:
+    """Return the configuration that `migrate` stores. Mail is retried for about three days."""
+    if name == MAIL_QUEUE and isinstance(options, Mapping):
+        options = {"max_delivery_count": 100, "backoff_base": 10, **options}
+    return queue_config(options, where)
 
 
 def _queue_name(name: object, where: str) -> str:
@@ -418,6 +428,20 @@ def _listen(value: object, where: str) -> bool | dict[str, Any]:
     return dict(value)
 
 
+def _mail_backend(value: Any, where: str) -> Any:
+    if value is not None and not is_dotted_path(value):
+        raise ImproperlyConfigured(
+            f"{where} must be the path of an email backend, not {safe_repr(value)}"
+        )
+    return value
+
+
+def _mail_options(value: object, where: str) -> dict[str, Any]:
+    if not isinstance(value, Mapping):  # the error omits the value, which may contain a password
+        raise ImproperlyConfigured(f"{where} must be a dict of arguments for the real backend.")
+    return dict(value)
+
+
 SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "QUEUES": ("queues", _queues),
     "ADMIN_BODY": ("admin_body", _callable),
@@ -429,6 +453,8 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "EXCLUDE_MODULES": ("exclude_modules", _module_patterns),
     "HANDLERS": ("handlers", partial(_modules, "handlers")),
     "LISTEN": ("listen", _listen),
+    "MAIL_BACKEND": ("mail_backend", _mail_backend),
+    "MAIL_OPTIONS": ("mail_options", _mail_options),
     "MAX_BODY_BYTES": ("max_body_bytes", _count),
     "MIDDLEWARE": ("middleware", _middleware),
     "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),

@@ -8,7 +8,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
-from ..conf import check_consistent, get_settings, queue_columns, queue_config
+from ..conf import check_consistent, declared_config, get_settings, queue_columns, queue_config
 from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..extensions import extensions
@@ -160,7 +160,7 @@ class QueueVerbs(Verbs[M]):
         declared = get_settings().queues
         existing = self._store.queues.queue_names()
         missing = required_queues() - declared.keys() - set(existing)
-        configs = {**declared, **{name: QueueConfig() for name in sorted(missing)}}
+        configs = {**declared, **{name: declared_config(name, {}, "") for name in sorted(missing)}}
         return [name for name, config in configs.items() if self.declare(name, config)]
 
     async_ = async_twin(sync)

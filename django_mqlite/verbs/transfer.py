@@ -13,6 +13,7 @@ from ..conf import get_settings
 from ..exceptions import PriorityRefused
 from ..formatting import format_duration
 from ..message import check_body_size, encode_json
+from ..message.mail import MAIL, MAX_MAIL_BYTES
 from ..store import for_connection
 from ..store.rules import BATCH_BYTES
 from ..transactions import write_transaction, yield_to_other_writers
@@ -126,7 +127,8 @@ class Import:
         if fingerprint in destination.fingerprints:
             self.skipped += 1
             return
-        check_body_size(columns["body"], get_settings().max_body_bytes)
+        limit = MAX_MAIL_BYTES if columns["content_type"] == MAIL else get_settings().max_body_bytes
+        check_body_size(columns["body"], limit)
         destination.check_order(columns)
         destination.add(columns["body"], origin)
         destination.check_retention(columns)

@@ -27,7 +27,7 @@ print(*sorted(sys.modules))
 FOR_WORKERS_AND_COMMANDS = (
     "django_mqlite.worker", "django_mqlite.management", "django_mqlite.http",
     "django_mqlite.testing", "django_mqlite.checks.doctor", "cel", "msgspec",
-    "uvicorn", "prometheus_client", "rich",
+    "uvicorn", "prometheus_client", "rich", "django_mqlite.mail",
 )  # fmt: skip
 
 

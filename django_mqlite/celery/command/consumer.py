@@ -20,8 +20,10 @@ from django.db import InterfaceError, OperationalError, connections
 
 from ...checks import checking
 from ...exceptions import MigrationRequired, MqliteError
+from ...extensions.tasks import extension_for
 from ...handlers import get_handlers
 from ...handlers.periodic import all_schedules
+from ...message.mail import MAIL, MAIL_QUEUE
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from ...worker.claiming.startup import NotReady, check_writable
@@ -115,7 +117,7 @@ class Consumer:
     def _run(self) -> int:
         worker, queues = self.controller, list(self.app.amqp.queues.consume_from.values())
         self.task_consumer = SimpleNamespace(queues=queues, cancel=_do_nothing)
-        options = self._options([stored_name(queue.name) for queue in queues])
+        options = self._options(self._with_mail([stored_name(queue.name) for queue in queues]))
         with ExitStack() as stack:
             node = stack.enter_context(Node(self.hostname, self, queues, self._pool_info()))
             # Before this process has threads and connections of its own.
@@ -142,6 +144,13 @@ class Consumer:
         if self._is_program and not any(_stop_flags()):
             logger.warning("the worker is restarting")
             restart(self.controller)
+
+    def _with_mail(self, queues: list[str]) -> list[str]:
+        """Add the queue of the mail backend, unless this worker is only for special queues."""
+        known, default = self.app.amqp.queues, self.app.conf.task_default_queue
+        is_general = default in known.consume_from or len(queues) == len(known)
+        is_added = is_general and extension_for(MAIL) and MAIL_QUEUE not in queues
+        return [MAIL_QUEUE, *queues] if is_added else queues
 
     def _options(self, queues: list[str]) -> WorkerOptions:
         if not queues:

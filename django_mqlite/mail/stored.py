@@ -1,0 +1,153 @@
+"""Turn an EmailMessage into the body of a message, and back.
+
+A mail is stored as its attributes, because the backends of HTTP APIs read those instead of MIME.
+"""
+
+import json
+from email import message_from_bytes
+from email.message import Message
+from email.policy import SMTP
+from typing import Any
+
+import django
+from django.core import mail
+from django.core.mail import EmailMessage, EmailMultiAlternatives
+
+from ..message.mail import MAX_MAIL_BYTES, read_envelope
+from .values import decode, encode, flatten
+
+VERSION = 1
+
+ATTRIBUTES = (
+    "subject", "body", "from_email", "to", "cc", "bcc", "reply_to", "extra_headers", "attachments",
+    "alternatives", "encoding", "content_subtype", "mixed_subtype", "alternative_subtype",
+    "envelope_sender", "esp_extra", "merge_data", "merge_global_data", "merge_headers",
+    "merge_metadata", "metadata", "send_at", "tags", "template_id", "track_clicks", "track_opens",
+)  # fmt: skip
+"""The attributes that Django and django-anymail read. A subclass may define them as properties."""
+
+NOT_STORED = ("connection", "anymail_status")
+
+DJANGO_CLASSES = (EmailMessage, EmailMultiAlternatives)
+
+RENDERING_METHODS = frozenset(
+    name
+    for name in dir(EmailMultiAlternatives)
+    if name == "message" or (name.startswith("_") and not name.startswith("__"))
+)
+"""message() and its helpers, whose names depend on the version of Django."""
+
+MISSING = object()
+
+
+def body_of(email: EmailMessage, mailer: str | None) -> bytes:
+    """Return the stored form of a mail. Raises TypeError, ValueError, and errors of message()."""
+    # Render it as Django's SMTP backend does, so that a bad header raises in the caller.
+    is_legacy = django.VERSION < (6, 0)
+    mime: Any = email.message() if is_legacy else email.message(policy=SMTP)
+    content = {"attributes": _attributes(email)}
+    if _has_own_rendering(email):
+        content["mime"] = encode(mime.as_bytes(linesep="\r\n") if is_legacy else mime.as_bytes())
+    envelope = {
+        "version": VERSION,
+        "mailer": mailer,
+        "message_id": str(mime.get("Message-ID", "")),
+        "date": str(mime.get("Date", "")),
+        "from": _address(email.from_email),
+        "recipients": [*map(_address, email.recipients())],
+        "overrides_recipients": email.recipients() != EmailMessage.recipients(email),
+    }
+    body = f"{json.dumps(envelope)}\n{json.dumps(content)}".encode()
+    if len(body) > MAX_MAIL_BYTES:
+        raise ValueError(
+            f"The encoded mail has {len(body):,} bytes; at most {MAX_MAIL_BYTES:,} can be queued. "
+            "Send a link instead of a large attachment."
+        )
+    return body
+
+
+def with_recipients(body: bytes, recipients: list[str]) -> bytes:
+    """Return the same mail, with the same headers, for only these recipients."""
+    envelope = read_envelope(body) | {"recipients": recipients, "overrides_recipients": True}
+    return json.dumps(envelope).encode() + body[body.index(b"\n") :]
+
+
+def _address(address: object) -> str:
+    """Check an address here, because message() does not read Bcc."""
+    if "\n" in (text := str(address)) or "\r" in text:
+        raise ValueError(f"Invalid address {text!r}: it must not contain a line break.")
+    return text
+
+
+def _has_own_rendering(email: EmailMessage) -> bool:
+    owners = [email, *(kind for kind in type(email).__mro__ if kind not in DJANGO_CLASSES)]
+    return any(RENDERING_METHODS.intersection(vars(owner)) for owner in owners)
+
+
+def _attributes(email: EmailMessage) -> dict[str, Any]:
+    """Encode the known attributes, and the public ones that other backends may read."""
+    own = (name for name in vars(email) if not name.startswith("_") and name not in NOT_STORED)
+    attributes = {}
+    for name in dict.fromkeys((*ATTRIBUTES, *own)):
+        default = getattr(EmailMultiAlternatives, name, MISSING)
+        value = getattr(email, name, default)
+        # Anymail marks an attribute as unset with a class, which is callable.
+        if value is default or callable(value):
+            continue
+        try:
+            attributes[name] = encode(value)
+        except (TypeError, RecursionError) as error:
+            # A subclass often keeps a request or a template for its own use.
+            if name in ATTRIBUTES or type(email) in DJANGO_CLASSES:
+                raise TypeError(
+                    f"The mail cannot be queued because of its attribute {name!r}: {error}. Use "
+                    "strings, numbers, bytes, dates, lists and dicts."
+                ) from None
+    return attributes
+
+
+class RenderedMessage(Message):
+    """The MIME that a subclass has rendered. Rendering it again could break a signature."""
+
+    source = b""
+    source_headers: object = None
+
+    def as_bytes(self, *_: Any, **__: Any) -> bytes:
+        """Return the original bytes, unless the real backend has changed a header."""
+        return self.source if self.items() == self.source_headers else flatten(self, "\r\n")
+
+
+class StoredEmail(EmailMultiAlternatives):
+    """A mail as the real backend receives it."""
+
+    def __init__(self, body: bytes) -> None:
+        super().__init__()
+        self._envelope, content = map(json.loads, body.splitlines())
+        if self._envelope["version"] != VERSION:
+            raise ValueError("The mail was stored by a newer release of django-mqlite.")
+        self._mime = decode(content.get("mime"))
+        vars(self).update({name: decode(value) for name, value in content["attributes"].items()})
+        self.alternatives = [mail.EmailAlternative(*item) for item in self.alternatives]
+        self.attachments = [
+            item if isinstance(item, Message) else mail.EmailAttachment(*(*item, None)[:3])
+            for item in self.attachments
+        ]
+
+    def recipients(self) -> list[str]:
+        if self._envelope["overrides_recipients"]:
+            return list(self._envelope["recipients"])
+        return super().recipients()  # a backend for staging may have redirected the mail
+
+    def message(self, **options: Any) -> Any:
+        """Return the MIME message, with the same Message-ID and Date on each attempt.
+
+        They are not in `extra_headers`, because some HTTP APIs refuse such headers.
+        """
+        if self._mime is not None:
+            rendered = message_from_bytes(self._mime, RenderedMessage)
+            rendered.source, rendered.source_headers = self._mime, rendered.items()
+            return rendered
+        mime = super().message(**options)
+        mime.replace_header("Message-ID", self._envelope["message_id"])
+        mime.replace_header("Date", self._envelope["date"])
+        return mime

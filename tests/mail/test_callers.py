@@ -1,0 +1,195 @@
+"""Transactions, settings, and the callers whose mail bypasses the queue."""
+
+import logging
+from contextlib import contextmanager
+
+import django
+import pytest
+from asgiref.sync import async_to_sync, sync_to_async
+from django.core import checks, mail
+from django.core.exceptions import ImproperlyConfigured
+from django.core.mail.backends.base import BaseEmailBackend
+from django.db import Error, transaction
+from django.test import override_settings
+from django.utils.log import AdminEmailHandler
+
+from django_mqlite.extensions import extensions
+from django_mqlite.extensions.mail import MAIL_BACKEND
+from django_mqlite.mail import EmailBackend
+from django_mqlite.message.mail import MAIL_QUEUE
+from django_mqlite.models import Message, Queue
+from django_mqlite.testing import drain
+
+from .conftest import ANN, BOB, HAS_MAILERS, SMTP_BACKEND, send, smtp_settings, uses_deprecated_api
+
+pytestmark = pytest.mark.usefixtures("queued")
+
+LOCMEM = "django.core.mail.backends.locmem.EmailBackend"
+
+
+@pytest.fixture(autouse=True)
+def _admins(settings):
+    settings.ADMINS = [BOB] if django.VERSION >= (6, 0) else [("Bob", BOB)]
+
+
+@contextmanager
+def broken_transaction():
+    with transaction.atomic():
+        transaction.set_rollback(True)
+        yield
+
+
+def test_only_committed_mail_is_sent(server):
+    with transaction.atomic():
+        send(BOB)
+        transaction.set_rollback(True)
+    with transaction.atomic():
+        assert send(ANN) == 1
+
+    drain()
+
+    assert server.recipients == [[ANN]]
+
+
+def test_queue_limits_the_rate_and_retains_no_mail(server, settings):
+    settings.MQLITE = {"QUEUES": {MAIL_QUEUE: {"rate": "1/min", "retain_completed": "1d"}}}
+    Queue.objects.sync()
+    send(ANN)
+    send(BOB)
+
+    drain(retries=False)
+
+    assert server.recipients == [[ANN]]
+    assert Message.objects.get().state == "active"
+
+
+@uses_deprecated_api
+def test_fail_silently_hides_only_the_errors_of_the_caller(server):
+    server.replies["DATA"] = ["451 Later"]
+    with broken_transaction():
+        assert send(BOB, fail_silently=True) == 0
+        with pytest.raises(Error):
+            send(BOB)
+
+    assert send(fail_silently=True) == 1
+    drain()
+
+    assert server.recipients == [[ANN]]
+
+
+def test_mail_to_admins_survives_a_broken_transaction(server):
+    with broken_transaction():
+        mail.mail_admins("Failure", "Traceback")
+
+    assert server.recipients == [[BOB]]
+
+
+class OwnHandler(logging.Handler):
+    def emit(self, record):
+        send(BOB)
+
+
+@pytest.mark.parametrize("handler", [AdminEmailHandler, OwnHandler])
+def test_report_about_a_failed_mail_causes_no_loop(server, monkeypatch, handler):
+    monkeypatch.setattr(logging.getLogger("django_mqlite"), "handlers", [handler()])
+    server.replies["DATA"] = ["550 No"] * 50
+    send()
+
+    assert len(drain()) == 1
+    assert server.offered[1].rcpt_tos == [BOB]
+    assert len(server.offered) < 5
+
+
+@uses_deprecated_api
+def test_connection_options_are_used_and_not_stored(server, use_backend):
+    use_backend(SMTP_BACKEND, host="127.0.0.1", port=server.port, username="shop", password="x")
+
+    send(ANN, auth_user="", auth_password="")  # the server supports no login
+    with mail.get_connection(username="") as connection:
+        send(BOB, connection=connection)
+
+    assert server.recipients == [[ANN], [BOB]]
+    assert not Message.objects.exists()
+
+
+def test_coroutine_queues_mail_only_through_sync_to_async(server, caplog):
+    async def view():
+        await sync_to_async(send)(ANN)
+        send(BOB)
+
+    async_to_sync(view)()
+    drain()
+
+    assert server.recipients == [[BOB], [ANN]]
+    assert caplog.text.count("bypasses the queue") == 1
+
+
+def test_outbox_has_the_attributes_of_the_mail(use_backend):
+    use_backend(LOCMEM)
+    send(html_message="<p>Hi</p>")
+
+    drain()
+
+    assert mail.outbox[0].alternatives[0].content == "<p>Hi</p>"
+
+
+@pytest.mark.parametrize("path", [MAIL_BACKEND, "django_mqlite.mail.backend.EmailBackend", "no.No"])
+def test_unusable_real_backend_fails_the_check(use_backend, path):
+    assert not _has_e025()
+
+    use_backend(path)
+
+    assert _has_e025()
+
+
+def _has_e025():
+    return "mqlite.E025" in [error.id for error in checks.run_checks(tags=["mqlite"], databases=[])]
+
+
+class Looping(BaseEmailBackend):
+    def send_messages(self, emails):
+        return EmailBackend().send_messages(emails)
+
+
+class Silent(BaseEmailBackend):
+    def send_messages(self, emails):
+        return 0
+
+
+@pytest.mark.parametrize(("name", "state"), [("Looping", "scheduled"), ("Silent", "dead_lettered")])
+def test_mail_is_kept_if_the_real_backend_does_not_send(use_backend, name, state):
+    use_backend(f"{__name__}.{name}")
+    send()
+
+    assert [message.state for message in drain(retries=False)] == [state]
+
+
+def test_backend_that_no_setting_names_refuses_mail(server, monkeypatch):
+    monkeypatch.delitem(extensions, "mqlite_mail")
+
+    with (
+        override_settings(**smtp_settings(server, SMTP_BACKEND)),
+        pytest.raises(ImproperlyConfigured, match="No worker would send"),
+    ):
+        EmailBackend().send_messages([mail.EmailMessage(to=[ANN])])
+
+
+def test_waiting_mail_is_sent_after_the_backend_is_turned_off(server):
+    send()
+
+    with override_settings(**smtp_settings(server, SMTP_BACKEND)):
+        drain()
+
+    assert server.recipients == [[ANN]]
+
+
+if HAS_MAILERS:
+
+    def test_each_mailer_has_its_own_real_backend(server, settings):
+        news = {"BACKEND": MAIL_BACKEND, "OPTIONS": {"backend": LOCMEM}}
+        settings.MAILERS = {**settings.MAILERS, "news": news}
+        send(ANN)
+        send(BOB, using="news")
+
+        assert len(drain()) == 2
+        assert (server.recipients, mail.outbox[0].to) == ([[ANN]], [BOB])

@@ -1,0 +1,101 @@
+"""Mail in a new project without TASKS, with real workers."""
+
+import pytest
+
+from tests.neighbors.conftest import project  # noqa: F401 - a fixture
+from tests.support.waiting import wait_until
+
+from .conftest import ANN, BOB, EVE, HAS_MAILERS, SECRET, smtp_settings
+
+SEND = f"""
+from django.core.mail import send_mail
+send_mail("Hi", "{SECRET}", None, {[ANN, BOB, EVE]})
+"""
+
+SEND_LARGE = f"""
+from random import Random
+from django.core.mail import EmailMessage
+for address in {[ANN, BOB, EVE]}:
+    EmailMessage(to=[address], attachments=[("a.bin", Random(0).randbytes(35_000_000))]).send()
+"""
+
+SETTINGS = """
+import sys
+sys.modules["django_tasks"] = None
+INSTALLED_APPS += ["django_mqlite"]
+MQLITE = {"QUEUES": {"mail": {}}}
+"""
+
+BACKEND = "django_mqlite.mail.EmailBackend"
+OVERRIDE = (
+    {"MAILERS": {"default": {"BACKEND": BACKEND}}} if HAS_MAILERS else {"EMAIL_BACKEND": BACKEND}
+)
+TESTS = f"""
+from django.core import mail
+from django.test import TestCase
+from django_mqlite.testing import drain
+
+class MailTests(TestCase):
+    def test_outbox(self):
+        mail.send_mail("Hi", "", None, ["{ANN}"])
+        assert len(mail.outbox) == 1
+
+    def test_queue(self):
+        real = {{"MAIL_BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
+        with self.settings(MQLITE=real, **{OVERRIDE}):
+            mail.send_mail("Hi", "", None, ["{ANN}"])
+            assert mail.outbox == []
+            drain()
+        assert len(mail.outbox) == 1
+"""
+
+
+@pytest.fixture
+def site(project, server):  # noqa: F811
+    project.run("-m", "django", "startproject", "mysite", ".")
+    project.append("mysite/settings.py", SETTINGS)
+    values = {"DATABASES": {"default": project.database}, **smtp_settings(server)}
+    for name, value in values.items():
+        project.append("mysite/settings.py", f"{name} = {value!r}\n")
+    return project
+
+
+def assert_worker_sends(site, server, *command):
+    server.replies = {BOB: ["452 Too many recipients"], EVE: ["550 Unknown"] * 9}
+    site.run("manage.py", "shell", "-c", SEND)
+    assert server.offered == []
+
+    with site.running(*command) as worker:
+        wait_until(lambda: "MailRefused" in worker.output, "the dead letter")
+
+    assert server.recipients == [[ANN], [BOB]]
+    assert [text for text in (SECRET, EVE, "Traceback") if text in worker.output] == []
+
+
+def test_runworker_sends_mail(site, server):
+    site.run("manage.py", "migrate")
+
+    assert_worker_sends(site, server, "manage.py", "runworker")
+
+
+@pytest.mark.exhaustive
+def test_worker_sends_several_of_the_largest_mails_once(site, server):
+    site.run("manage.py", "migrate")
+    site.run("manage.py", "shell", "-c", SEND_LARGE)
+
+    site.run("manage.py", "runworker", "--burst")
+
+    assert sorted(server.recipients) == [[ANN], [BOB], [EVE]]
+
+
+def test_celery_worker_sends_mail(project, server):  # noqa: F811
+    project.install_celery(**smtp_settings(server))
+
+    assert_worker_sends(project, server, "-m", "celery", "-A", "mysite", "worker", "-c1")
+
+
+def test_project_can_test_with_and_without_the_queue(site, server):
+    site.append("mysite/tests.py", TESTS)
+
+    assert "Ran 2 tests" in site.run("manage.py", "test", "--noinput")
+    assert server.offered == []
