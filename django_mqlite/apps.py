@@ -16,6 +16,7 @@ from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
 from .extensions import optional_apps
+from .extensions.mail import register_mail
 from .logs import escape_tracebacks
 from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
 from .schema import (
@@ -45,6 +46,7 @@ class MqliteConfig(AppConfig):
         connect_logging()
         escape_tracebacks()
         imported_backends()  # this package's backend registers its extension
+        register_mail()
         connection_created.connect(track_cursors)
         connection_created.connect(skip_collations)
         pre_save.connect(keep_ids, sender=Message)
