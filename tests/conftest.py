@@ -45,6 +45,7 @@ ON_BOTH_DATABASES = (
     "crash/test_broker", "crash/test_worker", "crash/test_workflows",
     "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
     "integration/monitoring/test_metrics",
+    "integration/monitoring/test_quiet_problems",
     "integration/monitoring/test_sentry",
     "integration/monitoring/test_tracing",
     "integration/testing/test_drain",

@@ -3,7 +3,7 @@
 import logging
 from datetime import timedelta
 
-from django_mqlite.task_backend.compat import task
+from django_mqlite import task
 from django_mqlite.workflows import Cancelled, Flow, StepFailed, WaitTimeout, workflow
 
 from . import payment

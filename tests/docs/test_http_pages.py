@@ -37,7 +37,7 @@ SESSION = (
     (QUEUE + "Renew", OK),
     (OWN + "Extend", '{"locked_until_ms":…}'),
     (QUEUE + "RenewBatch", '{"results":[{"seq_number":2,"ok":true,"locked_until_ms":…}]}'),
-    (OWN + "Why", '{"seq_number":1,"code":"leased","text":"locked by http:root until …}'),
+    (OWN + "Why", '{"seq_number":1,"code":"leased","text":"is running on http:root with …}'),
     (QUEUE + "Abandon", OK),
     (OWN + "AbandonBatch", SECOND_OK),
     (OWN + "GetMessage", '{"message":{…"message":"the printer is offline","delivery":1,…}}'),

@@ -19,8 +19,10 @@ from . import write_api
 
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
+NEEDS_TASKS = {"task"}
+"""The public names that `import *` leaves out, because they need the tasks framework."""
 WITHOUT_PROMISE = {
-    "Message": "claimed_at claimed_token delivery save",
+    "Message": "claimed_at claimed_token delivery run_wait save",
     "Queue": "save",
     "MessageManager": """arrivals claimable claimable_limits connection data_version database
         get_queryset heads_of ids_enqueued newest_id of_leases of_task renew_leases
@@ -76,7 +78,8 @@ def test_reference_has_the_public_names_of_a_package(package):
     inside = f"{package.__name__}."
     shown = {path.removeprefix(inside) for path in NAMES if path.startswith(inside)}
 
-    assert {name for name in shown if "." not in name} == set(package.__all__)
+    optional = NEEDS_TASKS if package is django_mqlite else set()
+    assert {name for name in shown if "." not in name} == {*package.__all__, *optional}
 
 
 def test_package_has_no_public_names_by_accident():
@@ -86,7 +89,7 @@ def test_package_has_no_public_names_by_accident():
         if not name.startswith("_") and not isinstance(value, ModuleType)
     }
 
-    assert public == set(django_mqlite.__all__)
+    assert public - NEEDS_TASKS == set(django_mqlite.__all__)
 
 
 @pytest.mark.parametrize("name", CLASSES)

@@ -42,6 +42,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         "task_options": "",
         "MqliteTask": "using enqueue enqueue_many",
         "Draft": "",
+        "MqliteTaskResult": "",
+        "MqliteTaskContext": "",
         "enqueue_tasks": "",
         "Call": "",
         "register_type": "",
@@ -140,6 +142,7 @@ RESULTS = {"django_mqlite.types", "django_mqlite.limits"}
 """The modules of the values that methods return. The page lists only their attributes."""
 
 REPEATED = {
+    "django_mqlite.task_backend": {"MqliteTaskResult", "MqliteTaskContext"},
     "django_mqlite.workflows": {"Call"},
     "Message": {"refresh_from_db"},
     "Queue": {"refresh_from_db"},
@@ -165,6 +168,7 @@ You can read the [columns](internals.md#tables) with any query; times are aware 
 Writes that would bypass the queue's rules raise `TypeError`: `create()`, `bulk_create()` and `save()` of a message, queue or subscription, and `update()` of a state, a lease, a body or an option.
 Columns that no rule depends on, such as `subject`, can be updated.
 `refresh_from_db()` reads from the instance's database by default, not from a replica.""",  # noqa: E501
+    "django_mqlite.task_backend.results": "`django_mqlite.task_backend` exports these classes too.",
     "django_mqlite.workflows": "`Call` can be imported from this module too.",
     "django_mqlite.managers": """\
 Each method has an async version with the prefix `a`.

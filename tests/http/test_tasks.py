@@ -19,6 +19,7 @@ from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.rpcs import RPCS
 from django_mqlite.http.rpcs.services import OWN_SERVICE
+from django_mqlite.message import former_names
 from django_mqlite.models import AccessKey, Message, Queue
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
@@ -504,3 +505,19 @@ def test_task_keeps_its_limit_key_and_debounce(call):
     assert first["id"] == last["id"] == late["id"] == message.message_id
     assert (message.state, message.limit_key) == ("scheduled", "site-b")
     assert refusal(reindex(args=[1, "c"], delay_ms=1)) == (400, "invalid_argument")
+
+
+def test_client_and_key_of_a_renamed_task_keep_working(post, monkeypatch):
+    old = f"{SHOP}tasks.plus"
+    for registry in ("_former", "_current"):
+        monkeypatch.setattr(former_names, registry, {})
+    former_names.register_former_paths(ADD, [old])
+    key = AccessKey.objects.create_key("old", call=[old]).secret
+
+    first, repeat = (
+        post("CallTask", key=key, task=old, args=[1, 2], idempotency_key="a") for _ in range(2)
+    )
+    drain("default")
+
+    assert first["id"] == repeat["id"]
+    assert post("GetTaskResult", key=key, id=first["id"])["return_value"] == 3

@@ -66,6 +66,14 @@ STATS = EACH_STATE | {
 
 # How each statement may access messages.
 EXPECTED = {
+    "calls.GROUPS": {
+        BY_ID,
+        *(
+            f"INDEX mqlite_messages_{s} (queue=?)"
+            for s in ("active", "locked", "scheduled", "deferred")
+        ),
+    },
+    "calls.LONGEST_RUNNING": {LEASES},
     "find.ARRIVALS": {"INTEGER PRIMARY KEY (rowid>?)"},
     "find.BROWSE_SIZES": EACH_STATE | {BY_ID},
     "find.MESSAGES_BY_ID": {BY_ID},

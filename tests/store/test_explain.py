@@ -158,7 +158,8 @@ CASES = [
         claimed_by_a_live_worker,
         "leased",
         (
-            "locked by host-a:4711 until 00:00:17 (in 14 s), delivery 1 of 5; that worker was last "
+            "is running on host-a:4711 with a lease until "
+            "00:00:17 (in 14 s), delivery 1 of 5; that worker was last "
             "seen 3 s ago"
         ),
         {"worker_lives": True, "locked_until": "2026-01-01T00:00:17+00:00"},
@@ -232,7 +233,7 @@ CASES = [
         behind_a_deferred_head,
         "behind_head",
         (
-            "waits behind #1, which is deferred, in group customer-7; #1: was deferred, and waits "
+            "waits behind #1, which is waiting, in group customer-7; #1: was deferred, and waits "
             "until it is activated or claimed with claim_deferred()"
         ),
         {"head": 1, "head_code": "deferred"},
@@ -241,8 +242,8 @@ CASES = [
         behind_the_head_of_a_strict_queue,
         "behind_head",
         (
-            "waits behind #1, which is locked, in queue strict, which is strict_fifo; #1: locked "
-            "by an unnamed worker until 00:00:30 (in 30 s), delivery 1 of 10…"
+            "waits behind #1, which is running, in queue strict, which is strict_fifo; #1: is "
+            "running on an unnamed worker until 00:00:30 (in 30 s), delivery 1 of 10…"
         ),
         {"head_code": "leased"},
     ),

@@ -221,7 +221,7 @@ def test_hidden_child_or_parent_is_left_out(viewer, monkeypatch, shown):
 
 def test_cancel_button_asks_then_cancels_once_and_logs(boss):
     run = started(order.enqueue())
-    assert buttons(boss, run) == ["Run now", "Discard", "Cancel run", "Send an event"]
+    assert buttons(boss, run) == ["Send an event", "Cancel run", "Discard", "Run now"]
 
     assert "Cancel 1 run?" in text_of(boss.post(url_of(run, "cancel")))
     assert run.explain().code == "waiting_for_event"
@@ -287,7 +287,7 @@ def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
     task, members = message_of(child.enqueue(1)), message_of(batch([Call(child, 1)]))
 
     assert buttons(boss, task) == ["Discard"]
-    assert buttons(boss, members) == ["Activate", "Discard", "Cancel run"]
+    assert buttons(boss, members) == ["Cancel run", "Discard", "Activate"]
     for message, name in ((task, "cancel"), (Message(pk=999), "send"), (members, "other")):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404
 

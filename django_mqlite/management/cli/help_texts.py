@@ -25,8 +25,9 @@ LINES = (
 
 DETAILS = {
     "stats": """
-        Blocked messages wait behind the head of their group, and retrying messages are scheduled
-        after a failure. `busy` counts the occupied slots of the queue's workers, including those
+        Blocked messages wait behind the head of their group, and waiting ones for an event, their
+        children or `activate`.
+        `busy` counts the occupied slots of the queue's workers, including those
         shared with other queues. `wait` is the median time that a due message waited to be claimed,
         and `run` the median duration of a delivery; both are accurate to about 9%.
 
@@ -38,13 +39,13 @@ DETAILS = {
     """,
     "list": f"""
         Without a filter, or with --group, the newest messages come first. The messages of a queue
-        are sorted by state (locked, active, scheduled, deferred, dead-lettered, completed), and
+        are sorted by state (running, ready, scheduled, waiting, dead-lettered, completed), and
         those in one state by queue. Dead letters are listed with the latest failure first.
 
         --state also accepts `dead`, `retrying` and `blocked`; the last two cannot be combined with
         --group or --search. --search is case-sensitive and matches only ids and the start of the
-        subject, because a full-text search would read every message. --error-class examines up to
-        10,000 messages per page.
+        subject, because a full-text search would read every message. --error-class, --runs and
+        --state waiting examine up to 10,000 messages per page.
 
         {CLASS}
     """,
@@ -53,7 +54,7 @@ DETAILS = {
         by their reason.
     """,
     "show": ID,
-    "why": ID,
+    "why": f"For a running message, the output ends with its last sampled stack.\n\n{ID}",
     "tail": """
         The command polls five times per second, so it misses a message that is enqueued, handled
         and deleted between two polls. --dead shows at most 100 new dead letters per poll. --json
@@ -131,6 +132,7 @@ DETAILS = {
         A run is one attempt, and `failed` is the share of the runs that were retried or became dead
         letters. `run` and `wait` are medians, accurate to about 9%; p95 is the 95th percentile.
         Workers record their runs every 15 s. Attempts whose worker was killed are not counted.
+        `running` and `queued` are unfinished calls; a `+` means that not all were counted.
 
         A `jump` is a rise within the last day that chance does not explain: the median run time
         has reached three times its earlier value plus 20 ms, or the failure rate has doubled and
@@ -149,6 +151,8 @@ DETAILS = {
         `busy_queues` have due messages but no free worker slot. `lost_workers` have been silent for
         a minute, or are among the last 100 that died within the past hour. `task_jumps` are tasks
         that have become much slower or fail much more often; the help of `tasks` defines a jump.
+        `task_warnings` are calls that run far longer than usual, calls of an unknown task, and
+        workflow runs that wait beside an unused event.
 
         `silent_subscriptions` may have an incorrect filter. A subscription is listed if its filter
         has matched nothing since it was set, or if it is at least an hour old and was idle for the

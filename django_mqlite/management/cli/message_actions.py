@@ -204,7 +204,7 @@ ACTIONS = (
     Action(
         name="discard",
         help="End unfinished messages without delivering them again; they become dead letters.",
-        example="mqlite discard --queue orders --state deferred",
+        example="mqlite discard --queue orders --state scheduled",
         verb=lambda messages, options: messages.discard,
         done="discarded",
         refused=_state,
@@ -219,7 +219,7 @@ ACTIONS = (
     ),
     Action(
         name="activate",
-        help="Make deferred messages active again.",
+        help="Make deferred messages ready again.",
         example="mqlite activate 5 6",
         verb=lambda messages, options: messages.activate,
         done="activated",

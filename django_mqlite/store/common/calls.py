@@ -28,8 +28,8 @@ FIRST = f"""FROM mqlite_messages WHERE queue = q.name AND state = '{{state}}'
                  ORDER BY {{order}} LIMIT {SHARE}"""
 
 
-def groups_statement(join: str) -> Statement:
-    """Return GROUPS. `join` adds the FIRST messages of the queue `q` as `m`."""
+def groups_text(join: str) -> str:
+    """Return the text of GROUPS. `join` adds the FIRST messages of the queue `q` as `m`."""
     part = f"""
         SELECT q.name, '{{state}}', {TASK}, count(*), min(m.id),
                count(*) FILTER (WHERE m.uncounted_retries > 0),
@@ -39,7 +39,7 @@ def groups_statement(join: str) -> Statement:
          GROUP BY 1, 3
     """
     parts = (part.format(state=state, order=order) for state, order in ORDERS.items())
-    return Statement("UNION ALL".join(parts))
+    return "UNION ALL".join(parts)
 
 
 class Calls(Subject, Protocol):

@@ -324,7 +324,7 @@ def test_explanation_of_a_schedule_names_the_reason(declare, clock, settings):
     tick(dispatcher, clock)
     tick(dispatcher, clock)
     assert code() == "skipping"
-    assert f"was skipped at 18:02:00 (0 s ago), because #{last_id()} is active" in text()
+    assert f"was skipped at 18:02:00 (0 s ago), because #{last_id()} is ready" in text()
     clock.advance(120)
     assert code() == "due"
     assert "waits for a reaper; no reaper is running" in text()

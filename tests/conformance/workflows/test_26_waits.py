@@ -282,7 +282,7 @@ def test_sleep_until_the_past_ends_at_once():
 def test_waking_a_run_early_or_twice_changes_nothing(wait):
     def stored():
         messages = Message.objects.order_by("pk").values_list("state", "visible_at")
-        return list(messages), list(Step.objects.order_by("position").values())
+        return list(messages), list(Step.objects.order_by("position", "name").values())
 
     run = start(wait)
     drain()

@@ -69,7 +69,7 @@ REJECTED = [
     (("why", "-1"), "No message has the message id '-1', and no recurring schedule"),
     (("show", "unknown"), "No message has the message id 'unknown'"),
     (("show", "99"), "there has never been a message #99"),
-    (("list", "--state", "asleep"), "Invalid state 'asleep': use one of active, locked,"),
+    (("list", "--state", "asleep"), "Invalid state 'asleep': use one of ready, running,"),
     (("list", "--after", "x"), "after must be the `next` of a page"),
     # new messages and subscriptions
     (("enqueue", "jobs", "{"), "DATA is not valid JSON"),

@@ -26,7 +26,7 @@ def test_empty_asks_with_the_counts_and_deletes(queue, make_queue, reply):
     with pytest.raises(CommandError, match="Nothing was done"):
         mqlite("empty", "jobs", stderr=notes)
     assert (
-        "Delete 4 messages of queue jobs (2 active, 1 scheduled, 1 dead-lettered)? This is "
+        "Delete 4 messages of queue jobs (2 ready, 1 scheduled, 1 dead-lettered)? This is "
         "permanent." in notes.getvalue()
     )
     reply("y\n")

@@ -42,6 +42,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
         "lost_workers": [],
         "silent_subscriptions": [],
         "task_jumps": [],
+        "task_warnings": [],
     }
     assert mqlite("health").startswith("healthy\n")
 
@@ -196,7 +197,7 @@ def test_queue_whose_workers_are_all_busy_is_named(queue, clock, start_worker):
         ),
         (
             lambda: claim_one("strict").defer(),
-            "Queue strict has messages that wait for #1, which is deferred.",
+            "Queue strict has messages that wait for #1, which is waiting to be activated.",
         ),
         (lambda: claim_one("strict", lock_duration=3_600), None),
     ],

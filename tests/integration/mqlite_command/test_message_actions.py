@@ -112,13 +112,13 @@ ACTIONS = [
     (("activate",), set_aside, "activated", "activated", "active"),
 ]
 REFUSALS = [
-    (("cancel", "--yes"), active, "not cancelled: it is active."),
+    (("cancel", "--yes"), active, "not cancelled: it is ready."),
     (("cancel", "--yes"), retrying, "not cancelled: it is retrying."),
     (("cancel", "--yes"), dead, "not cancelled: it is dead-lettered."),
-    (("release", "--yes"), active, "not released: it is active, so it has no lease."),
-    (("run-now",), active, "not made due: it is active."),
+    (("release", "--yes"), active, "not released: it is ready, so it has no lease."),
+    (("run-now",), active, "not made due: it is ready."),
     (("discard", "--yes"), dead, "not discarded: it is dead-lettered."),
-    (("activate",), active, "not activated: it is active."),
+    (("activate",), active, "not activated: it is ready."),
     (
         ("cancel", "--yes"),
         never_enqueued,

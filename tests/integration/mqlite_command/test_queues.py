@@ -18,9 +18,9 @@ def test_stats_are_an_aligned_table_in_pipes_and_on_terminals(queue, make_queue)
     dead_letter("jobs")
 
     assert mqlite("stats").splitlines() == [
-        "queue        active  dead-lettered  oldest due  workers  note",
-        "a-long-name       0              0  -                 0  paused",
-        "jobs              1              1  0 s               0  -",
+        "queue        ready  dead-lettered  oldest due  workers  note",
+        "a-long-name      0              0  -                 0  paused",
+        "jobs             1              1  0 s               0  -",
     ]
     assert mqlite("stats", stdout=Terminal()) == mqlite("stats")
 

@@ -22,7 +22,7 @@ def test_list_is_a_table_with_the_newest_first(queue):
     assert mqlite("list").splitlines() == [
         "id  queue  state          age  tries  group  subject  error",
         "2   jobs   dead-lettered  0 s      1  -      -        Broken",
-        "1   jobs   active         0 s      0  a      first    -",
+        "1   jobs   ready          0 s      0  a      first    -",
     ]
 
 
@@ -132,7 +132,8 @@ def test_show_has_everything_but_the_lock_token(queue):
     document = answer("show", message.pk)
 
     assert text.startswith(
-        f"#{message.pk}: locked by host-a:4711 until 00:00:30 (in 30 s), delivery 2 of 5\n"
+        f"#{message.pk}: is running on host-a:4711 with a lease until "
+        "00:00:30 (in 30 s), delivery 2 of 5\n"
         "  queue: jobs\n"
     )
     assert '\n  property k: v\nbody, 11 bytes:\n  {\n    "order": 1\n  }\n' in text

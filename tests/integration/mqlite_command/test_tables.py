@@ -77,9 +77,9 @@ def test_stats_at_80_columns_are_two_aligned_tables(shop, on_terminal):
     first, second = "\n".join(on_terminal("stats", 80)).split("\n\n")
 
     assert first.splitlines()[:3] == [
-        "queue          active  blocked  locked  scheduled  retrying  deferred  completed",
-        "emails              0        0       0          0         0         0          0",
-        "empty               0        0       0          0         0         0          0",
+        "queue           ready  blocked  running  scheduled  retrying  waiting  completed",
+        "emails              0        0        0          0         0        0          0",
+        "empty               0        0        0          0         0        0          0",
     ]
     assert second.splitlines()[:3] == [
         "                   dead-  oldest",
@@ -96,7 +96,7 @@ def test_stats_with_every_column_are_tables_at_80_columns(shop, clock, on_termin
     lines = on_terminal("stats", 80)
 
     headings = [word for line in lines if line.startswith("queue ") for word in line.split()]
-    assert {"active", "lettered", "failed/h", "wait", "run", "note"} <= set(headings)
+    assert {"ready", "lettered", "failed/h", "wait", "run", "note"} <= set(headings)
     assert max(map(cell_len, lines)) <= 80
 
 
@@ -144,7 +144,7 @@ def test_list_shows_when_a_message_is_due_and_that_it_is_retrying_or_blocked(sho
     }
 
     assert re.search(r"webhooks +retrying +3 min +in 7 min +1 ", rows["webhooks"])
-    assert re.search(r"orders +locked +3 min ", rows["orders"])
+    assert re.search(r"orders +running +3 min ", rows["orders"])
     assert " blocked " in mqlite("list", "orders", "--search", "注文")
 
 

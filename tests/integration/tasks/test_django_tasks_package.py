@@ -63,6 +63,6 @@ def test_exception_matches_in_the_package_and_the_framework(tasks_queue, set_tas
     with pytest.raises(error) as raised:
         action()
 
-    framework = compat.FrameworkMismatch.__base__
+    framework = compat.FrameworkInvalidTask.__base__
     assert isinstance(raised.value, framework)
     assert pickle.loads(pickle.dumps(raised.value)).args == raised.value.args

@@ -59,7 +59,7 @@ def test_waiting_call_and_dead_letter_run_the_renamed_task(deploy, module, forme
     welcome = deploy("welcome", f"@task(former_names=[{former!r}])", module).welcome
 
     DeadLetter.objects.redrive([dead.id])
-    drain()
+    drain("default")
 
     assert seen == [("welcome", 7, ""), ("welcome", 8, "")]
     assert welcome.get_result(waiting.id).return_value == 7
@@ -81,9 +81,9 @@ def test_debounced_call_waits_for_the_running_one_of_the_old_name(deploy, clock)
     deploy("welcome", f"@task({options}, former_names=['greet'])").welcome.enqueue(7, "new")
     clock.advance(6)
 
-    assert drain() == []
+    assert drain("default") == []
     running.complete()
-    drain()
+    drain("default")
     assert seen == [("welcome", 7, "new")]
 
 
@@ -92,7 +92,7 @@ def test_stored_schedule_runs_the_renamed_task(deploy):
     deploy("welcome", "@task(former_names=['greet'])")
 
     Schedule.objects.run_now("daily")
-    drain()
+    drain("default")
 
     assert seen == [("welcome", 7, "")]
 
@@ -110,7 +110,7 @@ def test_paused_periodic_task_stays_paused(deploy, order):
 
 def test_waiting_run_continues_without_repeating_a_step(deploy):
     run = deploy("greet").greet_flow.enqueue()
-    drain()
+    drain("default")
     deploy("welcome", flows=["greet_flow"])
 
     send(run.id, "go", 7)

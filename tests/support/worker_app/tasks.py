@@ -139,3 +139,18 @@ def stand_beside(context, started):
     Path(f"{started}.{context.attempt}").touch()
     if context.attempt <= 2 or Message.objects.filter(state="locked").count() > 1:
         threading.Event().wait()
+
+
+async def poll_for(is_there):
+    while not is_there():  # noqa: ASYNC110
+        await asyncio.sleep(0.01)
+
+
+@task()
+async def linger(how, path):
+    if how == "await":
+        await poll_for(Path(path).exists)
+    elif how == "sync_to_async":
+        await sync_to_async(wait_for)(Path(path))
+    else:
+        wait_for(Path(path))

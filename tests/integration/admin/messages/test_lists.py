@@ -209,13 +209,13 @@ def test_error_equal_to_the_description_is_listed_once(viewer, make_queue, clock
 
 
 COLUMNS_BY_STATE = {
-    "": ["State", "Subject", "Group id", "Delivery count", "Enqueued"],
-    "active": ["Subject", "Group id", "Behind", "Delivery count", "Due"],
-    "locked": ["Subject", "Worker", "Held for", "Progress", "Delivery count"],
-    "scheduled": ["Subject", "Due", "Last error", "Delivery count"],
-    "deferred": ["Subject", "Group id", "Delivery count", "Enqueued"],
-    "completed": ["Subject", "Completed", "Result", "Delivery count"],
-    "dead_lettered": ["Subject", "Error", "Dead-letter reason", "Delivery count", "Died"],
+    "": ["State", "Call or subject", "Group id", "Delivery count", "Enqueued"],
+    "active": ["Call or subject", "Group id", "Behind", "Delivery count", "Due"],
+    "locked": ["Call or subject", "Worker", "Running for", "Progress", "Delivery count"],
+    "scheduled": ["State", "Call or subject", "Due", "Last error", "Delivery count"],
+    "deferred": ["Call or subject", "Waits for", "Group id", "Delivery count", "Enqueued"],
+    "completed": ["Call or subject", "Completed", "Result", "Delivery count"],
+    "dead_lettered": ["Call or subject", "Error", "Dead-letter reason", "Delivery count", "Died"],
 }
 HEADING = re.compile(r'<div class="text"><span>([A-Z][^<]*)</span></div>')
 
@@ -249,7 +249,7 @@ def test_list_has_the_columns_of_its_state(viewer, one_of_each, state, columns):
 @pytest.mark.parametrize(
     ("state", "texts"),
     [
-        ("", [">blocked<", ">retrying<", ">locked<", ">10 s ago<"]),
+        ("", [">blocked<", ">retrying<", ">running<", ">10 s ago<"]),
         ("active", [">#{head}</a>", ">10 s ago<"]),
         ("locked", [">host-a:7</a>", ">10 s<"]),
         ("scheduled", [">in 50 s<", "KeyError: &#x27;template_id&#x27;"]),

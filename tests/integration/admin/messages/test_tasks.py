@@ -90,5 +90,5 @@ def test_list_filters_and_finds_tasks(viewer, tasks):
 
     response = viewer.get(MESSAGES, {"state": "completed"})
     assert listed(response) == [done]
-    assert "completed (SUCCESSFUL)" in text_of(response)
+    assert "state: completed" in text_of(response)
     assert listed(viewer.get(MESSAGES, {"q": "tests.integration.tasks.calls.bare"})) == [waiting]

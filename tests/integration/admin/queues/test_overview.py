@@ -30,7 +30,7 @@ from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, recor
 PART = reverse("admin:django_mqlite_queue_overview")
 JOBS = reverse("admin:django_mqlite_queue_change", args=["jobs"])
 EVIL = "<script>alert(1)</script>"
-ACTIVE, LOCKED, SCHEDULED, DEFERRED, DEAD, COMPLETED, TIMES, CHART = range(8)
+ACTIVE, LOCKED, RETRYING, SCHEDULED, DEFERRED, DEAD, TIMES, CHART = range(8)
 
 
 def texts(html: str) -> str:
@@ -73,8 +73,8 @@ def test_queue_is_shown_with_counts_by_state(viewer, queue, url):
 
     page = text_of(viewer.get(url))
 
-    assert cells(page, "jobs")[: COMPLETED + 1] == [
-        "0", "1", "1,234", "0", "1 1 last hour", "0",
+    assert cells(page, "jobs")[: DEAD + 1] == [
+        "0", "1", "0", "1,234", "0", "1 1 last hour",
     ]  # fmt: skip
     for state, count in (("scheduled", "1,234"), ("dead_lettered", "1")):
         assert f'/message/?queue=jobs&amp;state={state}">{count}</a>' in page
@@ -115,8 +115,8 @@ def test_retries_and_recent_dead_letters_are_in_the_status_line(viewer, queue, c
     page = text_of(viewer.get(QUEUES))
 
     assert facts(page) == ["alarm 1 dead letter in the last hour", "warn 2 messages are retrying"]
-    assert status(page, "jobs") == ("", "running")
-    assert "2 retrying</a></small>" in page
+    assert status(page, "jobs") == ("", "idle")
+    assert 'class="warn">2</a>' in page
     assert "1 last hour</a></small>" in page
 
 
@@ -133,7 +133,7 @@ def test_fifo_queue_stuck_behind_its_head_is_an_alarm(viewer, strict_queue, cloc
         "alarm 1 queue is stuck behind a message", "warn 1 message is retrying",
     ]  # fmt: skip
     assert status(page, "strict") == (
-        "alarm", f"stuck · 69 behind #{head.pk} (scheduled, in 58 min 59 s)",
+        "alarm", f"stuck · 69 behind #{head.pk} (retrying, in 58 min 59 s)",
     )  # fmt: skip
     assert f'/message/{head.pk}/change/">#{head.pk}</a>' in page
 
@@ -145,7 +145,7 @@ def test_queue_that_is_handled_in_order_is_no_alarm(viewer, strict_queue, clock)
 
     page = text_of(viewer.get(QUEUES))
 
-    assert status(page, "strict") == ("", f"running · 2 behind #{head.pk} (locked)")
+    assert status(page, "strict") == ("", f"working · 2 behind #{head.pk} (running)")
     assert cells(page, "strict")[LOCKED] == "1 1/4 slots"
 
 
@@ -243,7 +243,7 @@ def test_median_times_and_the_last_hour_are_shown(viewer, queue, clock):
     page = text_of(viewer.get(QUEUES))
 
     assert cells(page, "jobs")[TIMES] == "wait 99 ms run 5.31 s"
-    assert "3, 1 failed" in cells(page, "jobs")[CHART]
+    assert ">3 completed, 1 failed</small>" in page
     assert "<title>3 completed, 1 failed</title>" in page
 
 
@@ -335,8 +335,8 @@ def test_figures_lead_to_the_messages_that_they_count(viewer, make_queue):
 
     page = text_of(viewer.get(QUEUES))
 
-    for state, text in (("retrying", "1 retrying"), ("blocked", "1 behind")):
-        assert f'<a href="{MESSAGES}?queue=jobs&amp;state={state}">{text}</a>' in page
+    for state, text in (("retrying", ' class="warn">1'), ("blocked", ">1 behind")):
+        assert f'<a href="{MESSAGES}?queue=jobs&amp;state={state}"{text}</a>' in page
     assert f'<a href="{DEAD_LETTERS}?queue=jobs&amp;since=1h">1 last hour</a>' in page
     assert listed(viewer.get(f"{MESSAGES}?queue=jobs&state=blocked")) == [blocked.pk]
 
@@ -481,7 +481,7 @@ def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, mak
 
     assert len(response.content) < 50 * 1024
     page = gzip.decompress(response.content).decode()
-    assert page.count("<svg") == page.count('<button class="mqlite-icon"') == 200
+    assert page.count('<svg class="spark"') == page.count('<button class="mqlite-icon"') == 200
 
 
 @pytest.mark.parametrize("action", ["pause", "resume"])

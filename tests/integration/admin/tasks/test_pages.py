@@ -148,14 +148,14 @@ def test_list_is_filtered_by_name_and_period(reader):
     record("shop.index", [(1, 20, False)])
 
     runs = {
-        query: [row.split()[:3] for row in rows(reader.get(f"{TASKS}?{query}"))]
+        query: [row.split()[:5] for row in rows(reader.get(f"{TASKS}?{query}"))]
         for query in ("q=MAIL", "q=mail&period=hour", "q=%00&period=week")
     }
 
     assert list(runs.values()) == [
-        [["shop.mail", "jobs", "2"]],
-        [["shop.mail", "jobs", "1"]],
-        [["No", "task", "matches"]],
+        [["shop.mail", "jobs", "0", "0", "2"]],
+        [["shop.mail", "jobs", "0", "0", "1"]],
+        [["No", "task", "matches", "the", "filter."]],
     ]
 
 
@@ -171,7 +171,7 @@ def test_long_list_is_cut_until_all_are_requested(reader, monkeypatch):
 
 
 def test_defined_task_is_listed_before_its_first_run(reader, defined):
-    assert f"{ECHO} default 0 not run yet – – – – – –" in rows(reader.get(TASKS))
+    assert f"{ECHO} default 0 0 0 not run yet – – – – – –" in rows(reader.get(TASKS))
     assert rows(reader.get(page_of(ECHO)))[0].startswith("No runs to show.")
 
 
@@ -228,7 +228,7 @@ def test_removed_task_is_listed_for_thirty_days(reader, clock):
     record("shop.mail", [(29 * 1_440, 20, False)])
     record("shop.gone", [(31 * 1_440, 20, False)])
 
-    assert rows(reader.get(TASKS)) == ["shop.mail jobs 0 29 d ago – – – – – –"]
+    assert rows(reader.get(TASKS)) == ["shop.mail jobs 0 0 0 29 d ago – – – – – –"]
     assert reader.get(page_of("shop.gone")).status_code == 404
 
 
@@ -309,7 +309,9 @@ def test_hidden_queue_is_left_out(reader, make_queue, restrict):
 
     restrict(Queue, get_queryset=lambda *both: QueueAdmin.get_queryset(*both).filter(name="jobs"))
 
-    assert [row.split()[:3] for row in rows(reader.get(TASKS))] == [["shop.mail", "jobs", "1"]]
+    assert [row.split()[:5] for row in rows(reader.get(TASKS))] == [
+        ["shop.mail", "jobs", "0", "0", "1"]
+    ]
     assert "Nothing is wrong" in status_line(reader)
     assert reader.get(page_of("shop.spy")).status_code == 404
 
@@ -356,7 +358,7 @@ def test_pages_stay_within_their_queries(reader, clock, settings, django_assert_
             deliver(entry, clock, error=ValueError())
 
     for url in (TASKS, page_of(PLANTED)):
-        with django_assert_max_num_queries(7):
+        with django_assert_max_num_queries(8):
             text = text_of(reader.get(url))
         assert not re.search(r"<style|\sstyle=|<script(?![^>]*\s(src|type)=)", text)
 
