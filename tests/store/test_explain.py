@@ -243,7 +243,7 @@ CASES = [
         "behind_head",
         (
             "waits behind #1, which is running, in queue strict, which is strict_fifo; #1: is "
-            "running on an unnamed worker until 00:00:30 (in 30 s), delivery 1 of 10…"
+            "running on an unnamed worker with a lease until 00:00:30 (in 30 s), delivery 1 of 10…"
         ),
         {"head_code": "leased"},
     ),

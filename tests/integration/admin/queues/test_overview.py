@@ -146,7 +146,7 @@ def test_queue_that_is_handled_in_order_is_no_alarm(viewer, strict_queue, clock)
     page = text_of(viewer.get(QUEUES))
 
     assert status(page, "strict") == ("", f"working · 2 behind #{head.pk} (running)")
-    assert cells(page, "strict")[LOCKED] == "1 1/4 slots"
+    assert cells(page, "strict")[LOCKED] == "1"
 
 
 def test_queue_without_a_free_slot_is_shown(viewer, queue, clock):
