@@ -1,9 +1,11 @@
 """Find the runs that wait, for lists, counts and warnings."""
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
+from typing import Any
 
-from django.db import connections
+from django.db import OperationalError, ProgrammingError, connections
 from django.db.models import BigIntegerField, BooleanField, Q, TextField
 from django.db.models.expressions import RawSQL
 from django.db.models.functions import Cast
@@ -13,6 +15,7 @@ from django.utils.translation import gettext as _
 from ...message import TASK
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...schema import missing_app_table
 from ...types import RunWait, TaskWarning
 from ...utils.validation import MAX_INTEGER
 from ...verbs.inspection.task_warnings import MAX_CHECKED, UNUSED_EVENT
@@ -32,12 +35,22 @@ def runs_condition(reason: str, event: str = "") -> Q:
     return Q(content_type=TASK) & Q(has_role)
 
 
+def _rows(using: str, read: Callable[[Any], Iterable[Any]]) -> list[Any]:
+    """Return no rows until `migrate` has created the table, so that `doctor` can report that."""
+    try:
+        return list(read(connections[using]))
+    except (OperationalError, ProgrammingError):
+        if missing_app_table(connections[using]) is None:
+            raise
+        return []
+
+
 def _open_steps(using: str, ids: Collection[int]) -> dict[int, Step]:
     steps = Step.objects.using(using).filter(
         RawSQL(waiting.OPEN_STEPS, [], BooleanField()),  # noqa: S611
         In(RawSQL("run + 0", [], BigIntegerField()), list(ids)),
     )
-    return {step.run: step for step in steps}
+    return {step.run: step for step in _rows(using, lambda connection: steps)}
 
 
 def waits_of(using: str, ids: Collection[int]) -> dict[int, RunWait]:
@@ -58,14 +71,14 @@ def _subject_of(step: Step) -> str:
 
 def count_timed_waits(using: str) -> dict[str, int]:
     """Count the scheduled runs that wait for an event, by queue."""
-    return {queue: count for queue, count in waiting.TIMED_WAITS.all(connections[using]) if queue}
+    return {queue: count for queue, count in _rows(using, waiting.TIMED_WAITS.all) if queue}
 
 
 def unused_events(using: str, id: int | None = None) -> Iterator[TaskWarning]:
     """Warn about the runs, or this one, that wait for an event while another one is unread."""
     bounds = {"first": id or 0, "last": id or MAX_INTEGER}
     unread: dict[int, set[str]] = {}
-    for run, event in waiting.UNUSED_EVENTS.all(connections[using], limit=MAX_CHECKED, **bounds):
+    for run, event in _rows(using, partial(waiting.UNUSED_EVENTS.all, limit=MAX_CHECKED, **bounds)):
         unread.setdefault(run, set()).add(event)
     steps = _open_steps(using, unread)
     runs = Message.objects.using(using).filter(pk__in=steps).order_by("pk")
