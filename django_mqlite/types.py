@@ -301,8 +301,8 @@ class TaskWarning(NamedTuple):
     calls: int = 1
 
     def __str__(self) -> str:
-        others = f", like {self.calls - 1:,} more," if self.calls > 1 else ""
-        return f"#{self.id} ({self.task}){others} {self.text}."
+        others = f" The same applies to {self.calls - 1:,} more." if self.calls > 1 else ""
+        return f"#{self.id} ({self.task}) {self.text}.{others}"
 
 
 class RunWait(NamedTuple):

@@ -132,8 +132,8 @@ class Extension:
         """Return what the runs among these scheduled or deferred messages wait for."""
         return {}
 
-    def count_timed_waits(self, using: str) -> Mapping[str, int]:
-        """Count the scheduled runs that wait for an event, by queue."""
+    def count_timed_waits(self, using: str, *, limit: int) -> Mapping[str | None, int]:
+        """Count the first runs that await an event: by queue if scheduled, or else under None."""
         return {}
 
     # Operations on all messages

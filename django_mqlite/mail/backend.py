@@ -8,7 +8,7 @@ from inspect import currentframe
 from traceback import walk_stack
 from typing import Any
 
-from django.conf import settings
+from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
 from django.core.mail import EmailMessage
 from django.core.mail.backends.base import BaseEmailBackend
@@ -67,7 +67,7 @@ class EmailBackend(BaseEmailBackend):
             return 0
         if any(isinstance(email, StoredEmail) for email in emails):
             raise ImproperlyConfigured(f"The real backend must not send through {MAIL_BACKEND}.")
-        if self._direct or _must_bypass_queue(emails):
+        if self._direct or _must_bypass_queue():
             return (self._direct or real_backend(self.alias, self._options)).send_messages(emails)
         return self._enqueue(emails)
 
@@ -131,10 +131,10 @@ def real_backend_class(path: str) -> type[BaseEmailBackend]:
     return kind
 
 
-def _must_bypass_queue(emails: list[EmailMessage]) -> bool:
+def _must_bypass_queue() -> bool:
     # An error report must survive a rollback and an outage of the database. In the queue, the
     # report about a failed mail could also fail, and cause the next report.
-    if all(map(_is_for_admins, emails)) or _is_in_log_handler():
+    if _is_error_report():
         return True
     try:
         asyncio.get_running_loop()
@@ -147,16 +147,10 @@ def _must_bypass_queue(emails: list[EmailMessage]) -> bool:
     return True
 
 
-def _is_for_admins(email: EmailMessage) -> bool:
-    """Return whether the mail has the sender, recipients and subject prefix of mail_admins()."""
-    admins: list[Any] = list(settings.ADMINS or ())
-    return (
-        email.to == [admin[1] if isinstance(admin, list | tuple) else admin for admin in admins]
-        and email.to == email.recipients()
-        and email.from_email == settings.SERVER_EMAIL
-        and str(email.subject).startswith(str(settings.EMAIL_SUBJECT_PREFIX))
+def _is_error_report() -> bool:
+    """Return whether the caller is mail_admins() or a log handler."""
+    return any(
+        frame.f_globals is vars(logging)
+        or (frame.f_globals is vars(mail) and frame.f_code.co_name == "mail_admins")
+        for frame, _ in walk_stack(currentframe())
     )
-
-
-def _is_in_log_handler() -> bool:
-    return any(frame.f_globals is vars(logging) for frame, _ in walk_stack(currentframe()))

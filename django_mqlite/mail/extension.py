@@ -35,10 +35,16 @@ def check_real_backends(**_: Any) -> list[CheckMessage]:
     for alias, entry in entries.items() if settings_are_valid() else ():
         try:
             if entry.get("BACKEND") == MAIL_BACKEND:
-                real_backend_class(configured_options(alias)["backend"])
+                _check_options(configured_options(alias))
         except ImproperlyConfigured as error:
             option = f"MAILERS[{alias!r}]['OPTIONS']['backend']"
             setting = option if mailers() else "MQLITE['MAIL_BACKEND']"
             hint = f"Set {setting} to a backend that sends mail, such as {SMTP_BACKEND!r}."
             errors.append(Error(str(error), hint=hint, id="mqlite.E025"))
     return errors
+
+
+def _check_options(options: dict[str, Any]) -> None:
+    real_backend_class(options["backend"])
+    if mailers() and options["backend"] == SMTP_BACKEND and "host" not in options:
+        raise ImproperlyConfigured("The real mail backend is SMTP, but its OPTIONS have no 'host'.")

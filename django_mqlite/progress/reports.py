@@ -155,4 +155,6 @@ def _error_text(message: Message) -> str:
     failures = stored_failures(message.errors)
     if failures and message.dead_letter_reason == "MaxDeliveryCountExceeded":
         return failures[-1].get("message") or ""
+    if message.dead_letter_reason in ("Discarded", "TTLExpired"):  # their texts are for operators
+        return message.dead_letter_reason
     return message.dead_letter_description or message.dead_letter_reason or ""

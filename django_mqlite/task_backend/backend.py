@@ -189,7 +189,7 @@ class MqliteBackend(BaseTaskBackend):
         except FrameworkInvalidTask as error:
             raise InvalidTask(*error.args) from None
 
-    def enqueue(self, task: AnyTask, args: Any, kwargs: Any) -> MqliteTaskResult:
+    def enqueue(self, task: AnyTask, args: Any, kwargs: Any) -> MqliteTaskResult:  # type: ignore[override]
         """Enqueue one call, in the caller's transaction if there is one, and return its TaskResult.
 
         If the queue has received the task's `message_id` within its `dedup_window`, or a call that
@@ -295,6 +295,8 @@ class MqliteBackend(BaseTaskBackend):
         properties = {"backend": self.alias}
         if role := getattr(task.func, "mqlite_role", None):
             properties |= {WORKFLOW_ROLE: role, STORES_STARTS: "true"}
+        if options.message_id is not None:  # the id is unique only in this queue
+            properties["first_queue"] = task.queue_name
         if task.run_after is not None:
             properties["run_after"] = _aware(task.run_after).isoformat()
         if options.timeout is not None:

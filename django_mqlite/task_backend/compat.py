@@ -37,7 +37,7 @@ class ReturnValueRefused(Reject, TypeError):
         Reject.__init__(self, "ReturnValueRefused", cause)
 
 
-if not TYPE_CHECKING and django.VERSION >= (6, 0):
+if TYPE_CHECKING or django.VERSION >= (6, 0):
     from django.tasks import (
         TaskContext,
         TaskResult,
@@ -66,7 +66,7 @@ else:
         from django_tasks.utils import normalize_json
 
         try:
-            from django_tasks.exceptions import InvalidTask  # type: ignore[attr-defined]
+            from django_tasks.exceptions import InvalidTask
         except ImportError:  # its name in releases up to 0.12
             from django_tasks.exceptions import InvalidTaskError as InvalidTask
     except ModuleNotFoundError as error:
@@ -79,11 +79,12 @@ if TYPE_CHECKING:
     import typing_extensions
 
     AnyTask = Task[..., Any]
-    AnyResult = TaskResult[Any]
+    AnyResult = TaskResult[..., Any]
+    AnyContext = TaskContext[..., Any]
     P = typing_extensions.ParamSpec("P", default=...)
     R_co = typing_extensions.TypeVar("R_co", default=Any, covariant=True)
 else:  # Django's own classes take no type arguments, and defaults need Python 3.13
-    AnyTask, AnyResult = Task, TaskResult
+    AnyTask, AnyResult, AnyContext = Task, TaskResult, TaskContext
     P, R_co = typing.ParamSpec("P"), typing.TypeVar("R_co", covariant=True)
 
 FrameworkInvalidTask = InvalidTask
@@ -156,6 +157,7 @@ async def asend_signal(name: str, sender: type, result: object) -> None:
 
 __all__ = [
     "TASK_REFRESH_ATTRS",
+    "AnyContext",
     "AnyResult",
     "AnyTask",
     "BaseTaskBackend",

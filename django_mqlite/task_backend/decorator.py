@@ -1,6 +1,6 @@
 """The decorator @task, which takes the framework's options and those of task_options()."""
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import (
     Any,
@@ -47,7 +47,7 @@ class DeclaredOptions(TypedDict, total=False):
     limit_key: str | None
     debounce: Duration | None
     debounce_max: Duration | None
-    former_names: Sequence[str]
+    former_names: list[str] | tuple[str, ...]
 
 
 class _Decorator(Protocol):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import fields, replace
 from functools import cache
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from django.core.signals import setting_changed
@@ -85,10 +86,13 @@ def named_task(message: "Message") -> AnyTask:
 
 
 def lacks_task(path: str) -> bool:
-    """Return whether the path names a loaded module without that task, and is no former name."""
+    """Return whether a loaded module lacks the task, or a loaded package lacks its module."""
     task_modules()
-    namespace = getattr(sys.modules.get(path.rpartition(".")[0]), "__dict__", None)
-    if namespace is None or "__getattr__" in namespace:
+    module = path.rpartition(".")[0]
+    if module in sys.modules:
+        if "__getattr__" in getattr(sys.modules[module], "__dict__", ()):
+            return False
+    elif not hasattr(sys.modules.get(module.rpartition(".")[0]), "__path__") or find_spec(module):
         return False
     return _loaded_task(path) is None and current_path(path) == path
 
@@ -118,6 +122,7 @@ def readable_result(message: "Message") -> "MqliteTaskResult":
     except UnknownTask as error:
         task = _task_as_stored(message, facts, error)
     result = result_from(facts, task)
+    object.__setattr__(result, "_first_queue", (message.properties or {}).get("first_queue"))
     for extension in workflow_extensions(message):
         if (batch := extension.batch_of(message)) is not None:
             object.__setattr__(result, "batch", batch)

@@ -18,7 +18,7 @@ from ..utils.foreign_code import safe_repr
 from ..utils.validation import integer_from_text, suggestion
 from .calls import CallOptions, Draft, TypedTask
 from .compat import AnyTask, InvalidTask, P, R_co, Task, TaskResultMismatch
-from .results import MqliteTaskResult, stored_result
+from .results import MqliteTaskResult, astored_result, stored_result
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -213,11 +213,13 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
     # Positional-only, so that a task may have an argument named `self`.
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
         """Enqueue the task in the caller's transaction and return its TaskResult."""
-        return cast("MqliteTaskResult[R_co]", self.get_backend().enqueue(self, args, kwargs))
+        backend: Any = self.get_backend()
+        return cast("MqliteTaskResult[R_co]", backend.enqueue(self, args, kwargs))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
         """Call enqueue() from async code."""
-        return cast("MqliteTaskResult[R_co]", await self.get_backend().aenqueue(self, args, kwargs))
+        backend: Any = self.get_backend()
+        return cast("MqliteTaskResult[R_co]", await backend.aenqueue(self, args, kwargs))
 
     if TYPE_CHECKING:
 
@@ -226,14 +228,16 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
 
     def get_result(self, result_id: str) -> MqliteTaskResult[R_co]:
         """Return the TaskResult of a call. Raises TaskResultDoesNotExist or TaskResultMismatch."""
-        result = stored_result(self, result_id)
-        if result.task.func != self.func:
-            raise TaskResultMismatch(f"Task does not match (received {result.task.module_path!r})")
-        return result
+        return self._own(stored_result(self, result_id))
 
     async def aget_result(self, result_id: str) -> MqliteTaskResult[R_co]:
         """Call get_result() from async code."""
-        return await sync_to_async(self.get_result)(result_id)
+        return self._own(await astored_result(self, result_id))
+
+    def _own(self, result: MqliteTaskResult) -> MqliteTaskResult[R_co]:
+        if result.task.func != self.func:
+            raise TaskResultMismatch(f"Task does not match (received {result.task.module_path!r})")
+        return result
 
     @renamed_argument("calls", "drafts")
     def enqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:

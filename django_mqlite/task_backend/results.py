@@ -1,8 +1,9 @@
 """The TaskResult and the TaskContext of this backend."""
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypedDict, cast
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -10,12 +11,13 @@ from django.apps import apps
 from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
+from .calls import Call
 from .compat import (
     TASK_REFRESH_ATTRS,
+    AnyContext,
     AnyResult,
     AnyTask,
     R_co,
-    TaskContext,
     TaskResultDoesNotExist,
     task_backends,
 )
@@ -26,6 +28,19 @@ if TYPE_CHECKING:
     from .waiting import Waiting
 
 
+class BatchLike(Protocol):
+    """The Batch of the workflows app. Annotations use Any for its absence, which needs no check."""
+
+    total: int
+    succeeded: int
+    failed: int
+    pending: int
+
+    def outcomes(self) -> list[Any]: ...
+    async def aoutcomes(self) -> list[Any]: ...
+    def add(self, calls: Iterable[Call]) -> None: ...
+
+
 class Progress(TypedDict):
     fraction: float
     text: str
@@ -33,16 +48,17 @@ class Progress(TypedDict):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTaskResult(AnyResult, Generic[R_co]):
+class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the stub is not frozen
     """A TaskResult with the `progress` that the task has set, and the counts of a `batch`.
 
     `progress` is None, or a dict with `fraction`, `text` and `updated_at` in epoch milliseconds.
     """
 
     progress: Progress | None = None
-    batch: Any = None
+    batch: BatchLike | Any = None
+    _first_queue: str | None = field(default=None, compare=False, repr=False)
 
-    if TYPE_CHECKING:  # without django-tasks, type checkers do not know the base class
+    if TYPE_CHECKING:  # without django-stubs, type checkers may not know the base class
         id: str
         enqueued_at: datetime | None
         started_at: datetime | None
@@ -65,7 +81,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):
 
     async def arefresh(self) -> None:
         """Call refresh() from async code."""
-        await sync_to_async(self.refresh)()
+        self._copy(await astored_result(self.task, self.id))
 
     def wait(self, timeout: timing.Duration | None = None) -> Self:
         """Wait until the task has succeeded or failed permanently; update and return this result.
@@ -116,14 +132,10 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):
         return await sync_to_async(self.discard)()
 
     def _is_same_call(self, current: "MqliteTaskResult") -> bool:
-        """Return False for a call in another queue that only has the same `message_id`.
-
-        Unless the id is generated, a call is taken as moved only if it has failed before.
-        """
-        own, other = self.task, current.task
-        if own.queue_name == other.queue_name or getattr(own, "message_id", None) is None:
-            return True
-        return own.module_path == other.module_path and bool(current.errors)
+        """Return False for a call that was enqueued in another queue with the same message_id."""
+        own = getattr(self, "_first_queue", None)  # a result that 0.2.0 pickled lacks it
+        is_same_queue = current.task.queue_name == self.task.queue_name
+        return is_same_queue or current._first_queue in (None, own or self.task.queue_name)  # noqa: SLF001
 
     def _copy(self, current: "MqliteTaskResult") -> None:
         """Update this result, including the arguments, which a debounced repeat replaces."""
@@ -134,7 +146,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTaskContext(TaskContext):
+class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not frozen
     """A TaskContext that can record progress and report a lost lease."""
 
     message: "Message"
@@ -150,7 +162,7 @@ class MqliteTaskContext(TaskContext):
         return self.message.delivery.is_lost
 
     @property
-    def batch(self) -> Any:
+    def batch(self) -> BatchLike | Any:
         """The Batch that this task belongs to as a member or the callback, or None."""
         return self.message.delivery.batch
 
@@ -165,13 +177,21 @@ class MqliteTaskContext(TaskContext):
 
 def stored_result(task: AnyTask, id: str) -> MqliteTaskResult:
     """Return the result with this id, from the task's own queue if several queues have one."""
-    result = cast(MqliteTaskResult, task.get_backend().get_result(id))
+    return _of_own_queue(task, task.get_backend().get_result(id))
+
+
+async def astored_result(task: AnyTask, id: str) -> MqliteTaskResult:
+    """Call stored_result() from async code."""
+    return await sync_to_async(_of_own_queue)(task, await task.get_backend().aget_result(id))
+
+
+def _of_own_queue(task: AnyTask, result: Any) -> MqliteTaskResult:
     is_elsewhere = (
         isinstance(result, MqliteTaskResult) and result.task.queue_name != task.queue_name
     )
-    if is_elsewhere and (message := _model().objects.of_task(str(id), task.queue_name)):
+    if is_elsewhere and (message := _model().objects.of_task(result.id, task.queue_name)):
         return _result_of(message)
-    return result
+    return cast(MqliteTaskResult, result)
 
 
 def _model() -> "type[Message]":

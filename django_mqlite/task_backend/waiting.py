@@ -5,7 +5,6 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 import psutil
 from asgiref.sync import sync_to_async
@@ -23,7 +22,7 @@ from ..types import UNFINISHED, State
 from ..verbs.inspection.waiting import await_task, wait_for_task
 from ..verbs.statistics.workers import LIVE_WITHIN_MS, registered_workers
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
-from .compat import TaskResult, TaskResultDoesNotExist, TaskResultStatus
+from .compat import AnyResult, TaskResultDoesNotExist, TaskResultStatus
 
 INLINE_PAUSE = 0.02
 """Seconds between two attempts to run a task inline that cannot be delivered yet."""
@@ -34,7 +33,7 @@ class Waiting:
 
     def __init__(
         self,
-        result: "TaskResult[Any]",
+        result: AnyResult,
         timeout: Duration | None,
         *,
         backend: object,

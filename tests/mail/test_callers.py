@@ -84,6 +84,15 @@ def test_mail_to_admins_survives_a_broken_transaction(server):
     assert server.recipients == [[BOB]]
 
 
+def test_mail_to_managers_is_queued_even_if_they_are_the_admins(server, settings):
+    settings.MANAGERS = settings.ADMINS
+
+    mail.mail_managers("New order", "17")
+
+    assert server.recipients == []
+    assert len(drain()) == 1
+
+
 class OwnHandler(logging.Handler):
     def emit(self, record):
         send(BOB)
@@ -140,6 +149,12 @@ def test_unusable_real_backend_fails_the_check(use_backend, path):
     use_backend(path)
 
     assert _has_e025()
+
+
+def test_smtp_mailer_without_a_host_fails_the_check(use_backend):
+    use_backend(SMTP_BACKEND)
+
+    assert _has_e025() == (django.VERSION >= (6, 1))  # EMAIL_HOST has a default
 
 
 def _has_e025():

@@ -8,6 +8,7 @@ import sysconfig
 import venv
 from pathlib import Path
 
+import django
 import pytest
 
 from tests.support.source import PACKAGE
@@ -70,5 +71,7 @@ def test_checker_reports_exactly_the_wrong_uses_of_tasks(subprocesses, tmp_path,
     )
 
     reported = set(map(int, re.findall(r"typed_tasks.py:(\d+):[\d -]* error", process.stdout)))
-    wrong = {number for number, line in enumerate(lines, 1) if line.endswith("# wrong")}
+    knows_django = "django-stubs" in packages or (checker == "pyright" and django.VERSION >= (6, 0))
+    marks = ("# wrong", "# misspelled") if knows_django else "# wrong"
+    wrong = {number for number, line in enumerate(lines, 1) if line.endswith(marks)}
     assert reported == wrong, process.stdout + process.stderr

@@ -1,6 +1,7 @@
 """Tasks of a user, which mypy and pyright check (test_types.py). The module is never imported.
 
 The checkers must report the lines that are marked as wrong, and no others.
+They can find a misspelled attribute only if they know Django's classes.
 """
 
 from typing import Any, assert_type
@@ -107,3 +108,8 @@ def misuse() -> None:
     task(max_atempts=3)  # wrong
     task(atomic="yes")  # wrong
     workflow(pirority=5)  # wrong
+    task(former_names="old")  # wrong
+    print(batch([]).batch.totl)  # wrong
+    add.enqeue(1)  # misspelled
+    print(add.enqueue(1).retrun_value)  # misspelled
+    print(add.enqueue(1).errors[0].tracebak)  # misspelled

@@ -1,18 +1,22 @@
 """Lists and counts show what the runs wait for."""
 
+import html
 import json
+import re
 
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.models import Queue
+from django_mqlite.models import Message, Queue
 from django_mqlite.verbs.health import health
+from django_mqlite.verbs.inspection import find, plain_states
 from django_mqlite.verbs.inspection.plain_states import plain_counts
 from django_mqlite.workflows import Call, batch, send, workflow
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
-from tests.integration.admin.pages import MESSAGES, listed, page_of, text_of
+from tests.integration.admin.pages import MESSAGES, QUEUES, listed, page_of, text_of
 from tests.integration.mqlite_command.calls import mqlite
+from tests.support.verbs import deferred, enqueue_and_claim
 
 from .shown import child, fan_out, order, started
 
@@ -111,3 +115,33 @@ def test_queries_use_the_index_of_waiting_runs(runs, viewer):
     assert len(plans) > len(SELECTED)
     assert [plan for plan in plans if "mqlite_steps_waiting" not in plan] == []
     assert [plan for plan in plans if "SCAN mqlite_" in plan or "Seq Scan" in plan] == []
+
+
+def test_counts_of_the_overview_link_to_as_many_messages(runs, viewer):
+    deferred("default")
+    enqueue_and_claim("default").abandon(delay=60)
+
+    pattern = r'href="([^"]*queue=default&amp;state=[^"]*)"[^>]*>(\d+)<'
+    links = re.findall(pattern, text_of(viewer.get(QUEUES)))
+
+    assert [count for _, count in links] == ["1", "2", "6", "1"]
+    assert [len(listed(viewer.get(html.unescape(url)))) for url, _ in links] == [1, 2, 6, 1]
+
+
+def test_command_pages_through_waiting_runs_behind_many_messages(runs, monkeypatch):
+    monkeypatch.setattr(find, "MAX_SEARCHED", 100)
+    Message.objects.enqueue_many("default", [1] * 200)
+    command = ("list", "default", "--state=waiting", "--limit=3", "--json")
+
+    first = json.loads(mqlite(*command))
+    second = json.loads(mqlite(*command, "--after", first["next"]))
+
+    ids = [message["id"] for message in first["messages"] + second["messages"]]
+    assert sorted(ids) == [runs[name].pk for name in SELECTED["runs=waiting"].split()]
+    assert second["next"] is None
+
+
+def test_count_of_very_many_waiting_runs_is_a_lower_bound(runs, monkeypatch):
+    monkeypatch.setattr(plain_states, "MAX_WAITS", 1)
+
+    assert re.search(r" [45]\+ ", mqlite("stats"))

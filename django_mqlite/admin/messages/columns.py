@@ -18,7 +18,7 @@ from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
 from ...verbs.inspection.find import PARTS, LastErrorText
-from ...verbs.inspection.plain_states import attach_waits
+from ...verbs.inspection.plain_states import NOT_DUE, WAITING, attach_waits
 from ...verbs.inspection.shown_calls import format_call, has_small_body, is_call, load_small_calls
 from ..formatting import age, printable, shortened
 from .content import content_of
@@ -82,10 +82,12 @@ class MessageColumns(MessagePage):
         """Return the state of the rows of the list, or "" if they may have any."""
         state = self.fixed_state or request.GET.get("state", "")
         state = PARTS[state].state if state in PARTS else state
+        state = State.SCHEDULED if state == NOT_DUE else state
         return state if state in COLUMNS else ""
 
     def _columns(self, request: HttpRequest) -> Sequence[str]:
-        return RUN_COLUMNS if selects_runs(request) else COLUMNS[self.state_of_list(request)]
+        has_runs = selects_runs(request) or request.GET.get("state") == WAITING
+        return RUN_COLUMNS if has_runs else COLUMNS[self.state_of_list(request)]
 
     def get_list_display(self, request: HttpRequest) -> Any:
         """Return the columns for the state; a queue that the list is filtered by is not one."""
@@ -99,7 +101,10 @@ class MessageColumns(MessagePage):
         if get_settings().admin_masked_keys and not {*columns}.isdisjoint(CONTENT):
             fields |= {"content_type"}  # the body has the values to mask, but a mail may be huge
             rows = rows.annotate(listed_body=Case(When(~Q(content_type=MAIL), then="body")))
-        rows = rows.only("id", "queue", *sorted(fields))
+        if get_settings().admin_body:  # that function may read any column
+            rows = rows.defer(*{"body", "errors", "result", "lock_token"} - fields)
+        else:
+            rows = rows.only("id", "queue", *sorted(fields))
         has_error = not {*columns}.isdisjoint(ERRORS)
         return rows.annotate(last_error_text=LastErrorText()) if has_error else rows
 

@@ -15,11 +15,12 @@ from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
-from ...formatting import STATES, state_label
+from ...formatting import STATES
 from ...models import Message
 from ...timing import moment
 from ...types import State
 from ...verbs.inspection.find import BLOCKED, PARTS, RETRYING
+from ...verbs.inspection.plain_states import NOT_DUE, WAITING, plain_condition
 from ...verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from ...verbs.support.task_names import of_task
 from ..base import BaseAdmin, selects_all
@@ -33,9 +34,16 @@ UNITS = {"m": "minutes", "h": "hours", "d": "days"}
 
 
 FILTER_LABELS: dict[str, LazyText] = {
-    State.DEFERRED: _("waiting without a deadline"),
-    RETRYING: _("retrying"),
+    State.ACTIVE: STATES[State.ACTIVE],
     BLOCKED: _("blocked"),
+    State.LOCKED: STATES[State.LOCKED],
+    RETRYING: _("retrying"),
+    NOT_DUE: STATES[State.SCHEDULED],
+    WAITING: STATES[State.DEFERRED],
+    State.COMPLETED: STATES[State.COMPLETED],
+    State.DEAD_LETTERED: STATES[State.DEAD_LETTERED],
+    State.SCHEDULED: _("due later, for any reason"),
+    State.DEFERRED: _("waiting without a deadline"),
 }
 
 
@@ -67,18 +75,19 @@ class StateFilter(admin.SimpleListFilter):
     def lookups(
         self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
     ) -> list[tuple[str, LazyText]]:
-        labels = dict([*STATES.items(), *FILTER_LABELS.items()])
-        return [(str(value), label) for value, label in labels.items()]
+        return [(str(value), label) for value, label in FILTER_LABELS.items()]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         state = self.value() or ""
+        if state in (WAITING, NOT_DUE):
+            return queryset.filter(plain_condition(state))
         if state in PARTS:
             return queryset.filter(PARTS[state].condition, state=PARTS[state].state)
         return queryset.filter(state=state) if state else queryset
 
     @staticmethod
     def label_of(value: str) -> str:
-        return str(FILTER_LABELS[value]) if value in FILTER_LABELS else state_label(value)
+        return str(FILTER_LABELS.get(value, value))
 
 
 class TextFilter(admin.SimpleListFilter):

@@ -22,11 +22,17 @@ from ...models import Message
 from ...types import Page
 from ...utils.validation import MAX_INTEGER, clamped
 from ...verbs.inspection.find import PARTS, RETRYING
+from ...verbs.inspection.plain_states import (
+    NOT_DUE,
+    WAITING,
+    page_of,
+    waiting_parts,
+)
 from ...verbs.inspection.runs import RUN_REASONS, has_runs
 from ...verbs.support.task_names import IS_TASK, is_whole_name
 from ..base import selects_all
 from ..formatting import LazyText
-from .actions import ACTIONS, DISCARD, MESSAGE_ACTIONS, Action, is_permitted
+from .actions import ACTIONS, ACTIVATE, DISCARD, MESSAGE_ACTIONS, Action, is_permitted
 from .bulk_actions import act_on_many
 from .columns import MessageColumns
 from .content import content_of, has_masks
@@ -190,6 +196,8 @@ class BaseMessageAdmin(MessageColumns):
         state = self.state_of_list(request)
         if selects_waiting_runs(request):  # waking a run does not end its wait
             return action is DISCARD
+        if request.GET.get("state") == WAITING:
+            return action in (ACTIVATE, DISCARD)
         if action.on_queue:
             filters = {name for name, value in request.GET.items() if value}
             return not state and filters - {PAGE_VAR} == {"queue"}
@@ -231,6 +239,8 @@ class BaseMessageAdmin(MessageColumns):
         state = self.fixed_state or request.GET.get("state") or ""
         text = (request.GET.get(SEARCH_VAR) or "").strip() or None
         has_other_filters = any(map(request.GET.get, self.filters_of_query_set))
+        if state == WAITING and not values[CONTAINS]:
+            return page_of(waiting_parts(queryset), limit=self.list_per_page, after=position)
         is_indexed = self.fixed_state or selects_waiting_runs(request)
         if has_other_filters and is_indexed and not values[CONTAINS]:
             return super().find(request, queryset, position)
@@ -238,8 +248,8 @@ class BaseMessageAdmin(MessageColumns):
         if task and not is_whole_name(Message.objects.connection, task):
             return Page(ids=(), next=None)
         is_partial = has_other_filters or self.is_restricted(request)
-        if state in PARTS and (values["group"] or text):
-            state, is_partial = PARTS[state].state, True
+        if state in (WAITING, NOT_DUE) or (state in PARTS and (values["group"] or text)):
+            state, is_partial = self.state_of_list(request), True
         try:
             return Message.objects.find(
                 queue=values["queue"],

@@ -18,6 +18,7 @@ from ...limits import KeyLimits
 from ...types import DeliveryTimes, KeyStats, QueueOverview, State
 from ...verbs.health import LATE, STUCK, UNSERVED
 from ...verbs.inspection.find import BLOCKED, RETRYING
+from ...verbs.inspection.plain_states import NOT_DUE, WAITING
 from ..charts import grouped, sparkline, totals
 from .situation import ALARM, PLAIN, QUIET, WARNING, Fact, Situation, Urls
 
@@ -182,20 +183,17 @@ def figures_of(overview: QueueOverview, situation: Situation, urls: Urls) -> lis
         url = urls.of_messages(queue=stats.queue, **filters) if number else ""
         return Figure(grouped(number), note[0], PLAIN if number else QUIET, note[1], url)
 
-    has_deadlines = plain.waiting > stats.counts[State.DEFERRED]
-    waiting = (
-        count(plain.waiting, runs="waiting")
-        if has_deadlines
-        else count(plain.waiting, state=State.DEFERRED)
-    )
+    has_deadlines = plain.waiting > stats.counts[State.DEFERRED] or plain.is_partial
+    waiting = count(plain.waiting, state=WAITING if has_deadlines else State.DEFERRED)
+    is_part = plain.scheduled < stats.counts[State.SCHEDULED]
     recent = _noted(gettext("%(count)s last hour"), stats.recent_dead_letters, ALARM)
     dead = count(stats.counts[State.DEAD_LETTERED], recent, state=State.DEAD_LETTERED)
     return [
         count(plain.ready, _due_for(overview, problems, situation.now), state=State.ACTIVE),
         count(plain.running, _slots(overview), state=State.LOCKED),
         count(plain.retrying, state=RETRYING)._replace(level=WARNING if plain.retrying else QUIET),
-        count(plain.scheduled, state=State.SCHEDULED),
-        waiting,
+        count(plain.scheduled, state=NOT_DUE if is_part else State.SCHEDULED),
+        waiting._replace(value=f"{waiting.value}+") if plain.is_partial else waiting,
         dead._replace(note_url=urls.of_recent_dead_letters(queue=stats.queue)),
         count(stats.counts[State.COMPLETED], state=State.COMPLETED),
         _times(overview),

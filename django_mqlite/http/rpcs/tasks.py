@@ -232,7 +232,8 @@ def _readable(message: Message | None, key: Key) -> TaskResult | None:
     """Return the result; None unless the message is a task that the key may call."""
     if not (message and message.message_id):
         return None
-    if not any(key.allows("call", path) for path in all_paths(message.subject or "")):
+    paths = all_paths(current_path(message.subject or "", _known_tasks()))
+    if not any(key.allows("call", path) for path in paths):
         return None
     try:
         return _result_of(task_facts(message))

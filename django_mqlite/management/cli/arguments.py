@@ -136,10 +136,15 @@ def _state_name(state: State) -> str:
 
 def unfinished_state(text: str) -> State:
     """Return the state of unfinished messages with this name."""
+    if text == "waiting":
+        raise ArgumentTypeError(
+            "Waiting messages have two stored states: use `deferred` for those without a deadline, "
+            "or pass the ids from `mqlite list --state waiting`."
+        )
     found = state(text)
     if found not in UNFINISHED:
         raise ArgumentTypeError(
-            f"Invalid state {text!r}: use one of {', '.join(map(_state_name, UNFINISHED))}, "
+            f"Invalid state {text!r}: use one of ready, running, scheduled, deferred, "
             "because other messages have ended."
         )
     return found

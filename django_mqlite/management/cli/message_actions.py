@@ -124,7 +124,10 @@ class InQueue:
         changed = 0
         if count := len(pending.ids):
             selected = plural(count, "message") + of_task(options)
-            output.confirm(self.confirm.format(count=selected, queue=name), options)
+            question = self.confirm.format(count=selected, queue=name)
+            if options.get("state") == State.SCHEDULED:
+                question += " This includes retrying messages, and runs that wait until a deadline."
+            output.confirm(question, options)
             with output.progress("messages", count) as progress:
                 changed = pending.apply(progress)
         text = f"{plural(changed, 'message')} of queue {name} {done}."
@@ -204,7 +207,7 @@ ACTIONS = (
     Action(
         name="discard",
         help="End unfinished messages without delivering them again; they become dead letters.",
-        example="mqlite discard --queue orders --state scheduled",
+        example="mqlite discard --queue orders --state ready",
         verb=lambda messages, options: messages.discard,
         done="discarded",
         refused=_state,

@@ -4,12 +4,18 @@ from argparse import ArgumentParser
 
 from django.db.models import Q
 
-from django_mqlite.models import DeadLetter, Message
-from django_mqlite.types import State
+from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.types import Page, State
 from django_mqlite.utils.validation import optional_error_class
 from django_mqlite.verbs.inspection.find import PARTS
-from django_mqlite.verbs.inspection.plain_states import attach_waits
-from django_mqlite.verbs.inspection.runs import RUN_REASONS, runs_condition
+from django_mqlite.verbs.inspection.plain_states import (
+    WAITING,
+    attach_waits,
+    page_of,
+    plain_condition,
+    waiting_parts,
+)
+from django_mqlite.verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from django_mqlite.verbs.inspection.shown_calls import load_small_calls
 
 from .arguments import TASK, Options, Subcommand, count, state
@@ -25,7 +31,7 @@ LIST_COLUMNS = (
 
 def _listed_state(text: str) -> str:
     """Return a state, or "retrying", "blocked" or "waiting", which the table shows as states."""
-    return text if text in (*PARTS, "waiting") else state(text)
+    return text if text in (*PARTS, WAITING) else state(text)
 
 
 def _add_list_arguments(parser: ArgumentParser) -> None:
@@ -55,29 +61,35 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     )
 
 
-def _condition(options: Options) -> Q:
-    """Return the condition for the options that find() has no criteria for."""
+def _page(options: Options) -> Page:
+    messages = Message.objects.db_manager(options["database"])
+    stored, state, runs = messages.using(messages.database), options["state"], options["runs"]
     error_class = optional_error_class(options["error_class"])
     condition = Q(error_class=error_class) if error_class else Q()
-    if options["state"] == "waiting":
-        condition &= Q(state=State.DEFERRED) | runs_condition("waiting")
-    return condition & runs_condition(options["runs"]) if options["runs"] else condition
-
-
-def _list(options: Options, output: Output) -> None:
-    messages = Message.objects.db_manager(options["database"])
-    stored = messages.using(messages.database)
-    condition = _condition(options)
-    page = messages.find(
+    condition &= runs_condition(runs) if runs else Q()
+    paging = {"limit": options["limit"], "after": options["after"]}
+    is_indexed = state == WAITING or (not state and runs not in (None, ALL_RUNS))
+    if is_indexed and not (options["group"] or options["task"] or options["search"]):
+        if options["queue"]:
+            condition &= Q(queue=Queue.objects.db_manager(stored.db).named(options["queue"]).name)
+        rows = stored.filter(condition).order_by("-pk")
+        return page_of(waiting_parts(rows) if state else [rows], **paging)
+    if state == WAITING:
+        state, condition = None, condition & plain_condition(WAITING)
+    return messages.find(
         queue=options["queue"],
-        state=None if options["state"] == "waiting" else options["state"],
+        state=state,
         group=options["group"],
         task=options["task"],
         text=options["search"],
         among=stored.filter(condition) if condition else None,
-        limit=options["limit"],
-        after=options["after"],
+        **paging,
     )
+
+
+def _list(options: Options, output: Output) -> None:
+    messages = Message.objects.db_manager(options["database"])
+    stored, page = messages.using(messages.database), _page(options)
     by_id = stored.only(*SUMMARY, "content_type").in_bulk(page.ids)
     rows = [by_id[id] for id in page.ids if id in by_id]
     if not output.as_json:
@@ -85,7 +97,11 @@ def _list(options: Options, output: Output) -> None:
         load_small_calls(messages.database, rows)
     summaries = [{name: getattr(message, name) for name in SUMMARY} for message in rows]
     # A column that is the same in each row because of an option is left out.
-    names = [name for name in LIST_COLUMNS if not options.get(name)]
+    names = [
+        name
+        for name in LIST_COLUMNS
+        if not options.get(name) or (name, options[name]) == ("state", State.SCHEDULED)
+    ]
     searched = f" among the {page.searched:,} that were searched" if page.searched else ""
     output.answer_table(
         {"messages": summaries, "next": page.next},

@@ -139,7 +139,7 @@ def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -
         plain.running,
         plain.scheduled,
         _marked(stats.retrying, WARNING, stats.retrying > 0),
-        plain.waiting,
+        f"{plain.waiting:,}+" if plain.is_partial else plain.waiting,
         counts[State.COMPLETED],
         _marked(counts[State.DEAD_LETTERED], ERROR, counts[State.DEAD_LETTERED] > 0),
         _marked(age(stats.due_since_ms), ERROR, is_late),

@@ -3,6 +3,7 @@
 from collections.abc import Collection
 from typing import Protocol
 
+from ...message.mail import MAIL
 from ...message.task_properties import CELERY_OWN, WORKFLOW_ROLE
 from ..rows import CallGroup, RunningMessage
 from ..rules import IS_HELD, TASK_TYPES
@@ -17,8 +18,8 @@ ORDERS = {
 }
 """The order of the index of each unfinished state, after the queue."""
 
-TASK = f"""CASE WHEN m.content_type IN {TASK_TYPES} AND coalesce(m.reply_to, '') NOT IN {CELERY_OWN}
-                    THEN m.subject END"""
+TASK = f"""CASE WHEN (m.content_type IN {TASK_TYPES} OR m.content_type = '{MAIL}')
+                    AND coalesce(m.reply_to, '') NOT IN {CELERY_OWN} THEN m.subject END"""
 
 # No index has both state and task, so GROUPS reads rows, but only each queue's share of `limit`.
 SHARE = """(SELECT 1 + %(limit)s / coalesce(nullif(count(*), 0), 1) FROM mqlite_queues AS used

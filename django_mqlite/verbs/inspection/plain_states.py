@@ -1,15 +1,26 @@
 """The states that people see. "Retrying" and "waiting" each take a part of the scheduled state."""
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from django.db.models import Q, QuerySet
 
 from ...extensions import extensions
 from ...message import TASK
-from ...types import QueueStats, State
+from ...types import Page, QueueStats, State
+from ...utils.validation import MAX_INTEGER
+from .runs import runs_condition
 
 if TYPE_CHECKING:
     from ...models import Message
+
+WAITING, NOT_DUE = "waiting", "not_due"
+"""The values of the filters for the messages that are shown as waiting, and as scheduled."""
+
+MAX_WAITS = 5_000
+"""The most runs that are read to count the waiting messages."""
 
 
 class PlainCounts(NamedTuple):
@@ -20,14 +31,16 @@ class PlainCounts(NamedTuple):
     retrying: int
     scheduled: int
     waiting: int
+    is_partial: bool
+    """True if some of the scheduled messages may be waiting runs that were not read."""
 
 
 def plain_counts(using: str, queues: Sequence[QueueStats]) -> dict[str, PlainCounts]:
     """Return the counts by queue. A run that awaits an event until a deadline counts as waiting."""
-    timed: Counter[str] = Counter()
+    timed: Counter[str | None] = Counter()
     if any(stats.counts[State.SCHEDULED] > stats.retrying for stats in queues):
         for extension in extensions.values():
-            timed.update(extension.count_timed_waits(using))
+            timed.update(extension.count_timed_waits(using, limit=MAX_WAITS))
     return {
         stats.queue: PlainCounts(
             ready=stats.counts[State.ACTIVE],
@@ -35,9 +48,38 @@ def plain_counts(using: str, queues: Sequence[QueueStats]) -> dict[str, PlainCou
             retrying=stats.retrying,
             scheduled=max(0, stats.counts[State.SCHEDULED] - stats.retrying - timed[stats.queue]),
             waiting=stats.counts[State.DEFERRED] + timed[stats.queue],
+            is_partial=timed.total() >= MAX_WAITS
+            and stats.counts[State.SCHEDULED] > stats.retrying + timed[stats.queue],
         )
         for stats in queues
     }
+
+
+def plain_condition(state: str) -> Q:
+    """Return the condition for WAITING or NOT_DUE."""
+    if state == WAITING:
+        return Q(state=State.DEFERRED) | runs_condition("event")
+    return Q(state=State.SCHEDULED, delivery_count=0) & ~runs_condition("event")
+
+
+def waiting_parts(messages: QuerySet[Any]) -> list[QuerySet[Any]]:
+    """Split the WAITING messages into two query sets, because no one index has them all."""
+    return [
+        messages.filter(runs_condition("event")).exclude(state=State.DEFERRED).order_by("-pk"),
+        messages.filter(state=State.DEFERRED).order_by("queue", "pk"),
+    ]
+
+
+def page_of(parts: Iterable[QuerySet[Any]], *, limit: int, after: str | None) -> Page:
+    """Return a page of the query sets in turn. Raises ValueError for an invalid position."""
+    if not re.fullmatch("[0-9]{0,7}", after or ""):
+        raise ValueError(f"after must be the `next` of a page, not {after!r}")
+    start = int(after or 0)
+    end = min(start + limit, MAX_INTEGER - 1)
+    ids: list[int] = []
+    for part in parts:
+        ids += part.values_list("pk", flat=True)[: end + 1 - len(ids)]
+    return Page(ids=tuple(ids[start:end]), next=str(end) if len(ids) > end else None)
 
 
 def attach_waits(using: str, messages: "Iterable[Message]") -> None:

@@ -25,8 +25,11 @@ LONGER_BY_FACTOR, LONGER_BY_MS = 5, 30_000
 MIN_RUNS = 3
 """The successful runs that a task needs to have a usual run time."""
 
+MIN_RUNS_FOR_P95 = 20
+"""With fewer runs, the median is used, because one earlier hang would be the percentile."""
+
 MAX_CHECKED = 1_000
-"""The most running messages that are checked, and about the most scheduled ones."""
+"""The most running messages that are checked, and about the most scheduled and deferred ones."""
 
 
 def longest_running(using: str) -> list[RunningMessage]:
@@ -44,9 +47,10 @@ def task_warnings(
     """Return a warning for each kind of problem, task and queue; `workers` are the live ones."""
     states = {state for row in overviews for state, count in row.stats.counts.items() if count}
     warnings = list(_long_running(using, running))
-    if State.SCHEDULED in states and task_content_types():
+    has_suspended = bool(states & {State.SCHEDULED, State.DEFERRED})
+    if has_suspended and task_content_types():
         warnings += _unknown_tasks(using, workers)
-    for extension in extensions.values() if states & {State.SCHEDULED, State.DEFERRED} else ():
+    for extension in extensions.values() if has_suspended else ():
         warnings += extension.warnings(using)
     queues = {overview.stats.queue for overview in overviews}
     merged: dict[tuple[str, str, str], TaskWarning] = {}
@@ -89,7 +93,12 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
         if counts is None or counts.outcomes[OUTCOMES.index("completed")] < MIN_RUNS:
             continue
         usual = Period(0, run_classes=counts.run_classes).run
-        if usual and ran_ms > usual.p95_ms * LONGER_BY_FACTOR + LONGER_BY_MS:
+        has_p95 = sum(counts.run_classes) >= MIN_RUNS_FOR_P95
+        if (
+            usual
+            and ran_ms
+            > (usual.p95_ms if has_p95 else usual.median_ms) * LONGER_BY_FACTOR + LONGER_BY_MS
+        ):
             text = _("has been running for %(time)s, but usually takes %(usual)s") % {
                 "time": format_duration(ran_ms),
                 "usual": format_precise_duration(usual.median_ms),
@@ -99,7 +108,7 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
 
 def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:
     """A worker postpones such a call by at most five minutes, so it is among the first due."""
-    for group in call_groups(using, [State.SCHEDULED], limit=MAX_CHECKED):
+    for group in call_groups(using, [State.SCHEDULED, State.DEFERRED], limit=MAX_CHECKED):
         if (task := group.task) is None:
             continue
         if text := _absence(task, group.content_type):
@@ -111,7 +120,7 @@ def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[Task
 def _absence(task: str, content_type: str | None) -> str:
     extension = extension_for(content_type)
     if extension and extension.lacks_task(task):
-        return _("calls a task that its module does not define")
+        return _("cannot run, because the code does not define its task")
     return ""
 
 

@@ -10,7 +10,7 @@ from ...store import for_connection
 from ...store.rows import CallGroup
 from ...types import UNFINISHED, State
 
-MAX_COUNTED = 5_000
+MAX_COUNTED = 2_000
 """The most messages of each state that are read; the queues that have any share this number."""
 
 

@@ -14,6 +14,7 @@ from multiprocessing import parent_process
 from ... import timing
 from ...doorbell import database_path
 from ...extensions.tasks import task_content_types
+from ...handlers.retries import LONGEST_POSTPONEMENT_MS
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State, Tallies, WorkerRecord
@@ -53,7 +54,8 @@ class WorkerEntry:
         self._supervisor_pid = starter if options.supervised else 0
         self._started_at = timing.now_ms()
         self._next_write = 0.0
-        self._unknown_tasks: list[str] = []
+        self._unknown_tasks: dict[str, int] = {}
+        """The time of the last postponement of each task."""
         self._tally = Tally()
         self._written: Tallies = {}
         self._tasks = TaskCounter()
@@ -85,10 +87,11 @@ class WorkerEntry:
     def add_unknown(self, message: Message) -> None:
         """Register the task of a call that this code cannot run, at the next refresh()."""
         task = message.subject or ""
-        is_new = is_call(message) and task not in self._unknown_tasks
-        if is_new and len(self._unknown_tasks) < MAX_UNKNOWN_TASKS:
-            self._unknown_tasks.append(task)
+        if task not in self._unknown_tasks:
+            if not is_call(message) or len(self._unknown_tasks) >= MAX_UNKNOWN_TASKS:
+                return
             self._next_write = 0.0
+        self._unknown_tasks[task] = timing.now_ms()
 
     def _add_ended(self) -> None:
         for queue, state, due_at, claimed_at, now, task in self._ended:
@@ -114,6 +117,8 @@ class WorkerEntry:
     def _write(
         self, in_flight: int, running: Sequence[Message] = (), *, is_last: bool = False
     ) -> None:
+        since = timing.now_ms() - 2 * LONGEST_POSTPONEMENT_MS  # a call would have returned by now
+        self._unknown_tasks = {task: at for task, at in self._unknown_tasks.items() if at > since}
         deliveries = self._recent()
         register(
             self._options.using,

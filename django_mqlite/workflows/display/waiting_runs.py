@@ -69,16 +69,18 @@ def _subject_of(step: Step) -> str:
     return _("the event “%(events)s”") % {"events": _("” or “").join(awaited_events(step))}
 
 
-def count_timed_waits(using: str) -> dict[str, int]:
-    """Count the scheduled runs that wait for an event, by queue."""
-    return {queue: count for queue, count in _rows(using, waiting.TIMED_WAITS.all) if queue}
+def count_timed_waits(using: str, *, limit: int) -> dict[str | None, int]:
+    """Count the first runs that wait for an event: by queue if scheduled, or else under None."""
+    return dict(_rows(using, partial(waiting.TIMED_WAITS.all, limit=limit)))
 
 
 def unused_events(using: str, id: int | None = None) -> Iterator[TaskWarning]:
     """Warn about the runs, or this one, that wait for an event while another one is unread."""
-    bounds = {"first": id or 0, "last": id or MAX_INTEGER}
+    read = partial(
+        waiting.UNUSED_EVENTS.all, first=id or 0, last=id or MAX_INTEGER, limit=MAX_CHECKED
+    )
     unread: dict[int, set[str]] = {}
-    for run, event in _rows(using, partial(waiting.UNUSED_EVENTS.all, limit=MAX_CHECKED, **bounds)):
+    for run, event in _rows(using, read):
         unread.setdefault(run, set()).add(event)
     steps = _open_steps(using, unread)
     runs = Message.objects.using(using).filter(pk__in=steps).order_by("pk")

@@ -61,7 +61,7 @@ UNUSED_EVENTS = Statement(f"""
 TIMED_WAITS = Statement(f"""
     SELECT (SELECT CASE WHEN m.state = 'scheduled' AND m.delivery_count = 0 THEN m.queue END
               FROM mqlite_messages AS m WHERE m.id = s.run), count(*)
-      FROM mqlite_steps AS s WHERE {FOR_EVENT} AND due > 0
+      FROM (SELECT run FROM mqlite_steps WHERE {FOR_EVENT} LIMIT %(limit)s) AS s
      GROUP BY 1
 """)
 

@@ -2,6 +2,7 @@
 
 import html
 import json
+import sys
 
 import pytest
 from django.contrib import admin
@@ -10,11 +11,12 @@ from django.utils.html import strip_tags
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
 from django_mqlite.verbs.health import health
-from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.verbs.statistics.workers import register, registered_workers
 from django_mqlite.workflows import send, workflow
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import QUEUES, page_of, text_of
 from tests.integration.mqlite_command.calls import mqlite
+from tests.integration.tasks import calls
 from tests.support import task_runs
 from tests.support.verbs import record
 from tests.workflows.shown import order, started
@@ -154,3 +156,32 @@ def test_stack_belongs_to_its_lease_and_needs_view_body(clock, viewer, make_staf
     message.abandon(delay=0)
     Message.objects.claim("jobs", worker="w1")
     assert "fetch" not in mqlite("why", str(message.pk))
+
+
+@pytest.mark.parametrize(("minutes", "tasks"), [(9, ("shop.gone",)), (11, ())])
+def test_worker_forgets_a_task_that_it_no_longer_postpones(clock, minutes, tasks):
+    entry = task_runs.new_entry()
+    entry.add_unknown(task_runs.enqueue_call("shop.gone"))
+
+    clock.advance(60 * minutes)
+    entry.refresh(in_flight=0)
+
+    assert registered_workers("default")[0].unknown_tasks == tasks
+
+
+def test_earlier_hang_does_not_hide_the_next(clock):
+    task_runs.record("shop.tasks.resize", [(1, 600_000, True)])
+
+    long_running(clock)
+
+    assert [warning.code for warning in health("default").task_warnings] == ["long_running"]
+
+
+@pytest.mark.parametrize(("module", "count"), [("removed", 1), ("broken", 0)])
+def test_waiting_call_of_a_removed_module_is_reported_without_an_import(module, count):
+    path = f"{calls.__package__}.{module}"
+    task_runs.enqueue_call(f"{path}.remind")
+    Message.objects.claim("jobs")[0].defer()
+
+    assert len(health("default").task_warnings) == count
+    assert path not in sys.modules

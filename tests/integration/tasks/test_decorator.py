@@ -119,9 +119,21 @@ def test_refresh_keeps_to_the_queue_of_its_call(twins):
 
 def test_deleted_call_is_not_taken_for_its_twin(twins):
     Message.objects.filter(queue="default").delete()
+    Message.objects.claim("other")[0].abandon(error=ValueError("once"))
 
     with pytest.raises(TaskResultDoesNotExist):
         twins[0].refresh()
 
     assert not twins[0].discard()
     assert not DeadLetter.objects.exists()
+
+
+def test_result_follows_its_call_into_another_queue(twins):
+    twins[0].discard()
+    Message.objects.filter(queue="other").delete()
+    DeadLetter.objects.redrive([twins[0].id], into="other")
+
+    drain("other")
+
+    twins[0].refresh()
+    assert twins[0].return_value == "default"

@@ -65,7 +65,11 @@ def test_arguments_are_masked(viewer, settings, name):
     assert "hunter22" not in mqlite("list")
 
 
-def test_list_of_calls_needs_at_most_ten_queries(viewer, django_assert_max_num_queries):
+@pytest.mark.parametrize("hook", [None, lambda text, message, part: message.properties and text])
+def test_list_of_calls_needs_at_most_ten_queries(
+    viewer, settings, hook, django_assert_max_num_queries
+):
+    settings.MQLITE = {"ADMIN_BODY": hook} if hook else {}
     for number in range(20):
         approve.using(run_after=60).enqueue(number)
 
