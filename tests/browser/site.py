@@ -136,8 +136,10 @@ class Site:
         worker = self.processes.start("worker", "example_project.manage", "runworker")
         wait_until(lambda: " serves " in worker.output() or not worker.is_running, "the worker")
         assert worker.is_running, worker.output()
-        yield worker
-        self._end(worker)
+        try:
+            yield worker
+        finally:
+            self._end(worker)
 
     def killed_worker(self) -> Child:
         """Return a worker process that was killed after it had registered."""

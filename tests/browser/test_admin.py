@@ -84,7 +84,7 @@ def test_overview_changes_while_a_worker_runs(page, site, boss, stopped_clock):
 
         wait_until(shows_worker, "a refresh that shows the worker")
         depth(page, "4").wait_for()
-        page.get_by_role("img", name="54 failed").wait_for()
+        page.get_by_role("row").get_by_role("img", name="54 failed").wait_for()
 
     assert page.evaluate("window.untouched")
 
@@ -357,7 +357,7 @@ def test_phone_shows_cards_with_labels_and_filters_at_the_top(page, site, boss):
     labels = page.locator("#result_list td").evaluate_all(
         "cells => cells.map(c => c.dataset.label)"
     )
-    assert {"Subject", "Due", "Last error"} <= set(labels)
+    assert {"Call or subject", "Due", "Last error"} <= set(labels)
 
 
 def test_message_page_begins_with_the_failures_and_the_body(

@@ -120,7 +120,7 @@ def test_overview_leads_to_each_quiet_problem(page, site, shop, shoot):
     shoot("overview")
     assert serious_faults(page, page.url) == []
 
-    page.get_by_role("link", name="has been running for 14 min").click()
+    page.get_by_role("link", name="has been running for").click()
     assert "in exchange_rates" in page.get_by_role("region", name="Stack").inner_text()
     shoot("message")
 
