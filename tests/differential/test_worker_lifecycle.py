@@ -4,6 +4,7 @@ import os
 import signal
 from types import SimpleNamespace
 
+import celery
 import psutil
 import pytest
 
@@ -123,7 +124,8 @@ def test_cold_shutdown_ends_the_running_task(site):
     site.start_worker("-c 1")
     site.drain()
     is_lost = f"'WorkerLostError' in repr(app.AsyncResult({task_id!r}).result)"
-    expected = site.differs("A worker dies", redis=False, mqlite=True)
+    is_always_reported = celery.VERSION[:2] == (5, 4)
+    expected = is_always_reported or site.differs("A worker dies", redis=False, mqlite=True)
     wait_until(lambda: site.evaluate(is_lost) == expected, "the result of the task")
     assert len(site.events("held")) == 1
 

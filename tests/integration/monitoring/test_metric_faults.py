@@ -86,7 +86,7 @@ def test_completions_are_kept_if_they_cannot_be_written(start_broker):
 
 
 @pytest.mark.rule("21.2")
-def test_worker_that_was_taken_for_dead_is_not_counted_twice(queue):
+def test_worker_that_was_taken_for_dead_is_not_counted_twice(start_broker):
     options = WorkerOptions(using="default", queues=("jobs",))
     entry = WorkerEntry(options)
     enqueue("jobs", 1)
