@@ -1,5 +1,6 @@
 """Rules 1, 5 and 9: enqueue and publish."""
 
+import itertools
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -12,6 +13,9 @@ from tests.model.machine import Machine
 from tests.model.strategies import any_queue, bodies, earlies, limits, news
 from tests.model.values import New
 from tests.model.world import options_of, stored
+
+UNSEEN_IDS = itertools.count()
+"""A publish that only replaces messages does not return its new id, but a window remembers it."""
 
 
 class Sending(Machine):
@@ -46,7 +50,8 @@ class Sending(Machine):
             return {m.queue: found for m, found in zip(published, stored(published), strict=True)}
 
         def expected() -> dict:
-            made_up = next((m.message_id for m in published if not m.duplicate), "made up")
+            unseen = f"made up {next(UNSEEN_IDS)}"
+            made_up = next((m.message_id for m in published if not m.duplicate), unseen)
             copied = new if new.message_id else replace(new, message_id=made_up)
             return self.model.publish(topic, copied)
 
