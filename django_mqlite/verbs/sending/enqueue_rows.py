@@ -7,6 +7,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import DuplicateConflict
 from ...message import LAST_VISIBLE_AT, TASK
+from ...message.former_names import all_paths
 from ...message.task_properties import WORKFLOW_ROLE, split_models
 from ...store import for_connection
 from ...store.rows import MessageRow, Stored
@@ -126,7 +127,8 @@ def _may_replace(holder: MessageRow, message: NewMessage) -> bool:
         return False
     if TASK not in (holder.content_type, message.content_type):
         return True
-    return (holder.content_type, holder.subject) == (message.content_type, message.subject)
+    is_same_task = (holder.subject or "") in all_paths(message.subject or "")
+    return holder.content_type == message.content_type and is_same_task
 
 
 def store_many(

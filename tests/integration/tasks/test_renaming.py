@@ -87,6 +87,17 @@ def test_debounced_call_waits_for_the_running_one_of_the_old_name(deploy, clock)
     assert seen == [("welcome", 7, "new")]
 
 
+def test_debounced_call_replaces_the_waiting_one_of_the_old_name(deploy, clock):
+    options = "unique='user-{user}', debounce=5"
+    deploy("greet", f"@task({options})").greet.enqueue(7, "old")
+    deploy("welcome", f"@task({options}, former_names=['greet'])").welcome.enqueue(7, "new")
+
+    clock.advance(6)
+    drain("default")
+
+    assert seen == [("welcome", 7, "new")]
+
+
 def test_stored_schedule_runs_the_renamed_task(deploy):
     Schedule.objects.create_schedule("daily", task=deploy("greet").greet, args=[7], every="1d")
     deploy("welcome", "@task(former_names=['greet'])")
