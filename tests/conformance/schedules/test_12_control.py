@@ -369,7 +369,7 @@ def test_command_lists_and_shows_schedules(declare, clock):
         "waiting",
         "in 1 min",
         "0 s ago",
-        f"#{last_id()} active",
+        f"#{last_id()} ready",
         "every 60 s",
         "jobs",
     ]

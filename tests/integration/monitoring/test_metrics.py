@@ -349,7 +349,7 @@ def test_every_metric_of_the_dashboard_and_the_page_exists(queue, clock, setting
 
     exist = {key[0] for key in samples()}
     here, elsewhere = ("SQLite:", "PostgreSQL:")[:: 1 if connection.vendor == "sqlite" else -1]
-    rows = re.findall(r"^\| `(\w+)` \|(.*)", page, re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \|(.*)", page.partition("## Metrics")[2], re.MULTILINE)
     documented = {name for name, text in rows if here in text or elsewhere not in text}
 
     assert len(expressions) > 15

@@ -94,7 +94,7 @@ def test_warning_ends_with_its_message(clock, plant):
 def test_hidden_call_is_not_named(clock, viewer, monkeypatch, plant, model):
     message = plant(clock)
     model_admin = admin.site.get_model_admin(model)
-    monkeypatch.setattr(model_admin, "get_queryset", lambda request: model.objects.none())
+    monkeypatch.setattr(type(model_admin), "get_queryset", lambda *_: model.objects.none())
 
     assert f"#{message.pk}" not in shown(viewer)
 

@@ -11,10 +11,10 @@ import pytest
 from django.apps.registry import Apps
 from django.db import connection, models
 
+from django_mqlite import task
 from django_mqlite.conf import get_settings
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import FakeClock, drain
 from tests.support.pages import python_block
 from tests.support.verbs import dead_letter

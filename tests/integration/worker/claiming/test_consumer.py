@@ -446,7 +446,7 @@ class FakeEntry:
     def count(self, message, ended_ms):
         self.states.append((message.pk, message.state))
 
-    def refresh(self, *, in_flight):
+    def refresh(self, *, in_flight, running):
         pass
 
     def set_queues(self, queues):
