@@ -51,7 +51,8 @@ class Sending(Machine):
 
         def expected() -> dict:
             unseen = f"made up {next(UNSEEN_IDS)}"
-            made_up = next((m.message_id for m in published if not m.duplicate), unseen)
+            ids = (m.message_id for m in published if not (m.duplicate or m.replaced))
+            made_up = next(ids, unseen)
             copied = new if new.message_id else replace(new, message_id=made_up)
             return self.model.publish(topic, copied)
 
