@@ -28,13 +28,18 @@ T = TypeVar("T")
 BUSY_AFTER, DEADLOCKED_AFTER = 0.02, 10.0
 """Seconds to wait for the thread of async_to_sync(), without and with a transaction in it."""
 
-_by_thread: WeakValueDictionary[tuple[int, str], Any] = WeakValueDictionary()
+_tracked: WeakValueDictionary[int, Any] = WeakValueDictionary()
 
 
 def track_connection(connection: Any, **_: Any) -> None:
     """Record the process and the thread of a connection. A receiver of connection_created."""
-    connection.mqlite_pid = os.getpid()
-    _by_thread[get_ident(), connection.alias] = connection
+    connection.mqlite_pid, connection.mqlite_thread = os.getpid(), get_ident()
+    _tracked[id(connection)] = connection
+
+
+def _connections_to(using: str) -> list[Any]:
+    """Return the connections of all threads. One thread can have several."""
+    return [other for ref in _tracked.valuerefs() if (other := ref()) and other.alias == using]
 
 
 def from_anywhere(function: Callable[P, T]) -> Callable[P, T]:
@@ -65,8 +70,8 @@ def _in_this_process(query: Callable[[], T]) -> T:
             return query()
     # SQLite acquires the file's locks again only if no connection is left that seems to hold them.
     # A task's fork can rely on those of its worker.
-    others = [other for other in _by_thread.values() if other is not connection]
-    is_shared = any(c.alias == using and c.connection and _is_inherited(c) for c in others)
+    others = [other for other in _connections_to(using) if other is not connection]
+    is_shared = any(c.connection and _is_inherited(c) for c in others)
     if connection.in_atomic_block or (is_shared and current_message.get() is None):
         raise NotSupported(
             "This process was forked inside a SQLite transaction, or while other threads were "
@@ -103,8 +108,10 @@ def _in_outer_thread(query: Callable[[], T], using: str) -> Future[T] | None:
         future: Future[T] = executor.submit(copy_context().run, query)
     except RuntimeError:  # async_to_sync() has returned, or this is its thread
         return None
-    outer = _by_thread.get((executor._work_thread.ident, using))  # noqa: SLF001
-    has_transaction = outer is not None and outer.in_atomic_block
+    outer = executor._work_thread.ident  # noqa: SLF001
+    has_transaction = any(
+        c.mqlite_thread == outer and c.in_atomic_block for c in _connections_to(using)
+    )
     wait([future], DEADLOCKED_AFTER if has_transaction else BUSY_AFTER)
     if not future.cancel():
         return future

@@ -13,6 +13,7 @@ from django.test import SimpleTestCase
 from django_mqlite.exceptions import TransactionRefused
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
+from django_mqlite.transactions.own_connections import second_connection
 from tests.support.transactions import another_connection
 
 commits = pytest.mark.django_db(transaction=True)
@@ -83,6 +84,8 @@ def send_while_the_outer_thread_awaits_the_loop(add):
 @commits
 def test_busy_outer_thread_is_bypassed_unless_it_has_a_transaction(add, monkeypatch):
     monkeypatch.setattr("django_mqlite.celery.callers.DEADLOCKED_AFTER", 0.01)
+    with second_connection("default"):  # which must not make the first one unknown
+        Message.objects.exists()
 
     send_while_the_outer_thread_awaits_the_loop(add)
     with transaction.atomic(), pytest.raises(TransactionRefused, match="sync_to_async"):
