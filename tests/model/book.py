@@ -107,7 +107,9 @@ class Book:
     def make_due(self, record: Record) -> None:
         """Activate a scheduled message. After a wait for a token, it keeps its place."""
         if not record.awaits_token:
+            due_at = min(record.visible_at, self.now)  # a late reaper does not change this time
             self.wait(record, 0)
+            record.visible_at = due_at
         record.state = "active"
         if record.debounced_until:
             record.new = replace(record.new, unique=None)

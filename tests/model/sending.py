@@ -1,6 +1,5 @@
 """Rules 1, 5 and 9: enqueue and publish."""
 
-import itertools
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -13,9 +12,6 @@ from tests.model.machine import Machine
 from tests.model.strategies import any_queue, bodies, earlies, limits, news
 from tests.model.values import New
 from tests.model.world import options_of, stored
-
-UNSEEN_IDS = itertools.count()
-"""A publish that only replaces messages does not return its new id, but a window remembers it."""
 
 
 class Sending(Machine):
@@ -50,9 +46,7 @@ class Sending(Machine):
             return {m.queue: found for m, found in zip(published, stored(published), strict=True)}
 
         def expected() -> dict:
-            unseen = f"made up {next(UNSEEN_IDS)}"
-            ids = (m.message_id for m in published if not (m.duplicate or m.replaced))
-            made_up = next(ids, unseen)
+            made_up = next((m.message_id for m in published if not m.duplicate), "made up")
             copied = new if new.message_id else replace(new, message_id=made_up)
             return self.model.publish(topic, copied)
 
