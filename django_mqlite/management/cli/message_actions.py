@@ -207,7 +207,7 @@ ACTIONS = (
     Action(
         name="discard",
         help="End unfinished messages without delivering them again; they become dead letters.",
-        example="mqlite discard --queue orders --state ready",
+        example="mqlite discard --queue orders --state deferred",
         verb=lambda messages, options: messages.discard,
         done="discarded",
         refused=_state,

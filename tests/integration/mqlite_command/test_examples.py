@@ -19,6 +19,7 @@ STATES = {
     "run-now": "scheduled",
     "release": "locked",
     "activate": "deferred",
+    "discard": "deferred",
 }
 """The state in which a command needs the messages 5 and 6; by default they are active."""
 ON_FILES = ("backup", "vacuum")
