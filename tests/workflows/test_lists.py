@@ -93,6 +93,12 @@ def test_run_with_a_deadline_is_waiting_and_not_scheduled(runs, viewer):
     assert "state: waiting" in mqlite("show", str(runs["timed"].pk))
 
 
+MANY_STEPS = """
+    INSERT INTO mqlite_steps (run, name, kind, state, started_at)
+    SELECT %s, 'step ' || n, 'step', 'done', 0 FROM generate_series(1, 20000) AS n
+"""
+
+
 def test_queries_use_the_index_of_waiting_runs(runs, viewer):
     with CaptureQueriesContext(connection) as queries:
         health("default")
@@ -107,6 +113,8 @@ def test_queries_use_the_index_of_waiting_runs(runs, viewer):
     with connection.cursor() as cursor:
         explain = connection.ops.explain_query_prefix()
         if connection.vendor == "postgresql":
+            cursor.execute(MANY_STEPS, [runs["done"].pk])  # any index suits a table of one page
+            cursor.execute("ANALYZE mqlite_steps")
             cursor.execute("SET LOCAL enable_seqscan = off")
         for sql in (sql for sql in statements if "mqlite_steps" in sql):
             cursor.execute(f"{explain} {sql}")
