@@ -18,9 +18,9 @@ A project restricts the admin by registering subclasses that override these meth
 - The figures of tasks leave out hidden queues, and their recent runs and errors leave out hidden
   messages. `TaskAdmin` describes how to hide a task.
 
-No page needs more than ten queries, except the overview (fifteen, and up to nine for running and
-stuck calls), the page of a message with a warning or of a workflow's run (about twenty), and the
-list of schedules (six per schedule). Pages have no inline scripts or styles and
+No page needs more than ten queries, except the overview (fifteen), the page of a workflow's run
+(twenty) and the list of schedules (six per schedule). Running calls, waiting runs and warnings add
+some to the overview and to the page of a message. Pages have no inline scripts or styles and
 load nothing from other sites.
 """
 

@@ -25,8 +25,8 @@ LINES = (
 
 DETAILS = {
     "stats": """
-        Blocked messages wait behind the head of their group, and waiting ones for an event, their
-        children or `activate`.
+        Blocked messages wait behind the head of their group, and retrying messages run again after
+        a failure. `waiting` counts deferred messages, and runs that wait for an event or children.
         `busy` counts the occupied slots of the queue's workers, including those
         shared with other queues. `wait` is the median time that a due message waited to be claimed,
         and `run` the median duration of a delivery; both are accurate to about 9%.
@@ -153,7 +153,7 @@ DETAILS = {
         a minute, or are among the last 100 that died within the past hour. `task_jumps` are tasks
         that have become much slower or fail much more often; the help of `tasks` defines a jump.
         `task_warnings` are calls that run far longer than usual, calls of an unknown task, and
-        workflow runs that wait beside an unused event.
+        workflow runs that have received a different event from the one they wait for.
 
         `silent_subscriptions` may have an incorrect filter. A subscription is listed if its filter
         has matched nothing since it was set, or if it is at least an hour old and was idle for the
