@@ -135,7 +135,9 @@ class Reference(Turns):
     def supersede(self, older: Record, *, due: int) -> None:
         older.is_superseded = True
         awaits_retry = older.state == "scheduled" and older.deliveries and not older.awaits_token
-        if awaits_retry and self.is_in_line_of_series(older):
+        bound = older.new.bound or self.queues[older.queue].max_delivery_count
+        may_retry = awaits_retry or (older.state == "locked" and older.deliveries < bound)
+        if may_retry and self.is_in_line_of_series(older):
             older.new = replace(older.new, bound=older.deliveries + 1)
             older.visible_at = min(older.visible_at, due)
 
