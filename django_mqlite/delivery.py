@@ -44,6 +44,9 @@ class Delivery:
     in_flight_limited = False
     """True if the message counts towards a limit on leases, so that a settle wakes workers."""
 
+    is_handed_over = False
+    """True if the statement that stored the message has also claimed it."""
+
     read_error: BaseException | None = None
     """The error that the project's `from_db()` or a receiver raised when a worker read the row."""
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from importlib import import_module
+from itertools import chain
 from pkgutil import iter_modules
 from typing import Any
 from weakref import WeakSet
@@ -115,6 +116,19 @@ def missing_app_table(connection: BaseDatabaseWrapper) -> str | None:
         name for app in optional_apps().values() for name in app.tables if name not in tables
     )
     return next(missing, None) if "mqlite_queues" in tables else None
+
+
+def missing_app_routine(connection: BaseDatabaseWrapper) -> str | None:
+    """Return a function or a trigger that an optional app's migrations have yet to create."""
+    if not optional_apps():
+        return None
+    labels = ("django_mqlite", *optional_apps())
+    statements = _statements(connection.vendor, chain(*map(package_migrations, labels)))
+    schema = for_connection(connection).schema
+    expected = schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
+    with connection.wrap_database_errors:
+        missing = {fact.object for fact in expected} - {fact.object for fact in schema.shape()}
+    return min((name for name in missing if name.startswith(("function", "trigger"))), default=None)
 
 
 def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:

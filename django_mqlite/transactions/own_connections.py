@@ -92,11 +92,11 @@ def second_connection(using: str) -> Iterator[None]:
 
 
 @contextmanager
-def short_lock_waits(using: str) -> Iterator[None]:
-    """Wait at most SHORT_LOCK_TIMEOUT for a lock, until the block or end_short_waits() ends it."""
+def short_lock_waits(using: str, seconds: float | None = None) -> Iterator[None]:
+    """Limit waits for locks, by default to SHORT_LOCK_TIMEOUT, at most until end_short_waits()."""
     attributes = vars(connections[using])
     attributes["usual_lock_timeout"] = attributes.get("service_lock_timeout")
-    attributes["service_lock_timeout"] = SHORT_LOCK_TIMEOUT
+    attributes["service_lock_timeout"] = seconds or SHORT_LOCK_TIMEOUT
     try:
         yield
     finally:

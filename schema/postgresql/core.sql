@@ -389,6 +389,8 @@ CREATE OR REPLACE FUNCTION public.mqlite_complete(ids bigint[], leases jsonb)
 AS $function$
 #variable_conflict use_variable
 DECLARE
+    successors JSONB := coalesce(leases -> 'successors', '[]');
+    new JSONB;
     held BIGINT[];
     tokens TEXT[];
     queues TEXT[];
@@ -396,13 +398,27 @@ DECLARE
     deleted BIGINT[];
     now BIGINT;
 BEGIN
+    IF leases ? 'hand_overs' THEN
+        leases := (leases - 'successors') || (leases -> 'hand_overs');
+    END IF;
+    FOR place IN 0 .. jsonb_array_length(successors) - 1 LOOP
+        new := successors -> place;
+        PERFORM FROM mqlite_queues
+          WHERE name = new ->> 'queue' AND ordering_mode = 'standard' AND dedup_window_ms = 0
+            AND pg_try_advisory_xact_lock_shared(1836149764, mqlite_bucket(new ->> 'queue', ''))
+            FOR KEY SHARE SKIP LOCKED;
+        IF NOT FOUND THEN
+            RETURN false;
+        END IF;
+    END LOOP;
+
     SELECT array_agg(id), array_agg(lock_token), array_agg(queue), array_agg(retain),
            array_agg(id) FILTER (WHERE retain = 0)
       INTO held, tokens, queues, retains, deleted
       FROM (SELECT id, lock_token, queue,
                    coalesce((leases -> id::text ->> 1)::bigint,
                             (SELECT retain_completed_ms FROM mqlite_queues WHERE name = queue))
-                       AS retain
+                   AS retain
               FROM mqlite_messages
              WHERE id = ANY (ids) AND lock_token = leases -> id::text ->> 0
                AND queue || '' = leases -> id::text ->> 3 AND locked_until > mqlite_now()
@@ -420,11 +436,26 @@ BEGIN
         UPDATE mqlite_messages
            SET state = 'completed', finished_at = now,
                kept_until = now + retains[array_position(held, id)],
-               result = (leases -> id::text ->> 2)::json, lock_token = NULL, locked_until = 0
+               result = (leases -> id::text ->> 2)::json, lock_token = NULL, locked_until = 0,
+               body = coalesce(decode(leases -> id::text ->> 4, 'base64'), body)
          WHERE id = ANY (held);
     END IF;
     INSERT INTO mqlite_settlement_receipts (message, lock_token, queue, verb, arguments, expires_at)
     SELECT unnest(held), unnest(tokens), unnest(queues), 'complete', '', now + 1800000;
+
+    FOR place IN 0 .. jsonb_array_length(successors) - 1 LOOP
+        new := successors -> place;
+        IF mqlite_enqueue(
+               new ->> 'queue', decode(new ->> 'body', 'base64'), new ->> 'content_type',
+               (new ->> 'delay_ms')::bigint, (new ->> 'visible_at')::bigint,
+               (new ->> 'ttl_ms')::bigint, (new ->> 'priority')::bigint,
+               (new ->> 'max_delivery_count')::bigint, new ->> 'message_id',
+               new ->> 'correlation_id', new ->> 'reply_to', new ->> 'group_id', new ->> 'subject',
+               new ->> 'properties', new ->> 'unique_key', new ->> 'limit_key', now, false) IS NULL
+        THEN
+            RAISE 'a successor was refused by its queue';
+        END IF;
+    END LOOP;
     RETURN true;
 END
 $function$;

@@ -64,7 +64,7 @@ def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
     assert loader.detect_conflicts() == {}
-    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0008_search_path")]
+    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0009_hand_overs")]
 
 
 @COMMITTED

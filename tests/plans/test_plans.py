@@ -205,6 +205,7 @@ EXPECTED = {
     "settle.COMPLETE": {BY_ID},
     "settle.DEFER": {BY_ID},
     "settle.REJECT": {BY_ID},
+    "settle.REPLACE_BODY": {BY_ID},
     "settle.RETRY_UNCOUNTED": {BY_ID},
     "leases.SET_PROGRESS": {BY_ID},
     "leases.KEEP_PROGRESS": {BY_ID},

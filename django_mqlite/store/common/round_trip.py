@@ -24,10 +24,11 @@ class RoundTrip(Subject, Protocol):
         clock: int | None = None,
         timeouts: tuple[float, float] | None = None,
     ) -> RoundTripResult | Declined:
-        """Complete all of the leases and claim, in one statement.
+        """Complete all of the leases, store their successors and claim, in one statement.
 
         Declines if a lease is not held, another transaction uses its row or its line, or a queue
-        is missing or has limits. `clock` replaces the server's time, and `timeouts` are the
+        is missing or has limits. It also declines unless a successor's queue is a standard one
+        without a deduplication window. `clock` replaces the server's time, and `timeouts` are the
         seconds that the server may wait for a lock and for this client.
         """
 

@@ -38,6 +38,14 @@ class Settle(Subject, Protocol):
         A lost lease does not affect the others.
         """
 
+    REPLACE_BODY: Statement = Statement(
+        "UPDATE mqlite_messages SET body = %(body)s WHERE id = %(id)s"
+    )
+
+    def replace_body(self, id: int, body: bytes) -> None:
+        """Replace the body of a message that this transaction has completed, if it is kept."""
+        self.REPLACE_BODY.run(self.connection, id=id, body=body)
+
     BACKOFF: Statement = Statement("""
         SELECT delivery_count, backoff_base_ms, backoff_max_ms
           FROM mqlite_messages JOIN mqlite_queues ON name = queue

@@ -1,11 +1,14 @@
-"""A worker's cycle in one round trip, with the functions of migration 0005."""
+"""A worker's cycle in one round trip, with the functions of migrations 0005 and 0009."""
 
 import json
+from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 from ...limits import QueueLimits
 from ...types import Completion, Lease
 from ..common import round_trip as common
+from ..hand_overs import HandOver
 from ..lanes import ClaimRequest, Declined, Lane, RoundTripResult
 from ..rows import MessageRow, in_claim_order
 from ..statement import Statement
@@ -29,17 +32,13 @@ class RoundTrip(PostgreSQL, common.RoundTrip):
         clock: int | None = None,
         timeouts: tuple[float, float] | None = None,
     ) -> RoundTripResult | Declined:
-        leases = {
-            lease.id: (lease.lock_token, completion.retain_ms, completion.result, lease.queue)
-            for lease, completion in completions.items()
-        }
         places = {queue: place for place, queue in enumerate(request.shares, start=1)}
         names = list(dict.fromkeys(lane.queue for lane in request.lanes))
         lanes = [(*lane, places.get(lane.queue) or places[None]) for lane in request.lanes]
         rows = self.COMPLETE_AND_CLAIM.all(
             self.connection,
             ids=_array(str(lease.id) for lease in completions),
-            leases=json.dumps(leases),
+            leases=_encoded(completions),
             names=_array(map(_quoted, names)),
             lanes=json.dumps(lanes),
             rooms=_array(map(str, request.shares.values())),
@@ -64,6 +63,25 @@ class RoundTrip(PostgreSQL, common.RoundTrip):
     def claimable_queues(self, lanes: Sequence[Lane], *, now: int) -> dict[str, QueueLimits]:
         rows = self.CLAIMABLE.all(self.connection, lanes=json.dumps(lanes), now=now)
         return self.store.claim.with_limits(rows, now=now)
+
+
+def _encoded(completions: Mapping[Lease, Completion]) -> str:
+    """Return the argument `leases` of mqlite_complete(), which migration 0009 describes."""
+    leases: dict[int | str, Any] = {}
+    for lease, outcome in completions.items():
+        values = (lease.lock_token, outcome.retain_ms, outcome.result, lease.queue)
+        if isinstance(outcome, HandOver):
+            leases.setdefault("hand_overs", {})[lease.id] = (*values, _base64(outcome.body))
+            leases.setdefault("successors", []).extend(
+                {**new._asdict(), "body": _base64(new.body)} for new in outcome.successors
+            )
+        else:
+            leases[lease.id] = values
+    return json.dumps(leases)
+
+
+def _base64(body: bytes | None) -> str | None:
+    return None if body is None else b64encode(body).decode()
 
 
 def _array(elements: Iterable[str]) -> str:

@@ -30,7 +30,7 @@ from .claim_rows import (
     delete_rows,
     most_per_statement,
 )
-from .round_trip import claim_from_positions, complete_and_claim
+from .round_trip import claim_from_positions, complete_and_claim, mark_handed_over
 from .scan_positions import ScanPositions
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
 
@@ -258,7 +258,9 @@ class ClaimVerbs(SettleVerbs[MessageT]):
             if (
                 rows := complete_and_claim(connection, settlements, request, positions)
             ) is not None:
-                return [True] * len(settlements), self._readable(connection, Claimed(rows))
+                messages = self._readable(connection, Claimed(rows))
+                mark_handed_over(messages, settlements)
+                return [True] * len(settlements), messages
         with restoring_states(settlements), write_transaction(self.database) as (_, now):
             held = settle_or_postpone(connection, settlements, now=now)
             claims = list(_claim_in_order(connection, queues, claim, shares, positions, now=now))

@@ -1,16 +1,20 @@
 """Complete and claim in one round trip, on a database server."""
 
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
+from ...doorbell import ring_after_commit
 from ...store import for_connection
+from ...store.hand_overs import successors_of, writes_of
 from ...store.lanes import ClaimRequest, Declined, RoundTripResult
 from ...store.rows import MessageRow
-from ...transactions import one_statement, service_timeouts
+from ...transactions import one_statement, service_timeouts, write_transaction
 from ...types import Completion, Lease, State
+from .hand_overs import make_batched_writes
 from .progress import has_unwritten
 from .scan_positions import ScanPositions
 from .settle import Settlement, report_completed, restoring_states, ring_for_settled
@@ -27,6 +31,7 @@ def complete_and_claim(
 ) -> list[MessageRow] | None:
     """Complete the deliveries and claim, in a statement that commits; return the claimed rows.
 
+    Only the rows of an optional app need a transaction around that statement.
     Returns None and changes nothing if the general statements are needed.
     """
     round_trip = for_connection(connection).round_trip
@@ -35,23 +40,43 @@ def complete_and_claim(
         return None
     messages = [settlement.message for settlement in settlements]
     states = [message.state for message in messages]
-    timeouts = service_timeouts(connection)
-    with restoring_states(settlements), one_statement(connection) as (_, now):
+    timeouts, writes = service_timeouts(connection), writes_of(completions.values())
+    block = write_transaction(connection.alias) if writes else nullcontext()
+    with restoring_states(settlements), block:
         _set_states(messages, [State.COMPLETED] * len(messages))  # or the renewer sees a lost lease
-        sent_at = timing.machine_ms()
-        result = round_trip.complete_and_claim(
-            completions, request, clock=now or None, timeouts=timeouts
-        )
+        with one_statement(connection) as (_, now):
+            sent_at = timing.machine_ms()
+            result = round_trip.complete_and_claim(
+                completions, request, clock=now or None, timeouts=timeouts
+            )
         if isinstance(result, Declined):
             _set_states(messages, states)
             positions.declined |= result.queues
             return None
-    if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
-        own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
+        if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
+            own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
+        make_batched_writes(connection, writes, now=result.now)
     positions.advance(result)
+    if successors := successors_of(completions.values()):
+        claimed = {row.body for row in result.rows}
+        if not all(new.body in claimed for new in successors):
+            ring_after_commit(connection)
     ring_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
     return result.rows
+
+
+def complete_alone(connection: BaseDatabaseWrapper, settlement: Settlement) -> bool:
+    """Complete one delivery without a claim; return False if the general statements are needed."""
+    nothing = ClaimRequest(lanes=[], limit=0, shares={}, secret="", worker=None)
+    return complete_and_claim(connection, [settlement], nothing, ScanPositions()) is not None
+
+
+def mark_handed_over(claimed: Sequence["Message"], settlements: Sequence[Settlement]) -> None:
+    """Mark the messages that one round trip has both stored and claimed."""
+    if bodies := {new.body for new in successors_of(s.outcome for s in settlements)}:
+        for message in claimed:
+            message.delivery.is_handed_over = message.errors is None and message.body in bodies
 
 
 def claim_from_positions(

@@ -14,9 +14,10 @@ from ... import signals
 from ...delivery import Delivery
 from ...doorbell import ring_after_commit, ring_results_after_commit
 from ...exceptions import Retry
-from ...message import TASK
+from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
+from ...store.hand_overs import HandOver, successors_of
 from ...store.rows import SettleResult
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
@@ -25,6 +26,7 @@ from ...utils.error_text import ErrorDetails, describe_error, details_json, is_e
 from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, verb
 from .arguments import check_outcome, checked_leases
+from .hand_overs import store_hand_overs
 from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
 from .progress import keep_newest_progress
@@ -138,7 +140,8 @@ def ring_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Sett
         if message.line is not None or message.delivery.in_flight_limited:
             ring_after_commit(connection)  # waiting for a result uses both doorbells
             return
-        has_task = has_task or message.content_type == TASK
+        if not has_task and message.content_type in (TASK, CELERY):
+            has_task = not successors_of([settlement.outcome])  # callers wait for a chain's end
     if has_task:
         ring_results_after_commit(connection)
 
@@ -178,6 +181,12 @@ def _complete(
 ) -> dict[Lease, SettleResult]:
     completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
     results = for_connection(connection).settle.complete(completions, now=now)
+    if hand_overs := {
+        lease.id: outcome
+        for lease, outcome in completions.items()
+        if isinstance(outcome, HandOver) and lease in results and not results[lease].repeated
+    }:
+        store_hand_overs(connection, hand_overs, now=now)
     new = [
         settlements[lease].message
         for lease, result in results.items()

@@ -25,6 +25,7 @@ from ...utils.foreign_code import get_logger
 from ..support.decorator import verb
 from .lines import end_without_waiting
 from .progress import set_progress
+from .round_trip import complete_alone
 from .settle import Settlement, restoring_states, settle
 
 if TYPE_CHECKING:
@@ -179,8 +180,8 @@ def settle_in_transaction(settlement: Settlement, *, now: int) -> None:
         raise LockLost(message.queue, message.pk, "complete")
 
 
-def commit(settlement: Settlement, write: Callable[[int], object]) -> None:
-    """Commit `write` exactly once. It receives the time, and must call settle_in_transaction().
+def commit(settlement: Settlement, write: Callable[[int], object] | None = None) -> None:
+    """Settle exactly once. A `write` receives the time, and must call settle_in_transaction().
 
     Raises LockLost, and the errors of `write`.
     """
@@ -191,10 +192,15 @@ def commit(settlement: Settlement, write: Callable[[int], object]) -> None:
 
 
 @verb(retries=True)
-def _commit(using: str, settlement: Settlement, write: Callable[[int], object]) -> bool:
+def _commit(using: str, settlement: Settlement, write: Callable[[int], object] | None) -> bool:
     is_outermost = not _is_in_transaction(using)
-    with restoring_states([settlement]), write_transaction(using) as (_, now):
-        write(now)
+    is_in_worker = settlement.message.delivery.is_in_worker  # drain() may be in a transaction
+    if write or not (is_in_worker and complete_alone(connections[using], settlement)):
+        with restoring_states([settlement]), write_transaction(using) as (_, now):
+            if write:
+                write(now)
+            else:
+                settle_in_transaction(settlement, now=now)
     if is_outermost:
         settlement.message.delivery.mark_settled()
     return True

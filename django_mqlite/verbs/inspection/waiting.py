@@ -11,7 +11,7 @@ import time
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from threading import Lock, Thread
+from threading import Event, Lock, Thread
 from typing import TYPE_CHECKING
 
 from django.db import Error, connections
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 FIRST_POLL = 0.01
 SLOW_POLL = 0.25
 """Seconds between two reads without a ring: a quarter of the time waited, within these bounds."""
+
+RING_PAUSE = 0.002
+"""Minimum seconds between two events of next_ring()."""
 
 ANNOUNCE_INTERVAL = 2.0
 """Seconds between two announcements to the workers."""
@@ -80,6 +83,20 @@ async def await_task(
         raise TimeoutError(NO_ANSWER) from None
 
 
+def next_ring(using: str) -> Event:
+    """Return an event that is set when a task may have ended, for a caller that reads for itself.
+
+    Call it before each read, and wait no longer than poll_pause().
+    """
+    with _lock:
+        return _watcher_of(using).next_ring()
+
+
+def poll_pause(waited: float) -> float:
+    """Return the seconds until the next read if the doorbell does not ring."""
+    return min(max(waited / 4, FIRST_POLL), SLOW_POLL)
+
+
 @dataclass(slots=True, eq=False)
 class Waiter:
     """A caller that waits. Times are those of time.monotonic()."""
@@ -102,7 +119,7 @@ class Waiter:
 
     def next_read_in(self, now: float) -> float:
         """Return the seconds until the task is read again if the doorbell does not ring."""
-        return min(max((now - self.started) / 4, FIRST_POLL), SLOW_POLL, self.deadline - now)
+        return min(poll_pause(now - self.started), self.deadline - now)
 
 
 class Watcher:
@@ -114,6 +131,7 @@ class Watcher:
         self._waiters: list[Waiter] = []
         self._wakeup: Wakeup | None = None
         self._last_needed = time.monotonic()
+        self._rung = Event()
         Thread(target=self._run, name="mqlite-results", daemon=True).start()
 
     def add(self, waiter: Waiter) -> None:
@@ -121,6 +139,11 @@ class Watcher:
         self._waiters.append(waiter)
         if self._wakeup is not None:
             self._wakeup.notify()
+
+    def next_ring(self) -> Event:
+        """Return the event of the next ring. The caller holds the lock."""
+        self._last_needed = time.monotonic()
+        return self._rung
 
     def _run(self) -> None:
         try:
@@ -145,9 +168,9 @@ class Watcher:
         with _lock:
             self._waiters = [waiter for waiter in self._waiters if not waiter.future.done()]
             waiters = self._waiters.copy()
-            if not waiters:
-                if (left := self._last_needed + LINGER - started) > 0:
-                    return left
+            self._rung.set()
+            self._rung = Event()
+            if not waiters and started >= self._last_needed + LINGER:
                 del _watchers[self._key]
                 return None
         try:
@@ -161,6 +184,9 @@ class Watcher:
             for waiter in waiters:
                 if waiter.deadline <= started:
                     waiter.end(error)
+        if not waiters:
+            time.sleep(RING_PAUSE)
+            return self._last_needed + LINGER - started
         self._last_needed = now = time.monotonic()
         time.sleep(min(now - started, FIRST_POLL))  # a busy database rings all the time
         return min(waiter.next_read_in(now) for waiter in waiters)
@@ -190,12 +216,16 @@ def _watch(
 ) -> "Future[Message | None]":
     now = time.monotonic()
     waiter = Waiter(task_id, queue, now, math.inf if timeout is None else now + timeout)
-    key = using, str(connections.settings[using]["NAME"])
     with _lock:
-        if key not in _watchers:
-            _watchers[key] = Watcher(using, key)
-        _watchers[key].add(waiter)
+        _watcher_of(using).add(waiter)
     return waiter.future
+
+
+def _watcher_of(using: str) -> Watcher:
+    key = using, str(connections.settings[using]["NAME"])
+    if key not in _watchers:
+        _watchers[key] = Watcher(using, key)
+    return _watchers[key]
 
 
 def _forget_watchers() -> None:

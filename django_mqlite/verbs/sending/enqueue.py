@@ -24,10 +24,10 @@ from ..support.decorator import async_twin, verb
 from .enqueue_rows import (
     Duplicate,
     size_of,
-    store_copy,
-    store_copy_or_conflict,
     store_in_one_statement,
     store_many,
+    store_one,
+    store_one_or_conflict,
     store_unless_duplicate,
 )
 from .match_counts import count_publishes
@@ -120,7 +120,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
         message = _new_message(topic, data, options, current_trace(), self._runs_middleware)
-        (copies,) = self._store_copies(topic, [message], Publication([message]), store_copy)
+        (copies,) = self._store_copies(topic, [message], Publication([message]), store_one)
         ring_after_commit(self.connection)
         return [instance_of(self.model, self.database, new, result) for new, result in copies]
 
@@ -140,7 +140,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         topic = checked_text(topic, "topic")
         messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
-        copies = self._store_copies(topic, messages, publication, store_copy_or_conflict)
+        copies = self._store_copies(topic, messages, publication, store_one_or_conflict)
         ring_after_commit(self.connection)
         using = self.database
         return [[self._instance_or_conflict(using, *copy) for copy in batch] for batch in copies]

@@ -144,9 +144,11 @@ def store_many(
 
     Requires a write transaction. Raises the errors of check_rules() before anything is written.
     """
+    allow_time_for(connection, sum(map(size_of, messages)))
+    if len(messages) == 1:
+        return [store_one_or_conflict(connection, messages[0], now)]
     store = for_connection(connection)
     rules = store.enqueue.check_rules(queue, messages)
-    allow_time_for(connection, sum(map(size_of, messages)))
     stored: list[Stored | Duplicate | DuplicateConflict] = []
     for chunk in _chunks(messages):
         if not (rules.has_window or any(message.debounce_max_ms for message in chunk)):
@@ -249,17 +251,17 @@ def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
         yield chunk
 
 
-def store_copy(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | Duplicate:
-    """Store the copy of a published message, or return what it duplicates."""
+def store_one(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | Duplicate:
+    """Store one message in the open transaction, or return what it duplicates."""
     stored = store_in_one_statement(connection, new, now=now)
     return store_unless_duplicate(connection, new, now=now) if stored is None else stored
 
 
-def store_copy_or_conflict(
+def store_one_or_conflict(
     connection: BaseDatabaseWrapper, new: NewMessage, now: int
 ) -> Stored | Duplicate | DuplicateConflict:
-    """Call store_copy(), but return a conflict instead of raising it."""
+    """Call store_one(), but return a conflict instead of raising it."""
     try:
-        return store_copy(connection, new, now)
+        return store_one(connection, new, now)
     except DuplicateConflict as conflict:
         return conflict

@@ -207,7 +207,8 @@ class Consumer:
         quota = self._quota
         if self._poison_messages.holds_back(is_busy=self._pool.is_busy):
             return 0
-        return self._pool.free if quota is None else min(self._pool.free, quota)
+        free = max(0, self._pool.free - self._settles.occupied_slots)
+        return free if quota is None else min(free, quota)
 
     @property
     def _shares(self) -> Shares | None:
@@ -311,10 +312,11 @@ class Consumer:
         return self._claimable_queues() if claim else []
 
     def _claimable_queues(self) -> list[str]:
-        if not (self._queues.is_due and self._free):
+        expected = self._settles.next_queues
+        if not ((self._queues.is_due or expected) and self._free):
             return []
         self._skipped = self._full_queues()
-        return self._queues.claimable(self._skipped)
+        return self._queues.claimable(self._skipped, expected)
 
     def _sweep_and_register(self) -> None:
         """Run the due sweeps and refresh the worker's entry.

@@ -4,20 +4,23 @@ import json
 import math
 import time
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict, replace
 
 from django.db import Error
 
 from ...exceptions import MessageReferenced
+from ...handlers.retries import NOT_RETRIED
 from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
+from ...store.hand_overs import HandOver, successors_of
 from ...transactions import is_lock_conflict, is_refusal, short_lock_waits
 from ...transactions.outages import may_have_committed
 from ...types import Abandonment, Completion, Outcome, Rejection, State
-from ...utils.error_text import ErrorDetails
+from ...utils.error_text import ErrorDetails, describe_error
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.claim import Shares
+from ...verbs.delivery.hand_overs import SUCCESSOR_REFUSED
 from ...verbs.delivery.scan_positions import ScanPositions
 from ...verbs.delivery.settle import POSTPONED_LEASE_MS, Settlement
 from ...verbs.upkeep.sweeps import interrupt
@@ -34,6 +37,9 @@ logger = get_logger("django_mqlite.worker")
 POSTPONE_FOR = 1.0
 """Seconds until a settle is retried whose group or row is held by another transaction."""
 
+REPEATED_LOCK_TIMEOUT = 0.05
+"""The lock timeout of a retried hand-over in seconds; its locks cannot be tested in advance."""
+
 
 class PendingSettles:
     """Settlements stay queued until they are written, so a database error loses none."""
@@ -46,7 +52,7 @@ class PendingSettles:
         entry: WorkerEntry | None,
         on_retry: Callable[[], None],
     ) -> None:
-        """Call `on_retry` after each settle that may have scheduled a retry."""
+        """Call `on_retry` after each settle that may have scheduled a retry or a successor."""
         self.ready: list[Settlement] = []
         """The settlements of the next transaction."""
         self.postponed: list[Settlement] = []
@@ -62,6 +68,16 @@ class PendingSettles:
     def are_completions(self) -> bool:
         """True if every ready settlement is a completion."""
         return all(isinstance(settlement.outcome, Completion) for settlement in self.ready)
+
+    @property
+    def next_queues(self) -> set[str]:
+        """The queues in which the next transaction stores a successor."""
+        return {new.queue for new in successors_of(s.outcome for s in self.ready)}
+
+    @property
+    def occupied_slots(self) -> int:
+        """The number of postponed hand-overs. Each retry may wait, so they must not pile up."""
+        return sum(isinstance(settlement.outcome, HandOver) for settlement in self.postponed)
 
     def messages(self) -> list[Message]:
         """Return the messages that await their settle. Any thread may call this."""
@@ -92,7 +108,7 @@ class PendingSettles:
         """Write the ready settlements and claim in one transaction; return the claimed messages."""
         secret = new_secret()
         try:
-            with short_lock_waits(self._options.using) if self.ready else nullcontext():
+            with _short_waits(self._options.using, self.ready):
                 held, messages = self._messages.settle_and_claim(
                     self.ready,
                     queues,
@@ -102,13 +118,16 @@ class PendingSettles:
                     shares=shares,
                     positions=positions,
                 )
-        except (Error, MessageReferenced) as error:
-            if queues and may_have_committed(error):
+        except (Error, MessageReferenced, *SUCCESSOR_REFUSED) as error:
+            is_refused = isinstance(error, SUCCESSOR_REFUSED)
+            if queues and not is_refused and may_have_committed(error):
                 self.lost_claims.add(secret)
-            if not (self.ready and concerns_some_rows(error)):
+            if not (self.ready and (is_refused or concerns_some_rows(error))):
                 raise
+            occupied = self.occupied_slots
             self._write_singly()
-            if not queues:
+            limit -= self.occupied_slots - occupied
+            if not queues or limit <= 0:
                 return []
             return self.write(queues, limit=limit, shares=shares, positions=positions)
         for settlement, is_held in zip(self.ready, held, strict=True):
@@ -141,6 +160,8 @@ class PendingSettles:
             _log_lost_lease(settlement.message)
         elif isinstance(settlement.outcome, Completion):
             self._count(settlement)
+            if isinstance(outcome := settlement.outcome, HandOver) and outcome.successors:
+                self._on_retry()
         else:
             if settlement.counts:
                 self._count(settlement)
@@ -191,14 +212,25 @@ class PendingSettles:
                 _log_lost_lease(message)
 
 
+def _short_waits(using: str, settlements: Sequence[Settlement]) -> AbstractContextManager[None]:
+    if any(s.skips_row_in_use and isinstance(s.outcome, HandOver) for s in settlements):
+        return short_lock_waits(using, REPEATED_LOCK_TIMEOUT)
+    return short_lock_waits(using) if settlements else nullcontext()
+
+
 def _settle_alone(using: str, settlement: Settlement) -> bool | None:
     """Return whether the lease was held; None if another transaction is in the way.
 
-    Texts that the database refuses, for example for its encoding, are stored as ASCII.
+    Texts that the database refuses, for example for its encoding, are stored as ASCII. If a queue
+    refuses a successor, the message becomes a dead letter.
     """
     settlement.skips_row_in_use = True
     try:
         return _settle_or_postpone(using, settlement)
+    except SUCCESSOR_REFUSED as error:
+        settlement.error, settlement.details = error, describe_error(error)
+        settlement.outcome = Rejection(reason=NOT_RETRIED, description=settlement.details.short)
+        return _settle_alone(using, settlement)
     except Error as error:
         if not is_refusal(error):
             raise
@@ -212,7 +244,7 @@ def _settle_alone(using: str, settlement: Settlement) -> bool | None:
 def _settle_or_postpone(using: str, settlement: Settlement) -> bool | None:
     messages = Message.objects.db_manager(using)
     try:
-        with short_lock_waits(using):
+        with _short_waits(using, [settlement]):
             (is_held,), _ = messages.settle_and_claim([settlement], [], limit=0, worker="")
     except Error as error:
         if not is_lock_conflict(error):

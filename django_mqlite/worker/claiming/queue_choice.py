@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 from django.db import connections
 
@@ -112,15 +112,17 @@ class QueueChoice:
         self.may_have_work = claimed == limit or not self.can_guess
         self._empty_claims = 0
 
-    def claimable(self, full: Container[str] = ()) -> list[str]:
+    def claimable(self, full: Container[str] = (), expected: Iterable[str] = ()) -> list[str]:
         """Return the served queues with claimable messages, in order, except the `full` ones.
 
         A queue that has reached a limit is not among them. It is checked again after a commit, such
         as a settle by another worker, or once the limit has a token or a lease has expired.
         Without this read, every idle worker would take the write lock for other queues' messages.
+        The `expected` queues will get a message in the transaction of the claim.
         """
         limits = self._claimable_limits()
         self.dormant.add_those_with_tasks(limits)
+        limits = dict.fromkeys(expected, UNLIMITED) | limits  # the claim enforces any limit
         waits = {
             queue: limits[queue].opens_at - timing.now_ms()
             for queue in self._queues_in_order()

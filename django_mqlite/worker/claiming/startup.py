@@ -10,7 +10,7 @@ from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
 from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
 from ...handlers import Handler
 from ...models import Queue
-from ...schema import check_schema, missing_app_table, schema_differences
+from ...schema import check_schema, missing_app_routine, missing_app_table, schema_differences
 from ...store import for_connection
 from ...transactions import write_transaction
 from ...utils.foreign_code import get_logger
@@ -38,7 +38,7 @@ def check_writable(using: str) -> None:
             store = for_connection(connection)
             store.storage.acquire_write_lock()
             differences = schema_differences(connection)
-            missing = missing_app_table(connection)
+            missing = missing_app_table(connection) or missing_app_routine(connection)
     except Error as error:
         raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
     if differences:

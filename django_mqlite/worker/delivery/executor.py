@@ -17,7 +17,7 @@ from django.db import connections
 from ...delivery import Delivery
 from ...extensions.tasks import handler_of
 from ...handlers import Handler
-from ...message import TASK, timeout_ms_of
+from ...message import CELERY, TASK, timeout_ms_of
 from ...models import Message
 from ...tracing import delivery_span
 from .cancellation import REPEAT_AFTER, Activity, current_activity
@@ -49,6 +49,8 @@ class Executor:
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
+        if message.content_type == CELERY:  # its handler is never async, and slow to build
+            return False
         if message.content_type != TASK:  # only a task may import code of the project
             return handler_of(message, self.handlers).is_async
         of_queue = self.handlers.get(message.queue)

@@ -1,0 +1,44 @@
+"""Store what completed messages hand over, in the transaction that has completed them."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...doorbell import ring_after_commit
+from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
+from ...store import for_connection
+from ...store.hand_overs import BatchedWrite, HandOver, successors_of, writes_of
+from ...types import NewMessage
+from ..sending.enqueue_rows import store_one
+
+SUCCESSOR_REFUSED = (GroupRequired, PriorityRefused, QueueNotFound)
+
+
+def store_hand_overs(
+    connection: BaseDatabaseWrapper, hand_overs: Mapping[int, HandOver], *, now: int
+) -> None:
+    """Make the writes of the messages with these ids. Raises one of SUCCESSOR_REFUSED."""
+    for id, hand_over in hand_overs.items():
+        if hand_over.body is not None:
+            for_connection(connection).settle.replace_body(id, hand_over.body)
+    _enqueue(connection, successors_of(hand_overs.values()), now)
+    make_batched_writes(connection, writes_of(hand_overs.values()), now=now)
+
+
+def make_batched_writes(
+    connection: BaseDatabaseWrapper, writes: Sequence[BatchedWrite], *, now: int
+) -> None:
+    """Write the rows of optional apps, and enqueue the messages that follow from them."""
+    batches = defaultdict(list)
+    for store, row in writes:
+        batches[store].append(row)
+    for store, rows in batches.items():
+        _enqueue(connection, list(store(connection, rows, now)), now)
+
+
+def _enqueue(connection: BaseDatabaseWrapper, successors: Sequence[NewMessage], now: int) -> None:
+    for successor in successors:
+        store_one(connection, successor, now)
+    if successors:
+        ring_after_commit(connection)
