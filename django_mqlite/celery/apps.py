@@ -26,9 +26,9 @@ class CeleryConfig(AppConfig):
 
     def ready(self) -> None:
         # These modules need models.
-        from . import beat, callers, checks, chords, extension, loaddata  # noqa: PLC0415
+        from . import beat, callers, checks, extension, groups, loaddata  # noqa: PLC0415
 
-        chords.keep_group_indexes()
+        groups.send_groups_together()
         register_extension(extension.CeleryExtension())
         register(checks.check_celery, "mqlite")
         pre_save.connect(loaddata.load_message, sender="django_mqlite.Message")

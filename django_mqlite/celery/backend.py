@@ -1,7 +1,9 @@
 """Celery's result backend `mqlite://`."""
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator
+from threading import Event
 from typing import Any
 
 from celery import states
@@ -19,15 +21,17 @@ from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
 from ..transactions.pools import release_pooled_connections
 from ..types import Completion
+from ..verbs.inspection.waiting import next_ring, poll_pause
 from . import chords
 from .callers import from_anywhere
 from .envelope import CONTINUATION_FACTOR, as_text
 from .exceptions import NotSupported
+from .groups import collecting_group
 from .results import forget, put, stored_group, stored_results
 from .runs import current_run, write_records
 
-FIRST_POLL = 0.005
-"""Seconds between the first reads of get(). The pause then grows to its `interval`."""
+MIN_PAUSE_SHARE = 0.02
+"""The minimum pause between reads, as a fraction of the wait so far: a busy queue always rings."""
 
 Meta = dict[str, Any]
 
@@ -151,7 +155,9 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         started = next_call = time.monotonic()
         interval = interval or 0.5
         unfinished: dict[str, str | None] = dict.fromkeys(task_ids)
+        ring: Event | None = None  # a result that is already there needs no listener
         while True:
+            read_at = time.monotonic()
             yield from self._take_finished(unfinished, on_message)
             if not unfinished:
                 return
@@ -162,8 +168,13 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             if timeout is not None and waited >= timeout:
                 raise CeleryTimeoutError("The operation timed out.")
             _prepare_to_wait()
-            pause = min(max(FIRST_POLL, waited / 10), interval)
-            time.sleep(pause if timeout is None else min(pause, timeout - waited))
+            if ring is not None:
+                left = math.inf if timeout is None else timeout - waited
+                longest = min(poll_pause(waited), interval, left)
+                shortest = min(max(time.monotonic() - read_at, waited * MIN_PAUSE_SHARE), longest)
+                time.sleep(shortest)
+                ring.wait(longest - shortest)
+            ring = next_ring(Message.objects.database)
 
     def _take_finished(
         self, unfinished: dict[str, str | None], on_message: Callable[[Meta], object] | None
@@ -194,6 +205,8 @@ def _prepare_to_wait() -> None:
             "get() cannot wait inside a TestCase, whose tasks no worker can see. Call "
             "django_mqlite.testing.drain() first."
         )
+    if group := collecting_group():  # a receiver of its signals may wait for a task
+        group.flush()
     if read_ahead := getattr(connections[using].connection, "read_ahead", None):
         read_ahead()  # on SQLite, a loop over iterator() would hide each new result
     release_pooled_connections()

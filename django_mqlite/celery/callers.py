@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+import selectors
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextvars import copy_context
@@ -28,12 +30,16 @@ T = TypeVar("T")
 BUSY_AFTER, DEADLOCKED_AFTER = 0.02, 10.0
 """Seconds to wait for the thread of async_to_sync(), without and with a transaction in it."""
 
+IDLE_AFTER = 1.0
+"""Seconds without a send after which the connection is tested."""
+
 _tracked: WeakValueDictionary[int, Any] = WeakValueDictionary()
 
 
 def track_connection(connection: Any, **_: Any) -> None:
     """Record the process and the thread of a connection. A receiver of connection_created."""
     connection.mqlite_pid, connection.mqlite_thread = os.getpid(), get_ident()
+    connection.mqlite_used_at = time.monotonic()
     _tracked[id(connection)] = connection
 
 
@@ -133,3 +139,22 @@ def reconnecting(query: Callable[[], T]) -> T:
         if not (is_idle and close_broken_connection(connection.alias)):
             raise
     return query()
+
+
+def replace_dropped_connection(connection: Any) -> None:
+    """Test a connection that may be broken before a send, which could not be repeated safely.
+
+    A server that ends a session makes its socket readable. A firewall drops an idle one silently.
+    """
+    driver = connection.connection
+    if connection.vendor != "postgresql" or driver is None or not connection.autocommit:
+        return
+    before, connection.mqlite_used_at = getattr(connection, "mqlite_used_at", 0), time.monotonic()
+    if driver.closed or connection.mqlite_used_at - before >= IDLE_AFTER or _is_readable(driver):
+        close_broken_connection(connection.alias)
+
+
+def _is_readable(driver: Any) -> bool:
+    with selectors.DefaultSelector() as selector:
+        selector.register(driver.fileno(), selectors.EVENT_READ)
+        return bool(selector.select(0))

@@ -5,10 +5,9 @@ that calls the chord's body or its errbacks.
 """
 
 from collections.abc import Iterator
-from functools import partial, wraps
 from typing import Any
 
-from celery import VERSION, group, signature, states
+from celery import signature, states
 from celery.app.task import Context
 from celery.backends.base import BaseBackend
 from celery.exceptions import ChordError
@@ -17,16 +16,16 @@ from celery.utils.functional import _regen, maybe_list
 from django.db import Error
 
 from ..exceptions import MessageTooLarge, Reject
-from ..handlers.middleware import without_middleware
 from ..message import CELERY
-from ..models import Message
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
+from ..verbs.sending.enqueue import new_messages_of
 from . import envelope
 from .context import context_of, inherited_properties
 from .project import stored_name
-from .runs import TaskRun, current_run, read, records, write_records
-from .store import Records
+from .runs import TaskRun, current_run, read, records, write, write_records
+from .store import Part
+from .writes import CountMember
 
 logger = get_logger("django_mqlite.worker")
 
@@ -40,23 +39,6 @@ OWN_PRIORITY = 1_000
 """Above that of any task, so that a join or a report does not wait behind a backlog."""
 
 CANVASES = ("chain", "group", "chord")
-
-
-def keep_group_indexes() -> None:
-    """Keep a group from overwriting the positions of its members, as Celery does since 5.6.
-
-    If a group replaces a chord's member, earlier versions give all its tasks that member's
-    `group_index`, so that no result backend can order their results.
-    """
-    if VERSION[:2] >= (5, 6):
-        return
-    apply_tasks = group._apply_tasks  # noqa: SLF001
-
-    @wraps(apply_tasks)
-    def without_index(*args: Any, group_index: int | None = None, **options: Any) -> Any:
-        return apply_tasks(*args, **options)
-
-    group._apply_tasks = without_index  # noqa: SLF001
 
 
 def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: Any) -> None:
@@ -98,14 +80,15 @@ def on_chord_part_return(
     """
     if not (request.group and request.id) or getattr(request, "subtask_type", None) in CANVASES:
         return
-    part = {
-        "name": str(request.group),
-        "member": str(request.id),
-        "number": LAST if request.group_index is None else request.group_index,
-        "state": state,
-        "value": envelope.as_text(backend, [backend.encode_result(result, state), called]),
-    }
-    write_records(partial(_count, part, request, current_run.get(), backend.app))
+    part = Part(
+        name=str(request.group),
+        member=str(request.id),
+        number=LAST if request.group_index is None else request.group_index,
+        state=state,
+        value=envelope.as_text(backend, [backend.encode_result(result, state), called]),
+        join=_join_of(request, current_run.get(), backend.app),
+    )
+    write(CountMember(part))
 
 
 def fail_unsent(
@@ -135,23 +118,19 @@ def _tasks_in(signatures: Any) -> Iterator[Any]:
         yield from _tasks_in(item["options"].get("chain"))
 
 
-def _count(
-    part: dict[str, Any], request: Any, run: TaskRun | None, app: Any, rows: Records
-) -> None:
-    if not rows.add_part(part):
-        return
+def _join_of(request: Any, run: TaskRun | None, app: Any) -> NewMessage:
     headers = envelope.custom_headers(bytes(run.message.body)) if run else request.headers
     body = envelope.of_join(request, headers or {}, app)
     properties = inherited_properties(run.message) if run else None
     queue = (request.delivery_info or {}).get("routing_key")
     queue = stored_name(queue or (run.message.queue if run else app.conf.task_default_queue))
-    enqueue_own(queue, body, envelope.JOIN, properties, id=f"{request.group}:join")
+    return own_message(queue, body, envelope.JOIN, properties, id=f"{request.group}:join")
 
 
-def enqueue_own(
+def own_message(
     queue: str, body: bytes, role: str, properties: str | None = None, id: str | None = None
-) -> None:
-    """Enqueue a join or a report. Its contents have passed the size limit before."""
+) -> NewMessage:
+    """Return a join or a report. Its contents have passed the size limit before."""
     subject = role.replace(":", ".")
     new = NewMessage(
         queue,
@@ -163,7 +142,7 @@ def enqueue_own(
         correlation_id=id,
         priority=OWN_PRIORITY,
     )
-    without_middleware(Message.objects).enqueue(queue, new)
+    return new_messages_of(queue, [new], {})[0]
 
 
 def join(run: TaskRun, app: Any) -> None:

@@ -1,33 +1,27 @@
 """Celery's revoke(), which discards a task.
 
 A task that cannot be discarded, because it is running or has not been sent yet, gets a *mark*. The
-worker refuses the next message of a marked task, and the sweep then deletes the mark.
+trigger of migration 0003 flags the next message of a marked task, the worker refuses it, and the
+sweep then deletes the mark.
 """
 
-from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
 from celery.utils.functional import maybe_list
-from django.db import connections
 
-from .. import timing
 from ..models import Message
-from ..schema import migrating
-from ..transactions import after_commit, write_lock, write_transaction
-from ..types import UNFINISHED, NewMessage, State
+from ..transactions import after_commit, write_transaction
+from ..types import UNFINISHED, State
 from ..utils.validation import checked_text
 from ..verbs.discard import discard_rows
 from ..verbs.support.decorator import verb
-from . import envelope, store
-from .runs import records, write, write_records
+from . import store
+from .runs import write
 from .sweep import sweep
 
 REVOCATION_MS = 30 * 86_400_000
 """The time for which a mark applies to a retry, or to a task that follows another."""
-
-NEW_CALL_MS = 3 * 3_600_000
-"""The time for which it also applies to a new call with the same id, as in Celery's worker."""
 
 
 def request_revocation(arguments: dict[str, Any]) -> list[str]:
@@ -55,20 +49,3 @@ def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
             store.Records(connection, now).put("revoked", task_id, str(now), REVOCATION_MS)
         if discarded:
             after_commit(using, partial(sweep, using, limit=discarded))
-
-
-@verb
-def apply_mark(using: str, new: NewMessage) -> NewMessage:
-    """Return the message to store. If its task is marked, the worker will refuse it at once."""
-    connection, task_id = connections[using], str(new.correlation_id)
-    if connection in migrating:  # the app's table may not exist yet
-        return new
-    # On SQLite, a transaction that has read cannot wait for the write lock.
-    with nullcontext() if connection.get_autocommit() else write_lock(using):
-        marked_at = records().get("revoked", task_id)
-    if marked_at is None:
-        return new
-    if new.reply_to is None and timing.now_ms() - int(marked_at) > NEW_CALL_MS:
-        write_records(lambda records: records.delete("revoked", task_id))
-        return new
-    return new._replace(reply_to=new.reply_to or envelope.NEXT, delay_ms=0)

@@ -41,6 +41,11 @@ TASK_LIMITS = "mqlite.task_limits"
 CONTINUATION_FACTOR = 64
 """The size limit for passing on results, such as those of a chord, in units of MAX_BODY_BYTES."""
 
+CONTINUATIONS = ("chain", "callbacks", "chord")
+
+MAX_KEPT_WHOLE = 4_096
+"""The size in bytes up to which a completed task keeps the signatures of the tasks after it."""
+
 CELERYS_HEADERS = {*vars(Context), "argsrepr", "kwargsrepr", "lang", "task"} - {"headers"}
 
 ESCAPES = re.compile(r"\\\\|(?:\\u(?!00[0-7])[0-9a-f]{4})+")
@@ -145,6 +150,20 @@ def encode(envelope: dict[str, Any]) -> bytes:
     """Return the body of the envelope's message."""
     text = str(dumps(envelope, separators=(",", ":"), ensure_ascii=False))
     return text.encode(errors="backslashreplace")  # a lone surrogate stays escaped
+
+
+def without_continuations(body: bytes) -> bytes | None:
+    """Return the shorter body that a completed task keeps, or None to keep it as it is.
+
+    Each link carries the rest of its chain, so whole bodies would need quadratic space.
+    """
+    if len(body) <= MAX_KEPT_WHOLE:
+        return None
+    envelope = json.loads(body)
+    if not any(map(envelope["embed"].get, CONTINUATIONS)):
+        return None
+    envelope["embed"] |= dict.fromkeys(CONTINUATIONS)
+    return encode(envelope)
 
 
 def sender_in(body: bytes) -> str | None:

@@ -2,6 +2,7 @@
 
 import re
 import sys
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -9,24 +10,20 @@ from django.db import connections
 from django.db.models.signals import post_migrate
 
 from ..conf import get_settings
-from ..exceptions import QueueNotFound
-from ..handlers.middleware import without_middleware
 from ..message import CELERY_RETRY, MessageOptions, new_message
 from ..models import Message
 from ..schema import migrating, needs_migration
-from ..types import NewMessage
 from ..utils.validation import checked_text
 from ..verbs.sending.enqueue import new_messages_of
 from ..verbs.support.base import require_queue
 from . import envelope
-from .callers import reconnecting
-from .control import apply_mark
 from .exceptions import NotSupported
 from .models import Record
 from .project import celery_apps, stored_name
 from .queues import ensure_queue
-from .runs import Write, current_run, read, write
+from .runs import current_run, read, write
 from .sending import current_call
+from .writes import Send, Write
 
 WILDCARDS = {"*": r"\.[^.]+", "#": r"(?:\..*)?"}
 
@@ -77,7 +74,7 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
         return
     if run is not None and not run.is_in_body:
         options["reply_to"] = envelope.NEXT
-    store = _prepared(queue, body, options, create)
+    store = replace(_prepared(queue, body, options, create), is_member=_is_in_group(contents))
     if _awaits_migration():
         _after_migration(store)
     else:
@@ -89,6 +86,12 @@ def _rollback_option(contents: dict[str, Any], app: Any) -> Any:
     task = app._tasks.get(contents["headers"]["task"])  # noqa: SLF001 - `tasks` finalizes the app
     option = contents["properties"].get("send_on_rollback", getattr(task, "send_on_rollback", None))
     return None if option is None or _is_in_chord(contents) else option
+
+
+def _is_in_group(contents: dict[str, Any]) -> bool:
+    links = contents["embed"].get("chain") or ()
+    ids = (link.get("options", {}).get("group_id") for link in links)
+    return bool(contents["headers"].get("group") or any(ids))
 
 
 def _is_in_chord(contents: dict[str, Any]) -> bool:
@@ -134,7 +137,7 @@ def _succeeds(headers: dict[str, Any], request: dict[str, Any]) -> bool:
     return is_replacement or str(headers["id"]) == request["id"]
 
 
-def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Write) -> Write:
+def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Write) -> Send:
     """Validate the message and run the middleware now; return the function that stores it."""
     run, limit = current_run.get(), get_settings().max_body_bytes
     if run and (options.get("reply_to") or run.message.subject == "celery.chord_unlock"):
@@ -143,14 +146,4 @@ def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Wr
     (new,) = new_messages_of(queue, [checked], {}, middleware=True)
     if new.reply_to and run and queue != run.message.queue:
         read(create_queue)  # while the task can still fail
-    return partial(_store, new, create_queue)
-
-
-def _store(new: NewMessage, create_queue: Write) -> None:
-    messages = without_middleware(Message.objects)
-    new = reconnecting(partial(apply_mark, messages.database, new))
-    try:
-        messages.enqueue(new.queue, new)
-    except QueueNotFound:
-        create_queue()
-        messages.enqueue(new.queue, new)
+    return Send(new, create_queue)

@@ -2,10 +2,11 @@
 
 After the task's body, Celery publishes the next tasks, stores the result and counts the chord, and
 it calls the project's code in between. The writes are collected in memory and made in one short
-transaction, so that none of that code runs inside it.
+transaction, so that none of that code runs inside it. If no hook waits for that commit, the worker
+makes it together with its next claim.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -26,11 +27,13 @@ from ..types import Completion, HandlerResult, Outcome
 from ..verbs.delivery.settle import Settlement
 from ..verbs.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
 from .callers import from_anywhere, reconnecting
+from .envelope import without_continuations
+from .groups import collecting_group
 from .project import celery_app, sends_on_rollback
 from .store import Records
+from .writes import Send, Write, hand_over, is_making_writes, make_writes
 
 T = TypeVar("T")
-Write = Callable[[], object]
 
 
 class CommitFailed(BaseException):
@@ -82,23 +85,39 @@ class TaskRun:
 
     def commit(self) -> None:
         """Make the writes and settle the message, or do neither. Raises CommitFailed."""
+        self._commit(self._take_writes())
+
+    def commit_soon(self) -> None:
+        """Leave the writes to the worker's next batch, or commit now if they do not fit into it."""
+        if self.successors or self.writes or self.failure:
+            writes = self._take_writes()
+            if writes or not self.message.delivery.is_in_worker:
+                self._commit(writes)
+
+    def result(self) -> HandlerResult:
+        """Return the outcome, which the worker settles unless it is already committed."""
+        self.commit_soon()
+        return HandlerResult(outcome=self.outcome, error=self.error)
+
+    def _take_writes(self) -> list[Write]:
+        """Move the collected writes into the outcome if possible; return the rest."""
         writes, self.successors, self.writes = [*self.successors, *self.writes], [], []
         self.is_collecting = False
         if self.failure is not None:
             raise self.failure
+        if writes and type(self.outcome) is Completion:
+            body = without_continuations(bytes(self.message.body))
+            self.outcome, writes = hand_over(self.outcome, writes, body)
+        return writes
+
+    def _commit(self, writes: list[Write]) -> None:
         settlement = Settlement(self.message, self.outcome, self.error)
         try:
             _refuse_open_transactions(self.using)
-            commit(settlement, partial(_write_end, settlement, writes))
+            commit(settlement, partial(_write_end, settlement, writes) if writes else None)
         except (Error, MqliteError) as error:
             self.failure = CommitFailed(error)
             raise self.failure from error
-
-    def result(self) -> HandlerResult:
-        """Commit any writes. Without them, the worker settles the message in its next batch."""
-        if self.successors or self.writes or self.failure:
-            self.commit()
-        return HandlerResult(outcome=self.outcome, error=self.error)
 
     @from_anywhere
     def write_state(self, action: Callable[[Records], object]) -> None:
@@ -119,19 +138,6 @@ class TaskRun:
 def _write_end(settlement: Settlement, writes: list[Write], now: int) -> None:
     settle_in_transaction(settlement, now=now)
     make_writes(writes)  # last, because the members of a chord wait for each other's commit
-
-
-_is_ending_task = ContextVar("mqlite_celery_is_ending_task", default=False)
-
-
-def make_writes(writes: Iterable[Write]) -> None:
-    """Make the collected writes. What they send in turn must not outlast their rollback."""
-    token = _is_ending_task.set(True)
-    try:
-        for write in writes:
-            write()
-    finally:
-        _is_ending_task.reset(token)
 
 
 def _refuse_open_transactions(using: str) -> None:
@@ -172,7 +178,7 @@ def read(query: Callable[[], T]) -> T:
 
 @from_anywhere
 def write(action: Write, app: Any = None, on_rollback: bool | None = None) -> None:
-    """Make a write now, or with the completion if the current task has ended or is replaced.
+    """Make a write now, with its group, or with the completion of a task that is ending.
 
     `on_rollback`, or else the app's setting, decides whether it outlasts the caller's rollback.
     """
@@ -181,15 +187,19 @@ def write(action: Write, app: Any = None, on_rollback: bool | None = None) -> No
         run.successors.append(action)
     elif run is not None and run.is_collecting:
         run.writes.append(action)
-    elif _outlasts_rollback(app, on_rollback):
+    elif is_making_writes.get():
+        action()
+    elif isinstance(action, Send) and action.is_member and (group := collecting_group()):
+        group.add(action, lasts=_outlasts_rollback(app, on_rollback))
+    elif connections[Message.objects.database].in_atomic_block and _outlasts_rollback(
+        app, on_rollback
+    ):
         write_despite_rollback(Message.objects.database, action)
     else:
         action()
 
 
 def _outlasts_rollback(app: Any, option: bool | None) -> bool:
-    if _is_ending_task.get() or not connections[Message.objects.database].in_atomic_block:
-        return False
     return sends_on_rollback(app or celery_app()) if option is None else option
 
 

@@ -1,11 +1,13 @@
 """The SQL of the table mqlite_celery. docs/internals.md lists the kinds of rows."""
 
-from collections.abc import Sequence
+import json
+from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
 from ..message import CELERY
 from ..store.statement import Connection, Statement
+from ..types import NewMessage
 
 INSERT = "INSERT INTO mqlite_celery"
 UPSERT = "ON CONFLICT (kind, name, member) DO UPDATE SET"
@@ -82,12 +84,21 @@ COUNT = Statement(f"""
     {INSERT} AS old (kind, name, number, expires_at)
     VALUES ('chord', %(name)s, %(count)s, %(expires_at)s)
     {UPSERT} number = old.number + excluded.number
-    RETURNING number = total
+    RETURNING number >= total AND number - %(count)s < total
 """)
 
-ADD_PART = Statement(f"""
+ADD_PARTS_ON_SQLITE = Statement(f"""
     {INSERT} (kind, name, member, number, state, value)
-    VALUES ('part', %(name)s, %(member)s, %(number)s, %(state)s, %(value)s)
+    SELECT 'part', %(name)s, json_extract(value, '$[0]'), json_extract(value, '$[1]'),
+           json_extract(value, '$[2]'), json_extract(value, '$[3]')
+      FROM json_each(%(parts)s) WHERE true
+    ON CONFLICT DO NOTHING
+""")
+
+ADD_PARTS_ON_POSTGRESQL = Statement(f"""
+    {INSERT} (kind, name, member, number, state, value)
+    SELECT 'part', %(name)s, value ->> 0, (value ->> 1)::bigint, value ->> 2, value ->> 3
+      FROM jsonb_array_elements(%(parts)s::jsonb)
     ON CONFLICT DO NOTHING
 """)
 
@@ -135,6 +146,31 @@ TAKE_UNLOCKED = Statement(f"""
 """)
 
 EXPIRE = Statement(f"UPDATE mqlite_celery SET expires_at = %(at)s WHERE {ROW} AND member = ''")
+
+
+class Part(NamedTuple):
+    """The outcome of a member of the chord `name`, and the message that follows the last one."""
+
+    name: str
+    member: str
+    number: int
+    state: str
+    value: str
+    join: NewMessage
+
+
+def add_parts(connection: Connection, parts: list[Part], now: int) -> Iterator[NewMessage]:
+    """Count members, or replace their failures; yield the join of each chord that they fill."""
+    add = ADD_PARTS_ON_POSTGRESQL if connection.vendor == "postgresql" else ADD_PARTS_ON_SQLITE
+    for name in sorted({part.name for part in parts}):  # so that two batches cannot deadlock
+        members = [part for part in parts if part.name == name]
+        rows = [(part.member, part.number, part.state, part.value) for part in members]
+        count = add.run(connection, name=name, parts=json.dumps(rows, ensure_ascii=False))
+        if count < len(rows):
+            for member, _, state, value in rows:
+                REPLACE_PART.run(connection, name=name, member=member, state=state, value=value)
+        if count and Records(connection, now).count_members(name, count):
+            yield members[-1].join
 
 
 class Records(NamedTuple):
@@ -193,18 +229,11 @@ class Records(NamedTuple):
         SIZE_CHORD.run(self.connection, name=name, total=total)
 
     def count_members(self, name: str, count: int) -> bool:
-        """Add to a chord's count and return whether it is full.
+        """Add to a chord's count and return whether that has filled it.
 
         If the chord has already ended, its new row expires at once, with any late parts.
         """
         return bool(COUNT.value(self.connection, name=name, count=count, expires_at=0))
-
-    def add_part(self, part: dict[str, Any]) -> bool:
-        """Count a member, or replace its failure; return whether it has filled the chord."""
-        if ADD_PART.run(self.connection, **part):
-            return self.count_members(part["name"], 1)
-        REPLACE_PART.run(self.connection, **part)
-        return False
 
     def full_chord(self, name: str) -> tuple[list[tuple[Any, ...]], str | None] | None:
         """Return the parts and the shape of a chord, or None unless all members have ended."""

@@ -16,7 +16,9 @@ from celery.app.task import Context
 from django.db import Error, connections
 
 from .. import timing
+from ..doorbell import ring_results_after_commit
 from ..exceptions import MqliteError
+from ..handlers.middleware import without_middleware
 from ..models import Message, Queue
 from ..transactions import can_commit, short_lock_waits, write_transaction
 from ..utils.foreign_code import get_logger
@@ -25,9 +27,10 @@ from . import chords, envelope
 from .context import context_of, inherited_properties
 from .foreign import is_external, record
 from .project import app_of_task, celery_app, is_broker_of, stored_name
-from .runs import TaskRun, Write, make_writes, running, write, write_records
+from .runs import TaskRun, running, write, write_records
 from .store import Records
 from .tracer import commit_with_errbacks
+from .writes import Write, make_writes
 
 logger = get_logger("django_mqlite.worker")
 
@@ -72,6 +75,8 @@ def sweep(using: str, *, limit: int) -> int:
     }
     with running(None), short_lock_waits(using), write_transaction(using) as begun:
         records = Records(*begun)
+        if notes:
+            ring_results_after_commit(connections[using])
         return sum(
             _pass_on(using, records, name, notes[name]) if note else records.take(kind, name)
             for kind, name, note, _ in due
@@ -148,7 +153,8 @@ def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
         write_records(lambda records: records.delete("result", request.id))
     if not _revocation(facts) or is_external(backend) or signals.task_revoked.receivers:
         properties = inherited_properties(run.message, **facts)
-        write(partial(chords.enqueue_own, facts["queue"], body, envelope.REPORT, properties))
+        new = chords.own_message(facts["queue"], body, envelope.REPORT, properties)
+        write(partial(without_middleware(Message.objects).enqueue, new.queue, new))
 
 
 def _backend_of(request: Any, app: Any) -> Any:

@@ -178,8 +178,10 @@ def mark_as_done(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None:
     _, request, is_stored = args
     if request.chord or (is_stored and not isinstance(backend, DisabledBackend)):
         record(backend, call)
-    if run.successors or run.writes or _is_observed(run.task):
+    if _is_observed(run.task):
         run.commit()
+    else:
+        run.commit_soon()
 
 
 def _is_observed(task: Any) -> bool:

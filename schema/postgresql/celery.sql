@@ -148,6 +148,45 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_celery_sent()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+DECLARE
+    callers_path TEXT;
+BEGIN
+    IF current_schema() IS NULL OR NOT (NEW.state IN ('active', 'scheduled') AND NEW.errors IS NULL) THEN
+        RETURN NEW;
+    END IF;
+    IF NOT pg_table_is_visible(TG_RELID) THEN
+        callers_path := current_setting('search_path');
+        PERFORM set_config('search_path',
+            concat_ws(', ', quote_ident(TG_TABLE_SCHEMA), nullif(callers_path, '')), true);
+    END IF;
+    IF EXISTS (SELECT FROM mqlite_celery
+             WHERE kind = 'revoked' AND name = NEW.correlation_id AND member = ''
+               AND expires_at + 0 > NEW.enqueued_at) THEN
+        DELETE FROM mqlite_celery
+             WHERE kind = 'revoked' AND name = NEW.correlation_id AND member = ''
+               AND expires_at + 0 > NEW.enqueued_at
+               AND NEW.reply_to IS NULL
+               AND CASE kind WHEN 'revoked' THEN CAST(value AS BIGINT) END
+                   < NEW.enqueued_at - 10800000;
+        IF NOT FOUND THEN
+            NEW.reply_to := coalesce(NEW.reply_to, 'celery:next');
+            NEW.state := 'scheduled';
+            NEW.visible_at := NEW.enqueued_at;
+        END IF;
+    END IF;
+    IF callers_path IS NOT NULL THEN
+        PERFORM set_config('search_path', callers_path, true);
+    END IF;
+    RETURN NEW;
+END
+$function$;
+
 CREATE TRIGGER mqlite_celery_copied AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = 'dead_lettered'::text))) EXECUTE FUNCTION mqlite_celery_copied();
 
 CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = ANY (ARRAY['active'::text, 'scheduled'::text, 'deferred'::text])))) EXECUTE FUNCTION mqlite_celery_deleted();
@@ -155,3 +194,5 @@ CREATE TRIGGER mqlite_celery_deleted AFTER DELETE ON public.mqlite_messages FOR 
 CREATE TRIGGER mqlite_celery_died AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (new.state = 'dead_lettered'::text) AND (old.state <> 'dead_lettered'::text) AND (new.dead_letter_reason <> 'TaskFailed'::text))) EXECUTE FUNCTION mqlite_celery_died();
 
 CREATE TRIGGER mqlite_celery_redriven AFTER UPDATE OF state ON public.mqlite_messages FOR EACH ROW WHEN (((old.content_type = 'application/vnd.django-mqlite.celery+json'::text) AND (old.state = 'dead_lettered'::text))) EXECUTE FUNCTION mqlite_celery_redriven();
+
+CREATE TRIGGER mqlite_celery_sent BEFORE INSERT ON public.mqlite_messages FOR EACH ROW WHEN ((new.content_type = 'application/vnd.django-mqlite.celery+json'::text)) EXECUTE FUNCTION mqlite_celery_sent();

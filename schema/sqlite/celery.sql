@@ -65,3 +65,23 @@ CREATE TRIGGER mqlite_celery_redriven AFTER UPDATE OF state ON mqlite_messages W
                 WHERE m.correlation_id = OLD.correlation_id AND m.id + 0 >= OLD.id
                   AND m.state || '' IN ('active', 'scheduled') AND m.errors IS NOT NULL);
     END;
+
+CREATE TRIGGER mqlite_celery_sent AFTER INSERT ON mqlite_messages
+    WHEN NEW.content_type = 'application/vnd.django-mqlite.celery+json'
+     AND NEW.state IN ('active', 'scheduled') AND NEW.errors IS NULL
+     AND EXISTS (SELECT 1 FROM mqlite_celery
+             WHERE kind = 'revoked' AND name = NEW.correlation_id AND member = ''
+               AND expires_at + 0 > NEW.enqueued_at)
+    BEGIN
+        DELETE FROM mqlite_celery
+             WHERE kind = 'revoked' AND name = NEW.correlation_id AND member = ''
+               AND expires_at + 0 > NEW.enqueued_at
+               AND NEW.reply_to IS NULL
+               AND CASE kind WHEN 'revoked' THEN CAST(value AS BIGINT) END
+                   < NEW.enqueued_at - 10800000;
+        UPDATE mqlite_messages
+           SET reply_to = coalesce(reply_to, 'celery:next'), visible_at = enqueued_at
+         WHERE id = NEW.id AND EXISTS (SELECT 1 FROM mqlite_celery
+             WHERE kind = 'revoked' AND name = NEW.correlation_id AND member = ''
+               AND expires_at + 0 > NEW.enqueued_at);
+    END;

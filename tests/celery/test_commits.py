@@ -30,6 +30,14 @@ def no_pause(monkeypatch):
     monkeypatch.setattr(under_lease, "time", SimpleNamespace(sleep=lambda seconds: None))
 
 
+@pytest.fixture(autouse=True)
+def observed():
+    """Make each run commit in its own thread. test_hand_overs.py covers the worker's batches."""
+    receiver = signals.task_success.connect(lambda **_: None, weak=False)
+    yield receiver
+    signals.task_success.disconnect(receiver)
+
+
 def subjects():
     return list(Message.objects.order_by("pk").values_list("subject", flat=True))
 
@@ -57,7 +65,19 @@ def fail_commits(monkeypatch, times, *, after=False, error=None):
             left.pop()
             raise error or outage()
 
+    def failing_statement(*arguments):
+        connection.ensure_connection()
+        if (after or not left) and not complete(*arguments):
+            return False
+        if left:
+            left.pop()
+            raise error or outage()
+        return True
+
+    complete = under_lease.complete_alone
     monkeypatch.setattr(under_lease, "write_transaction", failing)
+    if connection.vendor == "postgresql":
+        monkeypatch.setattr(under_lease, "complete_alone", failing_statement)
 
 
 @commits
@@ -199,13 +219,19 @@ def test_run_that_has_lost_its_lease_stores_nothing(task, add):
 
 
 @commits
+@pytest.mark.parametrize("has_hook", [False, True])
 @pytest.mark.parametrize("has_link", [False, True])
 @pytest.mark.parametrize(
     "begin",
     [lambda: transaction.set_autocommit(False), lambda: connection.cursor().execute("BEGIN")],
     ids=["autocommit", "BEGIN"],
 )
-def test_task_that_leaves_a_transaction_open_fails_once(task, add, has_link, begin):
+def test_task_that_leaves_a_transaction_open_fails_once(
+    task, add, observed, has_hook, has_link, begin
+):
+    if not has_hook:
+        signals.task_success.disconnect(observed)
+
     @task(acks_late=True)
     def careless():
         begin()

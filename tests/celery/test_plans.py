@@ -39,7 +39,9 @@ BY_NAME, BY_MEMBER = f"{KEY} (kind=? AND name=?)", f"{KEY} (kind=? AND name=? AN
 BY_TASK = "INDEX mqlite_messages_correlation_id (correlation_id=?)"
 
 EXPECTED = {
-    **dict.fromkeys(("ADD_PART", "COUNT", "LOCK_RATE", "OPEN_CHORD", "PUT"), frozenset()),
+    **dict.fromkeys(
+        ("ADD_PARTS_ON_SQLITE", "COUNT", "LOCK_RATE", "OPEN_CHORD", "PUT"), frozenset()
+    ),
     **dict.fromkeys(("mqlite_celery_deleted[0]", "mqlite_celery_died[0]"), frozenset()),
     **{name: {BY_MEMBER} for name in ("EXPIRE", "GET", "REPLACE_PART", "SET_RATE", "SIZE_CHORD")},
     **{
@@ -47,6 +49,8 @@ EXPECTED = {
         for name in ("copied", "redriven")
         for number in range(2)
     },
+    "mqlite_celery_sent[0]": {BY_MEMBER},
+    "mqlite_celery_sent[1]": {BY_MEMBER, "INTEGER PRIMARY KEY (rowid=?)"},
     "DELETE": {BY_NAME},
     "DUE": {"INDEX mqlite_celery_due (expires_at<?)"},
     "FORGET": {BY_TASK},
@@ -62,6 +66,7 @@ EXPECTED = {
 @pytest.mark.sqlite_only("reads the plans of SQLite")
 def test_statements_use_their_indexes_on_sqlite():
     statements = {name: sql for name, sql in STATEMENTS.items() if "SKIP LOCKED" not in sql}
+    del statements["ADD_PARTS_ON_POSTGRESQL"]
 
     def ways(database):
         return {
@@ -153,4 +158,4 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
     checked = [read for read in statements if read.sql in own or "dead_lettered" in read.sql]
     assert {own.get(read.sql, read.sql) for read in checked if read.rows > 300} == set()
     unused = set(STATEMENTS) - {own.get(read.sql) for read in statements}
-    assert unused == {"EXPIRE", "TAKE"}
+    assert unused == {"ADD_PARTS_ON_SQLITE", "EXPIRE", "TAKE"}

@@ -98,7 +98,7 @@ def test_errback_with_several_parameters_is_called_inline(app):
     assert seen == [("id", "error", "text")]
 
 
-# backend.py and chords.py
+# backend.py, chords.py and groups.py
 
 
 def test_backend_delegates_to_its_private_methods(app):
@@ -145,6 +145,21 @@ def test_group_passes_its_options_to_apply_tasks(app, monkeypatch):
     group([app.signature("task")], app=app).apply_async(group_index=3)
 
     assert seen["group_index"] == 3
+
+
+def test_group_keeps_a_generator_lazy(app, monkeypatch):
+    seen = []
+
+    def apply_tasks(self, tasks, *_, **__):
+        seen.append((isinstance(self.tasks, _regen), len(list(tasks))))
+        return []
+
+    monkeypatch.setattr(group, "_apply_tasks", apply_tasks)
+
+    for kind in (list, iter):
+        group(kind([app.signature("task")] * 3), app=app).apply_async()
+
+    assert seen == [(False, 3), (True, 3)]
 
 
 def test_generator_of_a_header_becomes_a_regen():
