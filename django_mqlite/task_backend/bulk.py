@@ -5,6 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
+from django.db import connections
 
 from ..conf import get_settings
 from ..doorbell import ring_after_commit
@@ -85,26 +86,32 @@ class StoredDrafts:
 @verb(retries=True)
 def store_drafts(manager: "MessageManager[Message]", drafts: Sequence[NewMessage]) -> StoredDrafts:
     """Store the messages in one transaction, queue by queue; keep their order."""
+    with write_transaction(manager.database) as (_, now):
+        return insert_drafts(manager, drafts, now=now)
+
+
+def insert_drafts(
+    manager: "MessageManager[Message]", drafts: Sequence[NewMessage], *, now: int
+) -> StoredDrafts:
+    """Store the messages in the open transaction, which must be rolled back after an error."""
     by_queue: dict[str, list[NewMessage]] = {}
     for draft in drafts:
         by_queue.setdefault(draft.queue, []).append(draft)
     using = manager.database
-    with write_transaction(using):
-        rows = {queue: iter(enqueue_many(using, queue, new)) for queue, new in by_queue.items()}
+    rows = {queue: iter(enqueue_many(using, queue, new, now)) for queue, new in by_queue.items()}
     return StoredDrafts(manager, drafts, [next(rows[draft.queue]) for draft in drafts])
 
 
 @traced
-def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage]) -> list[Enqueued]:
+def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage], now: int) -> list[Enqueued]:
     """Do what the verb of this name does, without instances. Raises the first DuplicateConflict."""
     if trace := current_trace():
         drafts = [with_trace(draft, trace) for draft in drafts]
-    rows = []
-    with write_transaction(using) as (connection, now):
-        for row in store_many(connection, queue, drafts, now=now):
-            if isinstance(row, DuplicateConflict):
-                raise row
-            rows.append(row)
+    connection, rows = connections[using], []
+    for row in store_many(connection, queue, drafts, now=now):
+        if isinstance(row, DuplicateConflict):
+            raise row
+        rows.append(row)
     ring_after_commit(connection)
     return rows
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import cast
+from typing import Any, cast
 
 from django.db import connections
 
@@ -14,7 +14,7 @@ from ..message.typed_json import TYPES
 from ..models import Message
 from ..store.rows import Stored
 from ..task_backend import Call, MqliteBackend
-from ..task_backend.bulk import announce, checked_calls, draft_calls, store_drafts
+from ..task_backend.bulk import announce, checked_calls, draft_calls, insert_drafts
 from ..task_backend.values import decoded
 from ..types import NewMessage
 from .exceptions import StepOutcome
@@ -86,17 +86,16 @@ class Children:
     def __len__(self) -> int:
         return len(self._calls)
 
-    def store(self, using: str, run: int, name: str, *, now: int, new: bool = True) -> None:
-        """Enqueue the calls as children of a step. Requires a write transaction."""
+    def store(
+        self, using: str, run: int, name: str, *, key: str | None, now: int, new: bool = True
+    ) -> None:
+        """Enqueue the calls in the open transaction, as children of a run with this limit key."""
         reply_to = f"{REPLY_TO}{run}"
-        key = (
-            Message.objects.using(using).filter(pk=run).values_list("limit_key", flat=True).first()
-        )
         drafts = [
             draft._replace(reply_to=reply_to, limit_key=key if inherits else draft.limit_key)
             for draft, inherits in zip(self._drafts, self._inherits_key, strict=True)
         ]
-        self._messages = stored = store_drafts(Message.objects.db_manager(using), drafts)
+        self._messages = stored = insert_drafts(Message.objects.db_manager(using), drafts, now=now)
         rows = cast(Sequence[Stored], stored.rows)  # __init__() refuses possible duplicates
         self._check_lines(using, run, rows)
         ids = [row.id for row in rows]
@@ -121,11 +120,18 @@ class Children:
         announce(self._calls, self._messages)
 
 
+def value_of(row: Row) -> Any:
+    """Return the value of a step or a child that has succeeded. It may load model instances."""
+    if row.value is None or row.value == "null":
+        return None
+    return decoded(json.loads(row.value), allow_deleted=True)
+
+
 def outcome_of(row: Row) -> StepOutcome:
     """Return the outcome of a step or a child that has ended. It may load model instances."""
-    document = json.loads(row.value or "null")
     if row.state in ("done", "read"):
-        return StepOutcome(row.child, decoded(document, allow_deleted=True))
+        return StepOutcome(row.child, value_of(row))
+    document = json.loads(row.value or "null")
     reason, error_class, text = (document.get(key) for key in ("reason", "class", "message"))
     if reason in ("Discarded", "TTLExpired"):  # the class is that of an earlier attempt
         error_class = None

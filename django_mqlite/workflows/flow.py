@@ -16,10 +16,11 @@ from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
 from ..utils.validation import checked_integer
 from .attempts import Attempts
-from .children import Children, listed, outcome_of
+from .children import Children, listed, outcome_of, value_of
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
 from .gathers import check_same_calls, digests_of, join, record_gather
 from .replay import Replay
+from .restarts import restart_with
 from .store import Row
 from .validation import as_misuse, checked_events, checked_name
 from .waits import Event, deadline_of, event_of, record_wait
@@ -86,6 +87,13 @@ class Flow:
         """Wait for a duration, or until a datetime."""
         self._wait(name, "sleep", duration)
 
+    def restart(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Start the run afresh with these arguments; write `return flow.restart(…)`.
+
+        The run forgets its steps, but keeps its id, its unique key and its unread events.
+        """
+        return self._replay.prepare_restart(partial(restart_with, self.context, args, kwargs))
+
     @contextmanager
     def shield(self) -> Iterator[None]:
         """Return a context manager that postpones a cancellation to the first step after it."""
@@ -112,11 +120,15 @@ class Flow:
         return int(step.value or 1)
 
     def idempotency_key(self, name: str) -> str:
-        """Return a key for the named step that stays the same in every attempt of this run."""
-        digest = sha256(checked_name(name).encode()).hexdigest()
+        """Return a key for the named step that stays the same in every attempt, until a restart."""
+        restarts = self._journal.state.restarts
+        prefix = f":{restarts}:" if restarts else ""  # no name begins with a colon
+        digest = sha256((prefix + checked_name(name)).encode()).hexdigest()
         return f"{self.context.message.idempotency_key}-{digest[:16]}"
 
     def _step(self, name: str, function: Any, args: Any, kwargs: Any, *, atomic: bool) -> Any:
+        if done := self._replay.pass_done(name, "step"):
+            return self._value_of(done)
         with self._replay.reach(name, "step") as step:
             if step.state == "open":
                 if not callable(function):
@@ -134,7 +146,7 @@ class Flow:
         return self._values(step, outcomes)[0]
 
     def _gather(self, name: str, given: object, caller: str) -> list[Any]:
-        replay, journal = self._replay, self._journal
+        replay = self._replay
         with replay.reach(name, "gather") as step:
             rows = replay.history.children.pop(name, [])
             with as_misuse(name):
@@ -143,8 +155,7 @@ class Flow:
                 step = self._start_children(step, calls, caller)
             elif step.state == "open":
                 replay.prepare_wait(step)
-                step = join(journal, replay.as_last(step))
-                rows = [] if step.state == "open" else journal.children(step.name)
+                step, rows = self._join(replay.as_last(step), rows)
             replay.suspend_if_open(step)
             if rows or step.state == "done":
                 check_same_calls(step, rows, calls)
@@ -152,6 +163,13 @@ class Flow:
         if step.state == "refused":  # not recorded: every replay lacks the same value
             raise StepFailed(name, [StepOutcome(None, error=step.value)] * len(calls))
         return self._values(step, outcomes)
+
+    def _join(self, step: Row, children: list[Row]) -> tuple[Row, list[Row]]:
+        """End the gather if it can end; return it, and its children unless it stays open."""
+        if children and all(row.state == "done" for row in children):
+            return self._journal.record_success(step), children
+        step = join(self._journal, step)
+        return step, [] if step.state == "open" else self._journal.children(step.name)
 
     def _start_children(self, step: Row, calls: list[Call], caller: str) -> Row:
         if self._replay.is_cancelled_at(step):
@@ -173,6 +191,8 @@ class Flow:
         events: Sequence[str] = (),
     ) -> Any:
         replay = self._replay
+        if done := replay.pass_done(name, kind):
+            return self._value_of(done)
         with replay.reach(name, kind) as step:
             if step.state == "open":
                 with as_misuse(name):
@@ -190,8 +210,17 @@ class Flow:
             outcomes = _outcomes([step])
         return self._values(step, outcomes)[0]
 
+    def _value_of(self, done: Row) -> Any:
+        """Decode the value of a step. As in reach(), the workflow cannot catch an error."""
+        try:
+            return event_of(done) if done.kind == "receive" else value_of(done)
+        except BaseException as error:  # noqa: BLE001 - the replay raises it
+            raise self._replay.abort(error) from None
+
     def _values(self, step: Row, outcomes: list[StepOutcome]) -> list[Any]:
         """Return the values of a step that has ended, or raise its error, which can be caught."""
+        if step.state != "done":
+            self._replay.forget_restart()
         if step.state == "failed":
             self._replay.note_failure(step)
             raise StepFailed(step.name, outcomes)

@@ -41,3 +41,16 @@ def mark_read(steps: Steps, run: int, event: Row) -> None:
         steps.delete(run, event)
     else:
         steps.end(run, event.name, "read", now=event.finished_at)
+
+
+def renew_first_events(steps: Steps, run: int) -> None:
+    """After a restart has deleted the first event of a name, put the next one in its place."""
+    for name in steps.event_names(run):
+        if steps.find(run, name) is not None:
+            continue
+        for row in steps.oldest_events(run, name):
+            steps.delete(run, row)
+            if row.value is not None:
+                steps.send(run, name, row.value, now=row.finished_at)
+                steps.add_event(run, name, None, position=row.position, now=row.finished_at)
+                break

@@ -15,6 +15,7 @@ from ..exceptions import LockLost, MqliteError
 from ..handlers import retries
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
+from ..store import for_connection
 from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
@@ -23,7 +24,8 @@ from ..transactions import write_lock, write_transaction
 from ..types import Abandonment, Lease, State
 from ..verbs.delivery.progress import keep_newest_progress
 from ..verbs.delivery.under_lease import holds_lease, retrying
-from .inbox import oldest_event
+from .exceptions import Cancelled
+from .inbox import oldest_event, renew_first_events
 from .run_state import UNKNOWN_STEP, RunState
 from .store import CANCEL, STATE, Row, Steps, steps_of
 
@@ -181,6 +183,16 @@ class Journal:
         step = step._replace(state=state, value=value, finished_at=timing.now_ms())
         return self.retrying(partial(self.record, step), partial(self.find_recorded, step.name))
 
+    @repeatable
+    def record_success(self, gather: Row) -> Row:
+        """End and return a gather whose children have all succeeded, which nothing can undo."""
+        gather = gather._replace(state="done", finished_at=timing.now_ms())
+        with write_lock(self.using) as (_, now):
+            if not self.steps.finish(self._lease, gather, now=now):
+                raise self._lost()
+        self.message.delivery_count = 1
+        return gather
+
     def record_cancel(self, step: Row) -> Row:
         """Store and return the step, new or failed, at which the run raises Cancelled."""
 
@@ -215,7 +227,8 @@ class Journal:
 
     def _suspend(self, step: Row) -> bool:
         message = self.message
-        with write_transaction(self.using) as (connection, now):
+        is_one_write = step.kind != "receive" and not message.delivery.newest_progress
+        with (write_lock if is_one_write else write_transaction)(self.using) as (connection, now):
             if step.kind == "receive":
                 self.steps.lock_messages([self.run])  # so that this or a later sweep sees an event
                 if oldest_event(self.steps, self.run, json.loads(step.value or "[]")):
@@ -224,9 +237,36 @@ class Journal:
             if state is None:
                 raise self._lost()
             keep_newest_progress(connection, message, now=now)
-            frees_others = message.line is not None or message.delivery.in_flight_limited
-            if state != State.DEFERRED or frees_others:
-                ring_after_commit(connection)
+        return self._released(state)
+
+    def restart(self, body: bytes) -> None:
+        """Settle the delivery: the run forgets its steps, and starts again with this call.
+
+        Raises Cancelled if a request to cancel has passed through a whole round without effect.
+        """
+        self.retrying(partial(self._restart, body), self._find_suspended)
+
+    def _restart(self, body: bytes) -> bool:
+        with write_transaction(self.using) as (connection, now):
+            # Unlike the usual lock, this one waits for the transactions that are sending events.
+            for_connection(connection).settle.lock_messages([self.run], to_delete=True)
+            request = self.steps.find(self.run, CANCEL)
+            requested_at = request.started_at if request and request.state == "open" else 0
+            if requested_at and requested_at == self.state.carried_cancel:
+                raise Cancelled("restart()")
+            state = RunState(restarts=self.state.restarts + 1, carried_cancel=requested_at)
+            if not self.steps.save(self._lease, state.as_row(), now=now):
+                raise self._lost()
+            self.steps.restart(self._lease, body, now=now)
+            renew_first_events(self.steps, self.run)
+            keep_newest_progress(connection, self.message, now=now)
+        return self._released(State.ACTIVE)
+
+    def _released(self, state: str) -> bool:
+        message = self.message
+        frees_others = message.line is not None or message.delivery.in_flight_limited
+        if state != State.DEFERRED or frees_others:
+            ring_after_commit(connections[self.using])
         message.state = state
         message.delivery.mark_settled(suspended=True)
         return True

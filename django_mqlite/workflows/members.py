@@ -13,7 +13,6 @@ from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..task_backend import Call
 from ..task_backend.runner import send_succeeded
-from ..transactions.outages import limited_waits
 from ..types import Completion, HandlerResult, State
 from ..verbs.delivery.settle import Settlement
 from ..verbs.delivery.under_lease import commit, settle_in_transaction
@@ -22,7 +21,7 @@ from .children import MAX_CHILDREN, Children
 from .exceptions import WorkflowError
 from .journal import retrying_database_errors
 from .store import steps_of
-from .sweep import discard_unstarted, sweep_promptly
+from .sweep import discard_unstarted, wake_parents
 from .validation import as_misuse
 
 
@@ -97,9 +96,12 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
                 "enqueue it in a new batch()."
             )
         run, name, _ = parent
+        key = (
+            Message.objects.using(using).filter(pk=run).values_list("limit_key", flat=True).first()
+        )
         for children in siblings:
             with as_misuse(name):
-                children.store(using, run, name, now=now, new=False)
+                children.store(using, run, name, key=key, now=now, new=False)
         discard_unstarted(using, run, limit=MAX_CHILDREN)
         settle_in_transaction(settlement, now=now)
 
@@ -110,7 +112,4 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
 
 def _after_commit(messages: Sequence[Message]) -> None:
     send_succeeded(messages)
-    using = str(messages[0]._state.db)
-    with limited_waits(using):
-        if runs := steps_of(connections[using]).finished_parents(m.pk for m in messages):
-            sweep_promptly(using, runs)
+    wake_parents(str(messages[0]._state.db), [message.pk for message in messages])

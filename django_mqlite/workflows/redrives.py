@@ -57,7 +57,8 @@ def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
         letters = letters.exclude(dead_letter_reason="Discarded")
         for run, error_class in letters.values_list("pk", "error_class"):
             state, gathers = RunState.from_json(states[run]), steps.filter(kind="gather", run=run)
-            has_worked = error_class in INTERRUPTIONS and (state.ordinal or gathers.exists())
+            has_begun = state.ordinal or state.restarts
+            has_worked = error_class in INTERRUPTIONS and (has_begun or gathers.exists())
             if state.owes_compensation or has_worked:
                 runs.add(run)
     return sorted(runs)

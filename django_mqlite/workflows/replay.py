@@ -18,6 +18,7 @@ from .exceptions import Cancelled, StepFailed, UnknownVersion, WorkflowError
 from .gathers import has_open_children
 from .history import History
 from .journal import Journal
+from .restarts import Restart
 from .run_state import UNKNOWN_STEP
 from .shields import OUTCOMES, WORK, Shields, chain_of
 from .source import CLEANUP, Block, versions_in
@@ -28,6 +29,8 @@ logger = get_logger("django_mqlite.tasks")
 
 MAX_STEPS = 10_000
 """Maximum steps of a run, because each delivery reads and replays all of them."""
+
+UNUSED_RESTART = "The workflow itself must return the restart: write `return flow.restart(…)`."
 
 
 class Suspension(BaseException):
@@ -53,6 +56,7 @@ class Replay:
         self._cancellable_failure: Row | None = None
         self._cancels_at: Row | None = None
         self._versions_since_step: list[str] = []
+        self._owes_restart = False
 
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
@@ -66,11 +70,32 @@ class Replay:
         if self._error is not None:
             raise self._error
         if self._waits_at is None:
+            if self._owes_restart and not isinstance(value, Restart):
+                raise WorkflowError(UNUSED_RESTART)
             with suppress(Suspension):
                 self._finish()
         if self._waits_at is not None:
             self.journal.suspend(self._waits_at)
-        return value
+        elif isinstance(value, Restart):
+            self.journal.restart(value.body)
+        return None if isinstance(value, Restart) else value
+
+    def prepare_restart(self, encode: Callable[[], Restart]) -> Restart:
+        """Return the value that the workflow has to return next. Errors fail the delivery."""
+        self.raise_if_ending()
+        if self._running is not None or self._owes_restart:
+            raise self.abort(WorkflowError(UNUSED_RESTART))
+        try:
+            restart = encode()
+        except WorkflowError as error:
+            raise self.abort(error) from None
+        self._owes_restart = True
+        return restart
+
+    def forget_restart(self) -> None:
+        """Clear the pending restart if the error of a step interrupts its `return`."""
+        if self._owes_restart and Block.FINALLY in self.shields.blocks():
+            self._owes_restart = False
 
     def _call_or_cancel(self, function: Callable[[], object]) -> object:
         """Run the workflow. If it is cancelled and ignores a failure, raise Cancelled in its place.
@@ -162,6 +187,21 @@ class Replay:
                 if version := journal.retrying(partial(journal.steps.find, journal.run, name)):
                     journal.save(version._replace(state="done"))
 
+    def pass_done(self, name: str, kind: str) -> Row | None:
+        """Pass a step that has succeeded, and return it; None if the step needs reach().
+
+        A long run spends most of each delivery here, and nothing can go wrong at such a step.
+        """
+        history = self.history
+        step = history.recorded.get(name) if type(name) is str else None
+        if step is None or step.state != "done" or step.kind != kind or name in history.reached:
+            return None
+        is_unusual = self._cancellable_failure or self._failed_cleanups or self._versions_since_step
+        if is_unusual or self._running or self._waits_at or self._error is not None:
+            return None
+        history.reached.add(name)
+        return step
+
     @contextmanager
     def reach(self, name: str, kind: str) -> Iterator[Row]:
         """Yield the recorded step, or a new open one. An exception in the block fails the attempt.
@@ -186,7 +226,10 @@ class Replay:
     def _checked_step(self, name: str, kind: str) -> Row:
         history = self.history
         recorded, has_begun = history.recorded.get(name), name in self.journal.state.begun
-        is_replayed = recorded and recorded.state != "open" and recorded.kind == kind
+        # An open gather has already started its children.
+        is_replayed = (
+            recorded and recorded.kind == kind and (recorded.state != "open" or kind == "gather")
+        )
         if not (kind == "version" or is_replayed or has_begun):
             self._check_versions(self.shields.frames())
         self._check(name, kind)
@@ -294,8 +337,8 @@ class Replay:
         elif name in self.history.early_events and kind != "wait":
             problem = f"is a {kind}, but the run has an event of that name: give it another name"
         elif not recorded and self.history.count >= MAX_STEPS:
-            problem = f"exceeds the limit of {MAX_STEPS:,} steps: use gather() or another run"
-        elif _is_in_transaction():
+            problem = f"exceeds the limit of {MAX_STEPS:,} steps: use gather() or restart()"
+        elif not (recorded and recorded.state == "done") and _is_in_transaction():
             problem = "is inside a transaction: end that first, or use flow.atomic_step()"
         else:
             return

@@ -22,6 +22,8 @@ class RunState(NamedTuple):
     `ahead`: recorded work, and the steps after it, in front of which new code has put a step.
     `undoing`: the first step of a cleanup after an error in the workflow's own code.
     `warning`: the way in which the code of the last delivery did not match the recorded steps.
+    `restarts`: how often flow.restart() has deleted the steps.
+    `carried_cancel`: the time of the request to cancel that was open at the last restart, or 0.
     """
 
     begun: tuple[str, ...] = ()
@@ -32,6 +34,8 @@ class RunState(NamedTuple):
     ahead: tuple[str, ...] = ()
     undoing: str = ""
     warning: str = ""
+    restarts: int = 0
+    carried_cancel: int = 0
 
     @classmethod
     def from_json(cls, value: str | None) -> Self:

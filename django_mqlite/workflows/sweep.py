@@ -12,7 +12,7 @@ from django.db import connections
 from ..doorbell import ring_after_commit
 from ..extensions import Extension
 from ..models import Message
-from ..transactions import write_transaction
+from ..transactions import one_statement, write_lock, write_transaction
 from ..transactions.outages import limited_waits
 from ..verbs.support.decorator import verb
 from .store import steps_of
@@ -44,6 +44,18 @@ def sweep_promptly(using: str, runs: Sequence[int]) -> None:
         if unseen := steps_of(connection).lock_unseen_of(runs, limit=PROMPT_BATCH):
             _check(using, unseen, limit=PROMPT_BATCH, now=now)
         else:
+            ring_after_commit(connection)
+
+
+@verb(retries=True)
+def wake_parents(using: str, children: Sequence[int]) -> None:
+    """Wake the runs that have waited for these completed children, ahead of the sweep."""
+    connection = connections[using]
+    is_on_server = connection.vendor == "postgresql"
+    with limited_waits(using):
+        with one_statement(connection) if is_on_server else write_lock(using) as (_, now):
+            can_go_on = steps_of(connection).wake_parents(children, now=now)
+        if can_go_on:
             ring_after_commit(connection)
 
 

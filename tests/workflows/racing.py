@@ -1,6 +1,7 @@
 """Workflows whose deliveries run on real connections, and stop at a given statement."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from threading import Event
 from typing import Any
@@ -58,6 +59,12 @@ def receive(flow):
 
 
 @workflow
+def drain_inbox(flow, values=()):
+    values = [*values, flow.receive("next", "event").value]
+    return flow.restart(values) if len(values) < 3 else values
+
+
+@workflow
 def listen(flow, timeout=None):
     flow.step("begin", int)
     return flow.wait("event", timeout=timeout)
@@ -90,7 +97,10 @@ def deliver_next(count: int = 1) -> None:
 
 
 class Paused(Caller):
-    """A function in a thread, stopped the first time that it reaches a statement."""
+    """A function in a thread, stopped the first time that it reaches a statement.
+
+    A statement that would commit by itself is stopped `after` its work, but before that commit.
+    """
 
     def __init__(
         self,
@@ -104,8 +114,10 @@ class Paused(Caller):
 
         def observe(execute: Any, sql: str, *arguments: Any) -> Any:
             self._pause_if(before is not None and sql == before.sql)
-            result = execute(sql, *arguments)
-            self._pause_if(after is not None and sql == after.sql)
+            is_reached, driver = after is not None and sql == after.sql, connection.connection
+            with driver.transaction() if is_reached and driver.autocommit else nullcontext():
+                result = execute(sql, *arguments)
+                self._pause_if(is_reached)
             return result
 
         def call() -> Any:

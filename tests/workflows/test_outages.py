@@ -16,6 +16,7 @@ from tests.support.runs import (
     counting,
     default_queue,  # noqa: F401
     done,
+    nested,
     note,
     noted,
     start,
@@ -96,6 +97,19 @@ def test_each_event_is_received_once(lossy):
     work()
 
     assert value_of(run) == [0, 1, 2]
+
+
+def test_restart_happens_once(lossy):
+    second = nested(lambda flow: flow.step("work", note, "second"))
+
+    def first(flow):
+        flow.step("work", note, "first")
+        return flow.restart(*second.args)
+
+    run = start(first, max_attempts=1)
+    work()
+
+    assert (value_of(run), done) == ("second", ["first", "second"])
 
 
 def test_member_adds_its_siblings_once(lossy):

@@ -68,12 +68,19 @@ def everything(flow):
     flow.gather("children", [Call(member, 1), Call(broken)])
 
 
+@workflow
+def restarting(flow, again=True):
+    flow.call("child", Call(member))
+    return flow.restart(False) if again else None
+
+
 def use_statements():
     """Run each statement and trigger often enough for the connection to keep their plans."""
     with transaction.atomic():
         execute(connection, "SET CONSTRAINTS ALL IMMEDIATE")  # or a commit hides their reads
         waiting = [batch([Call(member.using(run_after=60))] * 3) for _ in range(2)]
     runs = [everything.using(unique=key).enqueue() for key in "ab"]
+    restarting.enqueue()
     drain()
     assert all([send(runs[0], "event"), cancel(runs[1]), cancel(waiting[0])])
     assert not send(runs[0], "event")

@@ -9,7 +9,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.postgresql.locks import LOCK_MESSAGES_TO_UPDATE
+from django_mqlite.store.postgresql.locks import LOCK_MESSAGES_TO_DELETE, LOCK_MESSAGES_TO_UPDATE
 from django_mqlite.store.postgresql.settle import Settle
 from django_mqlite.testing import drain
 from django_mqlite.transactions import TransactionConflict
@@ -29,6 +29,7 @@ from tests.workflows.racing import (
     child_states,
     deliver_next,
     delivery,
+    drain_inbox,
     echo,
     fail_once,
     fan_out,
@@ -126,12 +127,13 @@ NEWS = {
 
 
 @pytest.mark.parametrize("news", NEWS)
-@pytest.mark.parametrize("next_statement", ["lock", "update"])
+@pytest.mark.parametrize("next_statement", ["lock", "commit"])
 def test_news_during_a_suspension_is_not_missed(news, next_statement):
     start, arrive, expected = NEWS[news]
     run = start()
-    statement = LOCK_MESSAGES_TO_UPDATE if next_statement == "lock" else SQL.SUSPEND
-    suspension = Paused(delivery(), before=statement)
+    lock = LOCK_MESSAGES_TO_UPDATE if news == "received event" else SQL.SUSPEND
+    moment = {"before": lock} if next_statement == "lock" else {"after": SQL.SUSPEND}
+    suspension = Paused(delivery(), **moment)
 
     arrive(run)
     sweep_once()
@@ -141,6 +143,29 @@ def test_news_during_a_suspension_is_not_missed(news, next_statement):
 
 
 # Events
+
+
+@pytest.mark.rule("26.39")
+@pytest.mark.parametrize("first", ["sender", "restart"])
+def test_event_during_a_restart_keeps_its_place(first):
+    run = drain_inbox.enqueue()
+    append = partial(send, run, "event", append=True)
+    append(1)
+
+    if first == "sender":
+        worker = Paused(delivery(), before=LOCK_MESSAGES_TO_DELETE)
+        sender = left_open(partial(append, 2))
+        worker.resume()
+        worker.wait_for_lock()
+        sender.commit()
+        assert worker.end() is None
+    else:
+        worker = Paused(delivery(), after=SQL.RESTART)
+        sender = waiting(partial(append, 2))
+        assert (worker.finish(), sender.end()) == (None, True)
+    append(3)
+
+    assert ending(run) == [1, 2, 3]
 
 
 def test_send_in_a_long_transaction_delays_no_claim_renewal_or_step():
@@ -328,7 +353,7 @@ def test_discard_during_a_gather_reaches_its_children():
 def test_discard_during_the_end_of_a_gather_keeps_its_record():
     run = suspended(fan_out, 1)
     deliver_next()
-    worker = Paused(delivery(), after=SQL.HOLD)
+    worker = Paused(delivery(), after=SQL.FINISH)
 
     operator = waiting(run.discard)
     worker.finish()

@@ -97,7 +97,7 @@ def test_members_that_end_together_make_the_callback_due_once():
 
 def test_batch_ends_although_no_member_woke_it(monkeypatch):
     """rails/solid_queue#142: a few batches never finished, because each member saw another open."""
-    monkeypatch.setattr("django_mqlite.workflows.members.sweep_promptly", lambda *args: None)
+    monkeypatch.setattr("django_mqlite.workflows.members.wake_parents", lambda *args: None)
     result = batch([noted("a"), noted("b")], then=counting())
     deliver(), deliver()
     assert message_of(result).state == "deferred"

@@ -5,11 +5,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from ...store import for_connection
-from ...store.common.leases import NO_LEASE
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from .rows import BATCH, CANCEL, EVENT, Counts, Row
-from .sql import COLUMNS, HELD, HOLD, INSERT, STEP, VALUES
+from .sql import COLUMNS, HELD, HOLD, INSERT, RELEASE, STEP, VALUES
 
 
 class Steps(Protocol):
@@ -18,16 +17,15 @@ class Steps(Protocol):
     connection: Connection
 
     OPEN_CHILDREN: Statement
-    CHECK_STEP: Statement
     ADD_CHILDREN: Statement
     ADOPT: Statement
+    DELETE_HISTORY: Statement
     SEND: Statement
     ADD_EVENT: Statement
     UNSTARTED: Statement
     STARTED_RUNS: Statement
     REQUESTS: Statement
     REQUEST_CANCEL: Statement
-    FINISHED_PARENTS: Statement
     LOCK_UNSEEN: Statement
     LOCK_UNSEEN_OF: Statement
     STOPPING: Statement
@@ -114,6 +112,10 @@ class Steps(Protocol):
         """Do what hold() does, and store the step if it succeeds. `now` may be 0 on a server."""
 
     @abstractmethod
+    def finish(self, lease: Lease, step: Row, *, now: int) -> bool:
+        """Mark an open gather as done, under the same conditions as record()."""
+
+    @abstractmethod
     def save(self, lease: Lease, row: Row, *, now: int) -> bool:
         """Store or replace the row without resetting the attempts; False if the lease is lost."""
 
@@ -155,28 +157,21 @@ class Steps(Protocol):
         """Update the rows of locked children that were redriven after their step had failed."""
         self.ADOPT.run(self.connection, ids=self._array(ids))
 
-    # `errors` is never NULL afterwards, because a message that was delivered cannot be cancelled.
-    SUSPEND: Statement = Statement(f"""
-        UPDATE mqlite_messages
-           SET state = %(state)s, visible_at = %(at)s, expires_at = 0, delivery_count = 0,
-               interruptions = 0, uncounted_retries = 0, errors = coalesce(errors, '[]'), {NO_LEASE}
-         WHERE {HELD}
-    """)
-
+    @abstractmethod
     def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:
         """End the lease until the step can end; return the run's state, or None for a lost lease.
 
         The check follows the lock, so either it or a later sweep sees a child's end or an event.
         """
-        now = for_connection(self.connection).settle.lock_messages([lease.id], now=now)
-        state = "scheduled" if step.due else "deferred"
-        if 0 < step.due <= now or self.CHECK_STEP.value(
-            self.connection, run=lease.id, name=step.name, knows_cancel=knows_cancel
-        ):
-            state = "active"
-        at = step.due if state == "scheduled" else now
-        is_held = self.SUSPEND.run(self.connection, state=state, at=at, now=now, **lease._asdict())
-        return state if is_held else None
+
+    RESTART: Statement = Statement(
+        f"{RELEASE}, state = 'active', visible_at = %(now)s, body = %(body)s WHERE {HELD}"
+    )
+
+    def restart(self, lease: Lease, body: bytes, *, now: int) -> None:
+        """Delete the steps of a run that save() has locked, and queue it again with this body."""
+        self.DELETE_HISTORY.run(self.connection, run=lease.id)
+        self.RESTART.run(self.connection, body=body, now=now, **lease._asdict())
 
     # Writing from outside the run
 
@@ -218,6 +213,15 @@ class Steps(Protocol):
         """Return the first two rows that add_event() has stored for this name."""
         return self._rows(self.OLDEST_EVENTS, run=run, name=EVENT + name)
 
+    EVENT_NAMES: Statement = Statement(f"""
+        SELECT DISTINCT name FROM mqlite_steps
+         WHERE run = %(run)s AND name > '{EVENT}' AND name < ':event;'
+    """)
+
+    def event_names(self, run: int) -> list[str]:
+        """Return the names for which add_event() has stored a row."""
+        return [name.removeprefix(EVENT) for name in self._column(self.EVENT_NAMES, run=run)]
+
     DELETE: Statement = Statement("""
         DELETE FROM mqlite_steps WHERE run = %(run)s AND name = %(name)s AND position = %(position)s
     """)
@@ -255,9 +259,12 @@ class Steps(Protocol):
 
     # The sweep
 
-    def finished_parents(self, children: Iterable[int]) -> list[int]:
-        """Return the runs of those children that have no open sibling."""
-        return self._column(self.FINISHED_PARENTS, ids=self._array(children))
+    @abstractmethod
+    def wake_parents(self, children: Sequence[int], *, now: int) -> bool:
+        """Wake the runs whose last open child was one of these; return whether there are any.
+
+        It follows the children's commit. A run that is in use is left to the sweep.
+        """
 
     ANY_UNSEEN: Statement = Statement(
         "SELECT run FROM mqlite_steps WHERE unseen AND run + 0 > 0 ORDER BY run + 0 DESC LIMIT 1"

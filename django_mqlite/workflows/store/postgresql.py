@@ -4,13 +4,15 @@ A run is locked after the row of a wait, which a long transaction with send() ma
 the row of a gather, which a discard of the run writes. The sweep waits for no lock.
 """
 
+from collections.abc import Sequence
+
 from ...store.postgresql.locks import LINE_IS_FREE
 from ...store.rules import OF_WORKER
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from . import common, sql
 from .rows import Row
-from .sql import FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, STEP, VALUES
+from .sql import FROM_OPEN, INSERT, IS_STOPPING, STEP, VALUES
 
 IDS, RUNS, ROWS = "ANY (%(ids)s::bigint[])", "ANY (%(runs)s::bigint[])", "ANY (%(rows)s::tid[])"
 
@@ -32,11 +34,9 @@ UNSEEN_OF_RUNS = f"""SELECT s.*
          LIMIT %(limit)s"""
 
 # Without OFFSET 0, the planner may walk the whole primary key for the order that DISTINCT needs.
-STEPS_WHERE = """(SELECT DISTINCT run, name
-                  FROM (SELECT run, name FROM mqlite_steps WHERE {} OFFSET 0) AS given
+STEPS_OF_ROWS = f"""(SELECT DISTINCT run, name
+                  FROM (SELECT run, name FROM mqlite_steps WHERE ctid = {ROWS} OFFSET 0) AS given
                 OFFSET 0) AS s"""
-STEPS_OF_CHILDREN = STEPS_WHERE.format(f"child = {IDS}")
-STEPS_OF_ROWS = STEPS_WHERE.format(f"ctid = {ROWS}")
 
 
 class PostgreSQLSteps(common.Steps):
@@ -47,8 +47,6 @@ class PostgreSQLSteps(common.Steps):
         SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
     """)
 
-    CHECK_STEP = Statement(sql.CHECK_STEP)
-
     RECORD = Statement(f"""
         WITH held AS ({sql.HOLD} WHERE {HELD} RETURNING id)
         {INSERT} SELECT id, {VALUES} FROM held RETURNING run
@@ -57,6 +55,16 @@ class PostgreSQLSteps(common.Steps):
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
         return bool(self.RECORD.all(self.connection, now=now, **lease._asdict(), **step._asdict()))
 
+    FINISH = Statement(f"""
+        WITH held AS ({sql.HOLD} WHERE {HELD} RETURNING id)
+        UPDATE mqlite_steps SET state = 'done', finished_at = %(finished_at)s, redriven = false
+         WHERE run = (SELECT id FROM held) AND name = %(name)s AND position = 0
+        RETURNING run
+    """)
+
+    def finish(self, lease: Lease, step: Row, *, now: int) -> bool:
+        return bool(self.FINISH.all(self.connection, now=now, **lease._asdict(), **step._asdict()))
+
     SAVE = Statement(f"""
         WITH held AS ({sql.KEEP} WHERE {HELD} RETURNING id)
         {INSERT} SELECT id, {VALUES} FROM held {sql.OR_REPLACE} RETURNING run
@@ -64,6 +72,15 @@ class PostgreSQLSteps(common.Steps):
 
     def save(self, lease: Lease, row: Row, *, now: int) -> bool:
         return bool(self.SAVE.all(self.connection, now=now, **lease._asdict(), **row._asdict()))
+
+    SUSPEND = Statement("""
+        SELECT mqlite_steps_suspend(
+            %(id)s, %(lock_token)s, %(name)s, %(due)s, %(knows_cancel)s, %(now)s)
+    """)
+
+    def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:
+        values = {"name": step.name, "due": step.due, "knows_cancel": knows_cancel, "now": now}
+        return self.SUSPEND.text(self.connection, **lease._asdict(), **values)
 
     LOCK_STEP = Statement(f"SELECT 1 FROM mqlite_steps WHERE {STEP} FOR UPDATE")
 
@@ -77,6 +94,8 @@ class PostgreSQLSteps(common.Steps):
                CASE WHEN %(new)s THEN place ELSE id END, 'child', 'open', id, %(now)s
           FROM unnest(%(ids)s::bigint[]) WITH ORDINALITY AS given (id, place)
     """)
+
+    DELETE_HISTORY = Statement(f"DELETE FROM mqlite_steps WHERE run = %(run)s AND {sql.IS_HISTORY}")
 
     ADOPT = Statement(f"{sql.ADOPT} AND s.child = {IDS}")
 
@@ -104,7 +123,10 @@ class PostgreSQLSteps(common.Steps):
         f"SELECT ctid::text FROM mqlite_steps WHERE ctid = {ROWS} AND kind = 'cancel'"
     )
 
-    FINISHED_PARENTS = Statement(f"SELECT run FROM {STEPS_OF_CHILDREN} WHERE {OPEN_CHILD} IS NULL")
+    WAKE_PARENTS = Statement("SELECT mqlite_steps_wake(%(ids)s::bigint[], %(now)s)")
+
+    def wake_parents(self, children: Sequence[int], *, now: int) -> bool:
+        return bool(self.WAKE_PARENTS.value(self.connection, ids=list(children), now=now))
 
     LOCK_UNSEEN = Statement(f"""
         WITH RECURSIVE runs (id) AS (

@@ -1,6 +1,7 @@
 """The parts of statements that both databases share."""
 
 from ...message.task_properties import WORKFLOW_ROLE
+from ...store.common.leases import NO_LEASE
 from ...store.rules import IS_HELD
 from .rows import BATCH, CANCEL, STATE, Row
 
@@ -17,6 +18,12 @@ HELD = f"id = %(id)s AND lock_token = %(lock_token)s AND {IS_HELD}"
 
 HOLD = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
 """The statement that locks a run, and makes this delivery the first attempt of the next step."""
+
+# `errors` is never NULL afterwards, because a message that was delivered cannot be cancelled.
+RELEASE = f"""UPDATE mqlite_messages
+           SET expires_at = 0, delivery_count = 0, interruptions = 0, uncounted_retries = 0,
+               errors = coalesce(errors, '[]'), {NO_LEASE}"""
+"""The beginning of a statement that ends the lease of a run without counting the delivery."""
 
 FROM_OPEN = "FROM mqlite_steps AS c WHERE c.state = 'open' AND c.kind = 'child'"
 """The rows of the index mqlite_steps_open, whose keys are `run + 0` and `name || ''`. SQLite uses
@@ -126,3 +133,7 @@ ADOPT = """UPDATE mqlite_steps AS s
                  FROM mqlite_messages AS m WHERE m.id = s.child)
          WHERE s.state = 'failed'
            AND (SELECT m.state FROM mqlite_messages AS m WHERE m.id = s.child) <> 'dead_lettered'"""
+
+IS_HISTORY = f"""name || '' NOT IN ('{CANCEL}', '{STATE}') AND kind <> 'event'
+           AND NOT (kind = 'wait' AND ordinal = 0 AND state = 'done')"""
+"""The condition that a restart deletes the row. It keeps the unread events; see inbox.py."""

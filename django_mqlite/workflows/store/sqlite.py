@@ -1,5 +1,7 @@
 """The steps on SQLite, where the write lock covers all rows."""
 
+from collections.abc import Sequence
+
 from ...store.statement import Connection, Statement
 from ...types import Lease
 from . import common, sql
@@ -34,12 +36,29 @@ class SQLiteSteps(common.Steps):
 
     CHECK_STEP = Statement(CHECK_STEP)
 
+    SUSPEND = Statement(f"{sql.RELEASE}, state = %(state)s, visible_at = %(at)s WHERE {sql.HELD}")
+
+    def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:
+        state = "scheduled" if step.due else "deferred"
+        if 0 < step.due <= now or self.CHECK_STEP.value(
+            self.connection, run=lease.id, name=step.name, knows_cancel=knows_cancel
+        ):
+            state = "active"
+        at = step.due if state == "scheduled" else now
+        is_held = self.SUSPEND.run(self.connection, state=state, at=at, now=now, **lease._asdict())
+        return state if is_held else None
+
     RECORD = Statement(f"{INSERT} VALUES (%(run)s, {VALUES})")
 
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
         if not self.hold(lease, now=now):
             return False
         return self.RECORD.run(self.connection, run=lease.id, **step._asdict()) > 0
+
+    def finish(self, lease: Lease, step: Row, *, now: int) -> bool:
+        if is_held := self.hold(lease, now=now):
+            self.end(lease.id, step.name, "done", now=step.finished_at)
+        return is_held
 
     KEEP = Statement(f"{sql.KEEP} WHERE {sql.HELD}")
 
@@ -60,6 +79,10 @@ class SQLiteSteps(common.Steps):
           FROM json_each(%(ids)s)
     """)
 
+    DELETE_HISTORY = Statement(
+        f"DELETE FROM mqlite_steps WHERE unlikely(run = %(run)s) AND {sql.IS_HISTORY}"
+    )
+
     ADOPT = Statement(f"{ADOPT} AND s.child IN {IDS}")
 
     SEND = Statement(f"{sql.SEND} {sql.UNLESS_SENT}")
@@ -77,10 +100,16 @@ class SQLiteSteps(common.Steps):
 
     REQUESTS = Statement(f"SELECT s.rowid {GIVEN_ROWS} AND s.kind = 'cancel'")
 
-    FINISHED_PARENTS = Statement(f"""
-        SELECT DISTINCT run FROM mqlite_steps AS s INDEXED BY mqlite_steps_child
-         WHERE child IN {IDS} AND {OPEN_CHILD} IS NULL
+    LAST_CHILDREN = Statement(f"""
+        SELECT rowid FROM mqlite_steps AS s INDEXED BY mqlite_steps_child
+         WHERE child IN {IDS} AND {OPEN_CHILD} IS NULL AND NOT coalesce({IS_STOPPING}, false)
     """)
+
+    def wake_parents(self, children: Sequence[int], *, now: int) -> bool:
+        if rows := self._column(self.LAST_CHILDREN, ids=self._array(children)):
+            self.wake(rows, now=now)
+            self.clear(rows)
+        return bool(rows)
 
     LOCK_UNSEEN = Statement("""
         SELECT rowid, run FROM mqlite_steps WHERE unseen AND run + 0 > %(after)s

@@ -1,5 +1,6 @@
 """26 A replay under other code, or after rows have changed, repeats and confuses nothing."""
 
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 
@@ -400,3 +401,25 @@ def test_version_in_the_handler_of_a_failure_does_not_block_a_redrive():
 
     assert done == ["ship", "mail"]
     assert value_of(run) == "mail"
+
+
+@pytest.mark.rule("26.33")
+def test_version_after_an_ignored_failure_does_not_block_a_redrive():
+    def mail(flow):
+        flow.version("mail", 2)
+        return note("mail")
+
+    def order(flow):
+        with suppress(StepFailed):
+            flow.call("ship", noted("ship"))
+        return mail(flow)
+
+    broken.update(("ship", "mail"))
+    run = start(order)
+    drain()
+    broken.clear()
+
+    redrive(run)
+    drain(retries=False)
+
+    assert (value_of(run), done) == ("mail", ["ship", "mail"])
