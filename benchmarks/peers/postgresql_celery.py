@@ -38,8 +38,6 @@ DECIMALS = {
     "delay()/s": 0,
     "tasks/s": 0,
     "without results": 0,
-    "chain of 100, s": 2,
-    "chord of 1,000, s": 1,
     "worker, MB": 0,
     "server, MB": 0,
 }

@@ -58,7 +58,9 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel Call"),
-        "Flow": "step atomic_step call gather wait receive sleep shield version idempotency_key",
+        "Flow": (
+            "step atomic_step call gather wait receive sleep restart shield version idempotency_key"
+        ),
         "Batch": "outcomes add",
         "StepOutcome": "succeeded",
         **without_members("Event StepFailed WaitTimeout Cancelled WorkflowError"),

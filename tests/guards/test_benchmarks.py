@@ -21,7 +21,7 @@ from benchmarks.__main__ import (
     run_all,
     scenarios,
 )
-from benchmarks.peers import postgresql_celery
+from benchmarks.peers import postgresql_celery, postgresql_hand_overs
 from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
 from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
 from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
@@ -399,3 +399,16 @@ def test_measured_celery_tasks_run_once_with_their_results(subprocesses, monkeyp
         figures = servers.run(name, [sys.executable, "-m", "celery_project", *arguments])
 
     assert set(figures) == set(postgresql_celery.DECIMALS)
+
+
+@pytest.mark.exhaustive
+def test_measured_hand_overs_have_their_results(subprocesses, monkeypatch):
+    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    monkeypatch.setattr(
+        postgresql_hand_overs, "ENVIRONMENT", SimpleNamespace(python=sys.executable)
+    )
+
+    with running_servers(redis=False) as servers:
+        figures = postgresql_hand_overs.measure(servers, "postgresql")
+
+    assert set(figures) == set(postgresql_hand_overs.DECIMALS)

@@ -37,9 +37,9 @@ RULES_OF_SECTION = {
     23: 6,
     24: 9,
     25: 5,
-    26: 38,
+    26: 39,
     27: 12,
-    28: 10,
+    28: 12,
 }
 RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]
 

@@ -94,6 +94,19 @@ def test_redelivered_row_is_counted_once_and_delays_the_report(importer, failing
     importer.send_report.assert_called_once_with("ada@example.com", 2, 0)
 
 
+def test_endless_run_charges_once_a_month_with_a_new_key(shop, clock):
+    exec(python_block("workflows.md", "def bill_monthly"), vars(shop))
+
+    for _ in range(3):
+        run = shop.bill_monthly.enqueue(7)
+        drain()
+        clock.advance(timedelta(days=30))
+
+    keys = {call.kwargs["key"] for call in shop.charge.call_args_list}
+    assert (shop.charge.call_count, len(keys), Message.objects.count()) == (3, 3, 1)
+    assert shop.bill_monthly.get_result(run.id).args == [7, 3]
+
+
 def test_workflow_gets_through_its_week(shop):
     exec(python_block("workflows.md", "with FakeClock"), vars(shop))
 

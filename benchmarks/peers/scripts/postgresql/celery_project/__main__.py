@@ -1,8 +1,7 @@
 """Measure the project's tasks on an empty store, and print the figures as JSON.
 
 The arguments are the store, and then the module and the arguments of the worker. The rates of tasks
-are those of a backlog, between its first and its last start. A chain and a chord are timed from
-the call until their last task starts, beside an idle worker.
+are those of a backlog, between its first and its last start.
 """
 
 import json
@@ -15,15 +14,14 @@ from types import SimpleNamespace
 
 import django
 import psutil
-from celery import chain, chord
 from django.core.management import call_command
 from django.db import connection
 from flows.__main__ import TIMEOUT, running_worker
 
 from . import app
-from .tasks import add_one, runs, started_at, total, without_result
+from .tasks import add_one, runs, started_at, without_result
 
-WARM_UP, BACKLOG, LINKS, MEMBERS = 50, 1_000, 100, 1_000
+WARM_UP, BACKLOG = 50, 1_000
 
 numbers = count()
 
@@ -48,22 +46,6 @@ def wait_for(calls):
 
 def rate(calls):
     return (len(calls) - 1) / (wait_for(calls) - min(started_at[number] for number in calls))
-
-
-def chain_seconds(size):
-    links, called = take(size), time.monotonic()
-    result = chain(add_one.s() for _ in links).delay(links[0])
-    spent = wait_for(links) - called
-    check(result.get(timeout=TIMEOUT) == links[-1] + 1, "the chain has a wrong result")
-    return spent
-
-
-def chord_seconds(size):
-    members, body, called = take(size), next(numbers), time.monotonic()
-    result = chord([add_one.s(number) for number in members])(total.s(body))
-    spent = wait_for([body]) - called
-    check(result.get(timeout=TIMEOUT) == sum(members) + size, "the chord has a wrong sum")
-    return spent
 
 
 def server_of(store):
@@ -96,9 +78,6 @@ def measure(store, command):
     with running_worker(SimpleNamespace(worker=command)) as worker:
         yield "tasks/s", rate(stored)
         yield "without results", rate(ignored)
-        chord_seconds(WARM_UP)
-        yield "chain of 100, s", chain_seconds(LINKS)
-        yield "chord of 1,000, s", chord_seconds(MEMBERS)
         yield "worker, MB", megabytes(worker)
         yield "server, MB", megabytes(server_of(store))
     results = [app.backend.get_result(task_id) for task_id in ids]

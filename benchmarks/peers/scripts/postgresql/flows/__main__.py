@@ -83,7 +83,7 @@ def measure(client, worker, budget):
             return
 
 
-def main(module, database, concurrency, budget):
+def main(measure, module, database, concurrency, budget):
     os.environ.update(PEER_DATABASE=database, PEER_CONCURRENCY=concurrency)
     client = import_module(f"flows.{module}").Client(int(concurrency))
     with running_worker(client) as worker:
@@ -91,4 +91,4 @@ def main(module, database, concurrency, budget):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(measure, *sys.argv[1:])
