@@ -8,13 +8,14 @@ import time
 from typing import Any
 
 from benchmarks.measure import ROUNDS, Row
-from benchmarks.workflows.tasks import loops, restarts
 from django_mqlite.testing import FakeClock
 from django_mqlite.verbs.upkeep.sweeps import activate_due
 from django_mqlite.worker.inline.worker import claim, deliver
 
 
 def run() -> list[Row]:
+    from benchmarks.workflows.tasks import loops, restarts  # noqa: PLC0415 - they need the app
+
     rows: list[Row] = []
     for count in (40, 400):
         pairs = [(seconds(loops, count), seconds(restarts, count)) for _ in range(ROUNDS)]

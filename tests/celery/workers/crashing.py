@@ -5,6 +5,10 @@ import signal
 from threading import Event
 
 from django_mqlite.celery import runs, sweep
+from django_mqlite.managers import MessageManager
+from django_mqlite.store.hand_overs import HandOver
+from django_mqlite.transactions import write_transaction
+from django_mqlite.verbs.delivery.under_lease import settle_in_transaction
 from tests.support.waiting import wait_until
 
 from .project import add, file, note, task
@@ -59,9 +63,28 @@ def _commit_with_points(settlement, write, commit=runs.commit):
     def at(point):
         reach(point, settlement.message.subject, settlement.message.correlation_id)
 
+    write = write or (lambda now: settle_in_transaction(settlement, now=now))
     at("before commit")
     commit(settlement, lambda now: (write(now), at("inside commit")))
     at("after commit")
+
+
+def _settle_with_points(manager, settlements, *args, call=MessageManager.settle_and_claim, **kw):
+    """Claim nothing with a hand-over, so that the kill hits only the task under test."""
+    messages = [s.message for s in settlements if isinstance(s.outcome, HandOver)]
+    if not messages:
+        return call(manager, settlements, *args, **kw)
+
+    def at(point):
+        for message in messages:
+            reach(point, message.subject, message.correlation_id)
+
+    at("before commit")
+    with write_transaction(manager.database):
+        result = call(manager, settlements, [], **kw)
+        at("inside commit")
+    at("after commit")
+    return result
 
 
 def _pass_on_with_point(*args, pass_on=sweep._pass_on):
@@ -72,3 +95,4 @@ def _pass_on_with_point(*args, pass_on=sweep._pass_on):
 
 if KILL_AT in os.environ:
     runs.commit, sweep._pass_on = _commit_with_points, _pass_on_with_point
+    MessageManager.settle_and_claim = _settle_with_points
