@@ -33,7 +33,7 @@ def test_calls_of_different_tasks_are_stored_in_one_statement_per_queue(
             ]
         )
 
-    assert len([query for query in queries if "INSERT" in query["sql"]]) == 2
+    assert sum("INSERT" in q["sql"] or "mqlite_enqueue(" in q["sql"] for q in queries) == 2
     assert [result.task.name for result in results] == ["note", "echo", "note", "note_async"]
     rows = [message_of(result) for result in results]
     assert [(row.queue, row.priority, row.max_delivery_count) for row in rows] == [
