@@ -3,6 +3,8 @@
 Arguments after `--` go to pytest, for example: make nox ARGS="--tags ci -- -k lease"
 """
 
+import os
+import shutil
 from importlib.metadata import version
 
 import nox
@@ -54,6 +56,13 @@ ENGINE_TESTS = [
     *("tests/model", "tests/concurrency", "tests/crash", "tests/integration/tasks"),
     "tests/integration/worker",
 ]
+
+LIBSQL_TESTS = {
+    "rules": [QUICK, "tests/conformance"],
+    "apps": [QUICK, "tests/workflows", "tests/celery", "tests/mail", "tests/integration/tasks"],
+    "edges": [QUICK, "tests/http", "tests/integration/admin", "tests/integration/mqlite_command"],
+    "faults": ["tests/libsql"],
+}
 
 
 def install(session: nox.Session, django: str, *extras: str) -> None:
@@ -206,6 +215,16 @@ def wine(session: nox.Session, tests: list[str]) -> None:
     install(session, OLDEST[1])
     prefix = session.cache_dir / "wine"
     session.run("python", "-m", "tests.platforms.wine", str(prefix), *tests, *session.posargs)
+
+
+@nox.session(python=NEWEST[0], tags=["all"])
+@nox.parametrize("part", list(LIBSQL_TESTS), ids=list(LIBSQL_TESTS))
+def libsql(session: nox.Session, part: str) -> None:
+    """Run tests on a real libSQL server; skipped without `sqld`."""
+    if not (shutil.which("sqld") or (part == "rules" and "MQLITE_TEST_LIBSQL_URL" in os.environ)):
+        session.skip("there is no libSQL server: put `sqld` on the PATH")
+    install(session, NEWEST[1], "libsql")
+    pytest(session, *LIBSQL_TESTS[part], "-n", "0", env={"MQLITE_TEST_ENGINE": "libsql"})
 
 
 @nox.session(name="django-engine", python="3.12", tags=["all"])

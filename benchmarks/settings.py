@@ -30,6 +30,8 @@ if "MQLITE_BENCHMARK_POSTGRESQL" in os.environ:
         "USER": "mqlite",
         "CONN_MAX_AGE": None,
     }
+if address := os.environ.get("MQLITE_BENCHMARK_LIBSQL"):
+    DATABASES["default"] = {"ENGINE": "django_mqlite.libsql", "NAME": address}
 INSTALLED_APPS = [
     "django_mqlite",
     "benchmarks",

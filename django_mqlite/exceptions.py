@@ -47,14 +47,15 @@ class UnsupportedDatabase(MqliteError):
 
 
 class MessageTooLarge(MqliteError):
-    """The body exceeds MQLITE['MAX_BODY_BYTES']."""
+    """The body exceeds MQLITE['MAX_BODY_BYTES'], or the limit of a libSQL server."""
 
-    def __init__(self, size: int, limit: int) -> None:
+    def __init__(self, size: int, limit: int, *, is_fixed: bool = False) -> None:
         self.size = size
         self.limit = limit
+        alternative = "" if is_fixed else ", or raise MQLITE['MAX_BODY_BYTES']"
         super().__init__(
             f"A body of {size:,} bytes is over the limit of {limit:,}. Store the content elsewhere "
-            "and enqueue a reference, or raise MQLITE['MAX_BODY_BYTES']."
+            f"and enqueue a reference{alternative}."
         )
 
 

@@ -19,6 +19,7 @@ from hypothesis import settings
 from example_project.postgresql import find_binaries
 
 TESTS_POSTGRESQL = os.environ.get("MQLITE_TEST_ENGINE") == "postgresql"
+TESTS_LIBSQL = os.environ.get("MQLITE_TEST_ENGINE") == "libsql"
 
 pytest_plugins = ["tests.support.rules", "tests.support.tiers", "tests.support.workers"]
 
@@ -80,6 +81,9 @@ def databases_of(item: pytest.Item) -> tuple[str, ...]:
 
 
 def is_for_this_database(item: pytest.Item) -> bool:
+    if TESTS_LIBSQL:
+        is_shared = len(databases_of(item)) == 2 and not item.get_closest_marker("not_on_libsql")
+        return is_shared or item.nodeid.startswith("tests/libsql/")
     return ("postgresql" if TESTS_POSTGRESQL else "sqlite") in databases_of(item)
 
 

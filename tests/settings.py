@@ -1,7 +1,7 @@
 """Django settings of the test suite: one database per test process, which is deleted afterwards.
 
 MQLITE_TEST_ENGINE is the engine: by default the package's own, in other lanes Django's for SQLite
-or "postgresql", for which a server is started.
+or "postgresql" or "libsql", for which a server is started unless MQLITE_TEST_LIBSQL_URL names one.
 
 A process that a test starts finds the same directory through the environment; it works on the
 test's own database when the test hands it over in MQLITE_TEST_DATABASE.
@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from django_mqlite.conf import sqlite_options
-from tests.support import postgresql
+from tests.support import postgresql, sqld
 
 OWN_ENGINE = "django_mqlite.sqlite3"
 ENGINE = os.environ.get("MQLITE_TEST_ENGINE", OWN_ENGINE)
@@ -47,7 +47,14 @@ def _postgresql() -> dict[str, Any]:
     }
 
 
-DATABASES = {"default": _postgresql() if ENGINE == "postgresql" else _sqlite()}
+def _libsql() -> dict[str, Any]:
+    if "MQLITE_TEST_LIBSQL_URL" not in os.environ:
+        os.environ["MQLITE_TEST_LIBSQL_URL"] = sqld.create_database()
+    address = os.environ.get("MQLITE_TEST_DATABASE") or os.environ["MQLITE_TEST_LIBSQL_URL"]
+    return {"ENGINE": "django_mqlite.libsql", "NAME": address, "TEST": {"NAME": address}}
+
+
+DATABASES = {"default": {"postgresql": _postgresql, "libsql": _libsql}.get(ENGINE, _sqlite)()}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
 INSTALLED_APPS = [
@@ -61,6 +68,8 @@ INSTALLED_APPS = [
 if "MQLITE_TEST_CORE_ONLY" not in os.environ:
     INSTALLED_APPS += ["django_mqlite.workflows", "django_mqlite.celery"]
     SILENCED_SYSTEM_CHECKS = ["mqlite.W040"]  # only single tests have a Celery project
+if ENGINE == "libsql":
+    SILENCED_SYSTEM_CHECKS = ["mqlite.W008", "mqlite.W040"]  # the server has its defaults
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
 MIDDLEWARE = [

@@ -77,6 +77,10 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install -y redis-server
       - run: sudo apt-get install -y --no-install-recommends wine wine64 binutils-mingw-w64-x86-64
         if: startsWith(matrix.session, 'wine')
+      - run: | # the tests kill and restart the server, so it runs outside the container
+          container=$(docker create ghcr.io/tursodatabase/libsql-server:v0.24.32)
+          sudo docker cp "$container:/bin/sqld" /usr/local/bin/sqld
+        if: startsWith(matrix.session, 'libsql')
       - run: make nox ARGS='--session "$$SESSION"'
         env:
           SESSION: ${{ matrix.session }}

@@ -16,6 +16,7 @@ from asgiref.sync import AsyncToSync
 from django.db import InterfaceError, OperationalError, connections
 
 from ..exceptions import TransactionRefused
+from ..libsql import is_libsql
 from ..logs import current_message
 from ..models import Message
 from ..transactions import close_broken_connection
@@ -71,7 +72,7 @@ def _in_this_process(query: Callable[[], T]) -> T:
     connection = connections[using := Message.objects.database]
     if not _is_inherited(connection):
         return query()
-    if connection.vendor == "postgresql":
+    if connection.vendor == "postgresql" or is_libsql(connection):
         with second_connection(using), own_settings(connections[using]):
             return query()
     # SQLite acquires the file's locks again only if no connection is left that seems to hold them.

@@ -70,15 +70,15 @@ class Diagnosis:
 def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     """Return all findings. `thorough` reads the whole file to find damage and unused bytes.
 
-    On PostgreSQL, `thorough` has no effect.
+    On a server, `thorough` has no effect.
     """
     database = storage(using)
     current = health(using)
     findings = [*_check_findings(using), *_health_findings(current)]
-    thorough = thorough and isinstance(database, DatabaseFile)
+    thorough = thorough and isinstance(database, DatabaseFile) and not database.address
     if isinstance(database, DatabaseServer):
         findings += _server_findings(database)
-    else:
+    elif not database.address:
         findings += [
             *(_damage_findings(using) if thorough else ()),
             *_wal_findings(database),
@@ -247,6 +247,7 @@ def facts(diagnosis: Diagnosis) -> dict[str, Any]:
         }
     else:
         document = {
+            **({"location": database.address} if database.address else {}),
             "path": None if database.path is None else str(database.path),
             "size": database.size,
             "free": database.free,

@@ -14,11 +14,12 @@ from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..doorbell import database_path
+from ..libsql import is_libsql
 from ..platforms import system
 from ..sqlite3.driver import has_wal_reset_bug
 from ..store import for_connection
 from ..store.sqlite.storage import Storage
-from . import checked_connection, queried_connection
+from . import checked_connection, libsql, queried_connection
 from .settings import imported_handlers
 
 OLDEST_SQLITE = (3, 37, 0)  # STRICT tables
@@ -63,6 +64,8 @@ def check_sqlite(**_: Any) -> list[CheckMessage]:
     connection = cast(DatabaseWrapper | None, checked_connection("sqlite"))
     if connection is None:
         return []
+    if is_libsql(connection):
+        return [*_check_transaction_mode(connection), *libsql.check_body_limit(connection)]
     return [
         *_check_version(connection),
         *_check_transaction_mode(connection),
@@ -82,6 +85,8 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
         facts = Storage(for_connection(connection)).facts()
     except OperationalError:
         return []  # check_database reports the error
+    if is_libsql(connection):
+        return list(libsql.check_durability(connection, facts.synchronous))
     if facts.synchronous != SYNCHRONOUS_OFF:
         return []
     return [

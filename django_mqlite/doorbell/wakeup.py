@@ -5,13 +5,19 @@ import selectors
 import socket
 import time
 
+from django.db import connections
+
 from .. import doorbell
+from ..libsql import is_libsql
 
 REOPEN_INTERVAL = 5.0
 """Seconds between two attempts to open a doorbell that cannot be opened, or that has failed."""
 
 MAX_OPENING_SHARE = 0.02
 """The share of the time that such attempts may take."""
+
+FIRST_REMOTE_POLL, SLOW_REMOTE_POLL = 0.1, 1.0
+"""Seconds between two polls of libSQL, which has no doorbell: after an event, and at most."""
 
 
 class Wakeup:
@@ -23,6 +29,7 @@ class Wakeup:
     def __init__(self, using: str, *, results: bool = False) -> None:
         self._using = using
         self._results = results
+        self._backs_off = is_libsql(connections[using])
         self._reader, self._writer = socket.socketpair()
         self._reader.setblocking(False)
         self._writer.setblocking(False)
@@ -64,6 +71,9 @@ class Wakeup:
             else:
                 self._drain_doorbell()
         self._notified = False  # before the caller reads, so that later changes notify again
+        if self._backs_off:
+            longer = min(self.poll_interval + seconds / 2, SLOW_REMOTE_POLL)
+            self.poll_interval = FIRST_REMOTE_POLL if events else longer
         return bool(events)
 
     def close(self) -> None:

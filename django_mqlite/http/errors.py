@@ -22,6 +22,7 @@ from ..exceptions import (
     RedriveRefused,
     TopicNotFound,
 )
+from ..libsql import OutcomeUnknown
 from ..logs import escaped_traceback
 from ..utils.foreign_code import get_logger
 
@@ -51,6 +52,7 @@ STATUS_AND_CODE: Mapping[type[Exception], tuple[int, str]] = {
     QueueNotDeletable: (409, "failed_precondition"),
     MessageReferenced: (409, "failed_precondition"),
     RedriveRefused: (409, "failed_precondition"),
+    OutcomeUnknown: (503, "outcome_unknown"),
 }
 
 
@@ -75,6 +77,7 @@ MESSAGES: Mapping[type[Exception], Callable[[Any], str]] = {
     MessageTooLarge: lambda error: (
         f"A body of {error.size:,} bytes is over the limit of {error.limit:,}."
     ),
+    OutcomeUnknown: lambda error: "The database may or may not have committed the request.",
     MessageReferenced: lambda error: (
         f"A message cannot be deleted, because a row of {' or '.join(error.tables)} refers to it."
     ),

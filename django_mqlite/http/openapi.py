@@ -192,7 +192,7 @@ FIELDS = {
     "DiscardQueueRequest.error_class": "The class of the last error, without its module.",
     "DiscardQueueRequest.state": "Only messages in this state, such as `active`; empty for all.",
     # The broker
-    "backend": "`local file`, `memory` or `postgresql`.",
+    "backend": "`local file`, `memory`, `libsql` or `postgresql`.",
     "db_size_bytes": "The size of the database.",
     "docs": "The address of the documentation of the protocol.",
     "endpoints": "The paths of the procedures of mqlite's protocol.",

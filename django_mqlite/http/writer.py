@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from django.db import Error, connections
 
+from ..libsql import OutcomeUnknown
 from ..transactions import (
     TransactionConflict,
     can_commit,
@@ -117,7 +118,7 @@ class Writer:
                 committer = connection.connection
         except Exception as error:  # noqa: BLE001 - the answer of every request
             # Of a commit whose connection has ended, nobody knows whether it has happened.
-            is_lost = close_broken_connection(self._using)
+            is_lost = close_broken_connection(self._using) or isinstance(error, OutcomeUnknown)
             if committer not in (None, connection.connection):  # atomic() has reconnected
                 is_lost = is_lost or may_have_committed(error)
             if is_open and not is_lost:

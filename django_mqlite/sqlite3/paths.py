@@ -6,11 +6,12 @@ from urllib.parse import parse_qs, quote, unquote, urlsplit
 from ..platforms import system
 
 URI = "file:"
+SERVERS = ("libsql://", "https://", "http://")
 
 
 def file_of(name: str) -> Path | None:
-    """Return the file as an absolute path, or None for an in-memory or temporary database."""
-    if name in ("", ":memory:"):
+    """Return the absolute path of a database, or None for an in-memory, temporary or remote one."""
+    if name in ("", ":memory:") or name.startswith(SERVERS):
         return None
     if not name.startswith(URI):
         return Path(name).absolute()

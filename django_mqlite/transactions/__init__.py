@@ -1,7 +1,7 @@
 """Open a write transaction, or join the caller's.
 
-`sqlite` and `postgresql` contain what depends on the database: how a transaction begins, when it
-waits for other writers, and which clock counts.
+`sqlite`, `libsql` and `postgresql` contain what depends on the database: how a transaction begins,
+when it waits for other writers, and which clock counts.
 """
 
 from collections.abc import Callable, Iterator
@@ -13,6 +13,7 @@ from typing import Any
 from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..libsql import is_libsql
 from ..schema import check_schema
 from ..store import VENDORS
 from ..utils.foreign_code import run_guarded
@@ -56,6 +57,11 @@ def vendor_module(vendor: str) -> Any:
     return import_module(f"{__name__}.{vendor}")
 
 
+def engine_module(connection: BaseDatabaseWrapper) -> Any:
+    """Import the module that begins the connection's transactions and reads their time."""
+    return vendor_module("libsql" if is_libsql(connection) else connection.vendor)
+
+
 def write_transaction(using: str) -> Transaction:
     """Open a write transaction, or a savepoint in the caller's transaction.
 
@@ -66,7 +72,7 @@ def write_transaction(using: str) -> Transaction:
     """
     connection = connections[using]
     check_schema(connection)
-    begun: Transaction = vendor_module(connection.vendor).write_transaction(connection)
+    begun: Transaction = engine_module(connection).write_transaction(connection)
     return begun
 
 
@@ -90,8 +96,14 @@ def can_commit(using: str) -> bool:
     A full disk, for example, makes SQLite roll back the whole transaction.
     """
     connection = connections[using]
-    is_closed = getattr(connection.connection, "closed", False)  # only psycopg has this attribute
-    return is_in_transaction(connection) and not (connection.needs_rollback or is_closed)
+    is_closed = getattr(connection.connection, "closed", False)  # sqlite3 lacks this attribute
+    has_failed = connection.needs_rollback or is_closed or is_lost(connection)
+    return is_in_transaction(connection) and not has_failed
+
+
+def is_lost(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether a libSQL server has ended the open transaction."""
+    return getattr(connection.connection, "lost_because", None) is not None
 
 
 def write_lock(using: str) -> Transaction:
@@ -103,7 +115,7 @@ def write_lock(using: str) -> Transaction:
     """
     connection = connections[using]
     check_schema(connection)
-    begun: Transaction = vendor_module(connection.vendor).write_lock(connection)
+    begun: Transaction = engine_module(connection).write_lock(connection)
     return begun
 
 
@@ -162,16 +174,15 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
 def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]:
     """Use this thread's connection for a loop that others depend on, such as a worker's.
 
-    On PostgreSQL, every wait of the connection has a timeout, and the process follows the clock of
+    On a server, every wait of the connection has a timeout, and the process follows the clock of
     the server. The connection is not from Django's pool. `lock_timeout` is in seconds.
     """
     connection = connections[using]
-    vendor = vendor_module(connection.vendor)
     with (
         own_settings(connection),
         without_query_log(connection),
         without_tracing(connection),
-        vendor.service_connection(connection, lock_timeout),
+        engine_module(connection).service_connection(connection, lock_timeout),
     ):
         yield
 

@@ -6,7 +6,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from . import close_broken_connection, is_lock_conflict, vendor_module
+from ..libsql.errors import OutcomeUnknown, RequestFailed
+from . import close_broken_connection, engine_module, is_lock_conflict, vendor_module
 from .own_connections import own_settings
 
 LOCK_TIMEOUT = 5
@@ -29,6 +30,8 @@ def is_outage(using: str, error: BaseException) -> bool:
 
     Call it outside of a transaction.
     """
+    if isinstance(error, RequestFailed):
+        return True
     if connections[using].vendor == "sqlite":
         if getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT:
             return False  # a half-read cursor keeps the connection from ever writing
@@ -66,7 +69,7 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
 def limited_end(using: str) -> AbstractContextManager[int]:
     """Limit the silence of both sides for the rest of the project's transaction; yield the time."""
     connection = connections[using]
-    block: AbstractContextManager[int] = vendor_module(connection.vendor).limited_end(connection)
+    block: AbstractContextManager[int] = engine_module(connection).limited_end(connection)
     return block
 
 
@@ -81,6 +84,8 @@ def allow_time_for(connection: BaseDatabaseWrapper, size: int) -> None:
 
 def may_have_committed(error: BaseException) -> bool:
     """Return False if a server has answered that the transaction failed."""
+    if isinstance(error, RequestFailed):
+        return isinstance(error, OutcomeUnknown)
     while error.__cause__ is not None:
         error = error.__cause__
     sqlstate = getattr(error, "sqlstate", None)

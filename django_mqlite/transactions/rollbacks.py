@@ -11,8 +11,9 @@ from typing import Any
 
 from django.db import connections, transaction
 
+from ..libsql import OutcomeUnknown
 from ..utils.foreign_code import get_logger
-from . import in_callers_transaction
+from . import in_callers_transaction, is_lost
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
 from .own_connections import second_connection
 
@@ -36,9 +37,9 @@ def write_despite_rollback(using: str, write: Write, key: Hashable = None) -> No
 
 
 def _is_aborted(connection: Any) -> bool:
-    """Return whether PostgreSQL refuses further statements, and would roll back at a commit."""
+    """Return whether the server refuses further statements, and would roll back at a commit."""
     if connection.vendor != "postgresql" or connection.connection is None:
-        return False
+        return is_lost(connection)
     return bool(connection.connection.info.transaction_status.name in ("INERROR", "UNKNOWN"))
 
 
@@ -88,13 +89,17 @@ class PendingWrites:
         for key in reversed(undone):
             if not is_own:  # the test has ended
                 del self._writes[key]
-            elif not connection.needs_rollback:
+            elif not (connection.needs_rollback or is_lost(connection)):
                 self._repeat(key)
 
     def _commit(self) -> None:
         if _is_aborted(self._connection):
             self._unwritten.update(self._writes)
-        type(self._connection).commit(self._connection)
+        try:
+            type(self._connection).commit(self._connection)
+        except OutcomeUnknown:  # they may be stored, and the caller learns that
+            self._writes = {k: write for k, write in self._writes.items() if k in self._unwritten}
+            raise
 
     def _close(self) -> None:
         """Closing ends the transaction, but Django keeps the connection until the block ends."""

@@ -74,7 +74,7 @@ class ScheduleProblem:
 class Health:
     """Facts for a monitoring system. Ages are in seconds, None without a due message or worker.
 
-    `wal_bytes` is None on PostgreSQL. `oldest_transaction_age` is the age of the oldest transaction
+    `wal_bytes` is None on a server. `oldest_transaction_age` is the age of the oldest transaction
     that keeps vacuum from removing deleted rows, None on SQLite.
 
     `disk_free` is None without a file. What follows it is no problem in itself. `retrying` messages

@@ -14,9 +14,8 @@ from django_mqlite.signals import message_completed
 from tests.http.in_process import IN_PROCESS, InProcess, serve_in_process
 from tests.http.polls import OBSERVED, observe_polls
 from tests.http.serving import KINDS, Client, Server, start_server
-from tests.support import postgresql
 from tests.support.waiting import PATIENCE
-from tests.support.workers import ALIAS, IS_POSTGRESQL, WorkerDatabase, at_alias
+from tests.support.workers import ALIAS, SERVER, WorkerDatabase, at_alias
 
 # Otherwise these servers close an idle connection within seconds, even as a request is sent.
 KEEP_ALIVE = {"runbroker": [], "asgi": ["--timeout-keep-alive=120"], "wsgi": ["--keep-alive=120"]}
@@ -45,12 +44,12 @@ def no_counter_left() -> Iterator[None]:
 def served(tmp_path_factory, django_db_blocker) -> Iterator[WorkerDatabase]:
     """The database of the brokers, which is migrated without starting a process."""
     directory = tmp_path_factory.mktemp("served")
-    name = postgresql.create_database() if IS_POSTGRESQL else str(directory / "queue.sqlite3")
+    name = SERVER.create_database() if SERVER else str(directory / "queue.sqlite3")
     with django_db_blocker.unblock(), at_alias(name, directory) as database:
         call_command("migrate", "django_mqlite", database=ALIAS, verbosity=0)
     yield database
-    if IS_POSTGRESQL:
-        postgresql.drop_database(name)
+    if SERVER:
+        SERVER.drop_database(name)
 
 
 @pytest.fixture

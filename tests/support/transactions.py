@@ -4,8 +4,12 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
+from unittest.mock import patch
 
 from django.db import connection
+
+from django_mqlite.libsql import ServerUnavailable, is_libsql
+from django_mqlite.libsql import connection as libsql
 
 
 def connect_driver(wrapper: Any, *, timeout: float = 30) -> Any:
@@ -14,6 +18,9 @@ def connect_driver(wrapper: Any, *, timeout: float = 30) -> Any:
         other = wrapper.Database.connect(**wrapper.get_connection_params(), autocommit=True)
         other.execute(f"SET lock_timeout = {max(1, round(timeout * 1000))}")
         return other
+    if is_libsql(wrapper):  # the wait includes the request
+        params = {**wrapper.get_connection_params(), "timeout": max(timeout, 1)}
+        return wrapper.get_new_connection(params)
     name = wrapper.settings_dict["NAME"]
     return sqlite3.connect(name, timeout=timeout, isolation_level=None)
 
@@ -22,6 +29,10 @@ def lock_tables(other: Any) -> None:
     """Begin a transaction on a connection of the driver that keeps others from writing."""
     if isinstance(other, sqlite3.Connection):
         other.execute("BEGIN IMMEDIATE")
+    elif isinstance(other, libsql.Connection):
+        other.execute("BEGIN IMMEDIATE")
+        with patch.object(libsql, "RETRY_FOR", -1):
+            other.wait_for_begin()
     else:
         other.execute("BEGIN")
         other.execute("LOCK TABLE mqlite_queues, mqlite_messages IN EXCLUSIVE MODE")
@@ -39,7 +50,7 @@ def another_writer_gets_in(wrapper: Any = connection) -> bool:
     with closing(connect_driver(wrapper, timeout=0)) as other:
         try:
             lock_tables(other)
-        except wrapper.Database.OperationalError:
+        except (wrapper.Database.OperationalError, ServerUnavailable):
             return False
         other.execute("ROLLBACK")
         return True

@@ -20,6 +20,8 @@ if "MQLITE_TEST_MAX_PAGES" in os.environ:
     OPTIONS["init_command"] = f"{OPTIONS.get('init_command', '')}; {limit}"
 if ENGINE == "postgresql":
     OPTIONS = {"connect_timeout": 5}
+if ENGINE == "libsql":
+    OPTIONS = {}
 if "MQLITE_TEST_POOL" in os.environ:
     OPTIONS["pool"] = True
 DATABASES = {"default": {**TEST_DATABASES["default"], "OPTIONS": OPTIONS}}
@@ -37,7 +39,7 @@ if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
 SECRET_KEY = "not a secret"
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001", "mqlite.W035"]  # single tests import further handlers
-if ENGINE == "postgresql":
+if ENGINE in ("postgresql", "libsql"):
     SILENCED_SYSTEM_CHECKS += ["mqlite.W008"]  # the tests' server runs with fsync=off
 USE_TZ = True
 

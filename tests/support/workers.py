@@ -23,7 +23,7 @@ from django.db import connections
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from tests.settings import ENGINE
-from tests.support import postgresql
+from tests.support import postgresql, sqld
 from tests.support.engines import execute
 from tests.support.source import ROOT
 from tests.support.transactions import another_writer_gets_in, connect_driver, lock_tables
@@ -33,6 +33,8 @@ from tests.support.worker_app import conditions
 SETTINGS = "tests.support.worker_settings"
 ALIAS = "worker"
 IS_POSTGRESQL = ENGINE == "postgresql"
+SERVER = {"postgresql": postgresql, "libsql": sqld}.get(ENGINE)
+"""The module that creates and drops databases, or None for files."""
 
 
 class WorkerRouter:
@@ -338,7 +340,7 @@ class WorkerDatabase:
 def migrated(subprocesses, tmp_path_factory: pytest.TempPathFactory) -> str:
     """The name of a database with every table, to be copied; made once per test process."""
     directory = tmp_path_factory.mktemp("migrated")
-    name = postgresql.create_database() if IS_POSTGRESQL else str(directory / "queue.sqlite3")
+    name = SERVER.create_database() if SERVER else str(directory / "queue.sqlite3")
     database = WorkerDatabase(name=name, beside=directory)
     migrate = database.run("migrate", "--run-syncdb", "--verbosity=0")
     assert migrate.exit_code() == 0, migrate.output
@@ -348,12 +350,12 @@ def migrated(subprocesses, tmp_path_factory: pytest.TempPathFactory) -> str:
 @contextmanager
 def copy_of(migrated: str, directory: Path) -> Iterator[str]:
     """Copy the database, and return the name of the copy."""
-    if IS_POSTGRESQL:
-        name = postgresql.create_database(template=migrated)
+    if SERVER:
+        name = SERVER.create_database(template=migrated)
         try:
             yield name
         finally:
-            postgresql.drop_database(name)
+            SERVER.drop_database(name)
     else:
         directory.mkdir()
         yield str(shutil.copy(migrated, directory / "queue.sqlite3"))

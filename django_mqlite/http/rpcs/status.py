@@ -39,7 +39,7 @@ def status(request: None, context: Context) -> StatusResponse:
     return StatusResponse(
         version=__version__,
         backend=_backend(facts),
-        remote=isinstance(facts, DatabaseServer),
+        remote=isinstance(facts, DatabaseServer) or bool(facts.address),
         location=facts.location,
         schema_version=schema.value if schema else "",
         ping_ms=int(ping * 1000),
@@ -54,4 +54,6 @@ def status(request: None, context: Context) -> StatusResponse:
 def _backend(facts: DatabaseFile | DatabaseServer) -> str:
     if isinstance(facts, DatabaseServer):
         return "postgresql"
+    if facts.address:
+        return "libsql"
     return "memory" if facts.path is None else "local file"

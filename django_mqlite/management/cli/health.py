@@ -114,6 +114,10 @@ def _facts(diagnosis: Diagnosis) -> Iterator[str]:
     database = diagnosis.storage
     if isinstance(database, DatabaseServer):
         yield from _server_facts(database)
+    elif database.address:
+        yield f"libSQL server with SQLite {database.sqlite_version}"
+        yield f"database: {database.address}, {database.size:,} bytes"
+        yield f"synchronous: {SYNCHRONOUS[database.synchronous]}"
     else:
         yield from _file_facts(database, diagnosis)
     yield f"paused schedules: {_some(diagnosis.paused_schedules)}"

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...exceptions import DuplicateConflict
+from ...exceptions import DuplicateConflict, MessageTooLarge
+from ...libsql import MAX_MESSAGE_BYTES, is_libsql
 from ...message import LAST_VISIBLE_AT, TASK
 from ...message.former_names import all_paths
 from ...message.task_properties import WORKFLOW_ROLE, split_models
@@ -18,6 +19,9 @@ from ..upkeep.sweeps import end_expired
 CHUNK_ROWS = 1_000
 CHUNK_BYTES = 16 * 1024 * 1024
 """The limits of one statement, because the driver copies the BLOB that it binds."""
+
+LIBSQL_CHUNK_BYTES = 1024 * 1024
+"""Far below the server's limit for a value, because properties grow when they are escaped."""
 
 Duplicate = int | MessageRow
 """The id of the original in the deduplication window, or the message that has the unique key."""
@@ -33,6 +37,12 @@ def size_of(message: NewMessage) -> int:
     return len(message.body) + len(message.properties or "")
 
 
+def check_size(connection: BaseDatabaseWrapper, message: NewMessage) -> None:
+    """Refuse a message that libSQL could store, but whose row would have no room for a lease."""
+    if is_libsql(connection) and (size := size_of(message)) > MAX_MESSAGE_BYTES:
+        raise MessageTooLarge(size, MAX_MESSAGE_BYTES, is_fixed=True)
+
+
 def store_in_one_statement(
     connection: BaseDatabaseWrapper, message: NewMessage, *, now: int
 ) -> Stored | None:
@@ -40,6 +50,7 @@ def store_in_one_statement(
 
     Raises QueueNotFound, GroupRequired, PriorityRefused or LimitKeyRefused.
     """
+    check_size(connection, message)
     store = for_connection(connection)
     needs_holder = message.debounce_max_ms or _key_without_models(message)
     stored = None if needs_holder else store.enqueue.enqueue(message, now=now)
@@ -58,6 +69,7 @@ def store_unless_duplicate(
     Requires a write transaction, so that no other writer can come between check and insert. Raises
     DuplicateConflict.
     """
+    check_size(connection, message)
     if message.debounce_max_ms:
         return _store_debounced(connection, message, now=now)
     store = for_connection(connection)
@@ -150,7 +162,8 @@ def store_many(
     store = for_connection(connection)
     rules = store.enqueue.check_rules(queue, messages)
     stored: list[Stored | Duplicate | DuplicateConflict] = []
-    for chunk in _chunks(messages):
+    for chunk in _chunks(messages, LIBSQL_CHUNK_BYTES if is_libsql(connection) else CHUNK_BYTES):
+        check_size(connection, chunk[0])  # a message of that size is alone in its chunk
         if not (rules.has_window or any(message.debounce_max_ms for message in chunk)):
             stored += _store_chunk(connection, chunk, now=now)
         elif rules.has_window and (rows := store.enqueue.enqueue_many_if_new(chunk, now=now)):
@@ -238,15 +251,15 @@ def _store_or_conflict(
         return conflict
 
 
-def _chunks(messages: Sequence[NewMessage]) -> Iterator[list[NewMessage]]:
+def _chunks(messages: Sequence[NewMessage], max_bytes: int) -> Iterator[list[NewMessage]]:
     chunk: list[NewMessage] = []
     size = 0
     for message in messages:
-        if chunk and (len(chunk) == CHUNK_ROWS or size + len(message.body) > CHUNK_BYTES):
+        if chunk and (len(chunk) == CHUNK_ROWS or size + size_of(message) > max_bytes):
             yield chunk
             chunk, size = [], 0
         chunk.append(message)
-        size += len(message.body)
+        size += size_of(message)
     if chunk:
         yield chunk
 

@@ -1,8 +1,12 @@
 """Two loops that change many messages in batches, so that other writers get a turn."""
 
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 
+from django.db import connections
+
+from ...libsql import is_libsql
 from ...timing import epoch_ms
 from ...transactions import yield_to_other_writers
 from ...types import BulkCount
@@ -25,14 +29,30 @@ It returns how many messages it has selected, and how many of them it has change
 """
 
 
+def _sizes(using: str) -> Iterator[int]:
+    """Yield the size of each batch.
+
+    libSQL ends a transaction after five seconds, and some messages take several requests each.
+    Its batches therefore start small, and aim at one second.
+    """
+    is_timed = is_libsql(connections[using])
+    size = min(BATCH, 10) if is_timed else BATCH
+    while True:
+        started = time.monotonic()
+        yield size
+        if is_timed:
+            size = min(BATCH, int(size / max(time.monotonic() - started, 0.25)) + 1)
+
+
 def change_ids(
     using: str, ids: Sequence[int], change: Change, *, progress: Progress | None = None
 ) -> BulkCount:
     """Change the messages with these ids."""
-    done = BulkCount()
-    for start in range(0, len(ids), BATCH):
+    done, sizes, end = BulkCount(), _sizes(using), 0
+    while end < len(ids):
+        start, end = end, end + next(sizes)
         with yield_to_other_writers(using):
-            done = done.plus(change(ids[start : start + BATCH]))
+            done = done.plus(change(ids[start:end]))
         if progress is not None:
             progress(done)
     return done
@@ -42,9 +62,9 @@ def repeat_step(
     using: str, step: Step, *, limit: int | None = None, progress: Progress | None = None
 ) -> BulkCount:
     """Call `step` until it selects fewer messages than it may, or `limit` of them are changed."""
-    done = BulkCount()
+    done, sizes = BulkCount(), _sizes(using)
     while limit is None or done < limit:
-        size = BATCH if limit is None else min(BATCH, limit - done)
+        size = next(sizes) if limit is None else min(next(sizes), limit - done)
         with yield_to_other_writers(using):
             selected, changed = step(size, done)
         done = done.plus(changed)

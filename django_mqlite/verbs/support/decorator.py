@@ -13,6 +13,7 @@ from django.db.models import Model
 
 from ...exceptions import MessageReferenced, MigrationRequired
 from ...extensions import extensions
+from ...libsql import TransactionLost
 from ...tracing import traced
 from ...transactions import TransactionConflict
 from .references import referring_tables
@@ -40,8 +41,8 @@ def verb(
     In an event loop, the error that Django raises names the verb's async twin. If the table of
     an optional app is missing, the verb raises MigrationRequired.
 
-    - `retries`: the verb is one transaction and can be called again. If PostgreSQL cancels that
-      transaction because of a conflict, and it is not the caller's, it is tried up to five times.
+    - `retries`: the verb is one transaction and can be called again. If a server cancels that
+      transaction, and it is not the caller's, it is tried up to five times.
     - `deletes`: raise MessageReferenced if a foreign key prevents a deletion. In the caller's
       transaction, a deferred foreign key makes the caller's commit fail instead.
     - `sends`: run in a tracing span for the queue or the topic.
@@ -58,7 +59,7 @@ def verb(
         while True:
             try:
                 return run(owner, *args, **options)
-            except TransactionConflict:
+            except (TransactionConflict, TransactionLost):
                 if attempt == attempts or not _is_own_transaction(owner):
                     raise
             except (SynchronousOnlyOperation, DatabaseError) as error:

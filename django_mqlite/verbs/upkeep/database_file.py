@@ -10,6 +10,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import MqliteError
+from ...libsql import is_libsql
 from ...store.sqlite import database_file as store
 from ...transactions import in_callers_transaction, yield_to_other_writers
 from .storage import DatabaseFile, storage
@@ -28,7 +29,12 @@ VACUUM_ADVICE = (
 
 
 def require_file(using: str, advice: str) -> DatabaseFile:
-    """Return the facts about the file; raise NotPossible with the advice on PostgreSQL."""
+    """Return the facts about the file; raise NotPossible on a server."""
+    if is_libsql(connections[using]):
+        raise NotPossible(
+            f"Database {using!r} is on a libSQL server, and this command needs a file. Use the "
+            "server's own tools for backups and disk space."
+        )
     facts = storage(using)
     if isinstance(facts, DatabaseFile):
         return facts

@@ -8,6 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import MoveUnfinished
 from ...extensions import extensions
+from ...libsql import is_libsql
 from ...schema import check_schema, schema_differences
 from ...store import for_connection
 from ...store import move as store
@@ -35,6 +36,11 @@ class Move:
             raise NotPossible(
                 f"Cannot move from {source!r} ({self._source.display_name}) to {target!r} "
                 f"({self._target.display_name}): the queue moves from SQLite to PostgreSQL."
+            )
+        if is_libsql(self._source):
+            raise NotPossible(
+                f"Database {source!r} is on a libSQL server, and this command needs a file, which "
+                "it can keep locked. Load a dump of the server into a file, and move from that."
             )
         _check_ready(self._source)
         _check_ready(self._target)

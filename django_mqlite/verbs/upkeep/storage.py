@@ -7,6 +7,7 @@ from pathlib import Path
 from django.db import connections
 
 from ...doorbell import database_path, sidecar
+from ...libsql import is_libsql
 from ...store import for_connection
 from ...store.rows import FileFacts, ServerFacts
 
@@ -26,10 +27,12 @@ class DatabaseFile:
     synchronous: int
     sqlite_version: str
     sqlite_source: str
+    address: str | None = None
+    """The address of the libSQL server that has the file."""
 
     @property
     def location(self) -> str:
-        return ":memory:" if self.path is None else str(self.path)
+        return str(self.address or self.path or ":memory:")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +65,9 @@ def storage(using: str) -> DatabaseFile | DatabaseServer:
 
 def file_storage(using: str, facts: FileFacts) -> DatabaseFile:
     """Return SQLite's facts with those of the file system."""
+    connection = connections[using]
     return DatabaseFile(
+        address=connection.settings_dict["NAME"] if is_libsql(connection) else None,
         path=database_path(using),
         size=facts.page_count * facts.page_size,
         free=facts.free_pages * facts.page_size,
@@ -84,11 +89,11 @@ def _address(settings: dict[str, object], database: str) -> str:
 
 
 def wal_bytes(using: str) -> int | None:
-    """Return the size of SQLite's write-ahead log, None on PostgreSQL.
+    """Return the size of SQLite's write-ahead log, None on a server.
 
     The file is not opened, because closing it would release the locks that SQLite holds.
     """
-    if connections[using].vendor != "sqlite":
+    if connections[using].vendor != "sqlite" or is_libsql(connections[using]):
         return None
     path = database_path(using)
     if path is None:

@@ -10,6 +10,7 @@ from ...delivery import Delivery
 from ...doorbell.wakeup import Wakeup
 from ...exceptions import QueueNotFound
 from ...extensions import optional_apps
+from ...libsql import is_libsql
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.claim import Shares
@@ -22,7 +23,7 @@ from ..delivery.pool import Pool
 from ..delivery.result import DeliveryResult
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
-from ..upkeep.reaper import BATCH, MAX_POLL_INTERVAL, Reaper
+from ..upkeep.reaper import MAX_POLL_INTERVAL, Reaper, batch_size
 from ..upkeep.registry import WorkerEntry
 from ..upkeep.sweep_timer import SweepTimer
 from ..upkeep.watchdogs import Memory
@@ -167,7 +168,8 @@ class Consumer:
     @property
     def _may_give_up(self) -> bool:
         """True if an exit would repeat no healthy work, or is the only way to free SQLite."""
-        if connections[self._options.using].vendor != "sqlite":
+        connection = connections[self._options.using]
+        if connection.vendor != "sqlite" or is_libsql(connection):
             return not self._has_unfinished
         # A stuck handler may hold the write lock on a connection that Django does not know.
         return not self._holds_deliveries or (self.is_retiring and not has_open_transaction())
@@ -257,7 +259,8 @@ class Consumer:
 
     def _sweep_extensions(self) -> None:
         """Wake the workflows whose last child has failed, before a burst ends without them."""
-        if any(app.sweep(self._options.using, limit=BATCH) for app in optional_apps().values()):
+        using = self._options.using
+        if any(app.sweep(using, limit=batch_size(using)) for app in optional_apps().values()):
             self._queues.may_have_work = True
 
     def _guess(self) -> list[str]:
@@ -287,8 +290,9 @@ class Consumer:
         if not (queues and self._sweeps.may_wait):
             self._sweep_and_register()
             queues = queues or (self._claimable_queues() if claim else [])
-        if self._settles.ready or queues:
+        if writes := bool(self._settles.ready or queues):
             self._settle_and_claim(queues, limit=self._free)
+        self._sweeps.record_poll(has_written=writes)
         if queues and self._queues.key_period < math.inf:  # the claim may have scheduled a message
             self._sweeps.run_soon(within=self._queues.key_period / 2)
         return queues

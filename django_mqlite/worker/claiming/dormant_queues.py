@@ -7,7 +7,10 @@ all: a queue without a handler may belong to an HTTP client, whose messages woul
 import time
 from collections.abc import Callable, Container
 
+from django.db import connections
+
 from ...extensions.tasks import created_queues, task_content_types
+from ...libsql import query_cost
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from ..options import WorkerOptions
@@ -45,10 +48,14 @@ class DormantQueues:
         selection, now = self._options.selection, time.monotonic()
         if selection is None or not (at_once or now >= self._discover_at):
             return False
-        self._discover_at = now + DISCOVERY_INTERVAL
+        self._discover_at = now + DISCOVERY_INTERVAL * query_cost(connections[self._options.using])
         new = selection.among(created_queues(self._options.using) - {*self.served, *self.waiting})
         self._peek_at.update(dict.fromkeys(new, 0.0))
         return bool(new)
+
+    def notice_commit(self) -> None:
+        """Search soon, even if queries are costly, because the commit may have created a queue."""
+        self._discover_at = min(self._discover_at, time.monotonic() + DISCOVERY_INTERVAL)
 
     def add_those_with_tasks(self, claimable: Container[str]) -> None:
         """Serve each of the claimable dormant queues whose next message is a task."""

@@ -80,6 +80,7 @@ class QueueChoice:
                 self.may_have_work = True  # a message may wait behind a position
             return False
         self._version = version
+        self.dormant.notice_commit()
         self.may_have_work = True
         return True
 

@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
+from ...libsql import is_libsql
 from ...sqlite3.connection import Connection
 from ...transactions import is_in_transaction
 from .cancellation import cancel_query, current_activity
@@ -40,12 +41,20 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
         return
     using, opened = _threads[get_ident()]
     opened.add(connection)
-    if connection.vendor == "sqlite" and connection.alias == using:
+    if is_libsql(connection):
+        connection.connection.before_statement = _raise_interruption
+    elif connection.vendor == "sqlite" and connection.alias == using:
         seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
         if isinstance(driver := connection.connection, Connection):
             driver.timeout, driver.on_wait = seconds, _exclude_wait
         else:
             driver.execute(f"PRAGMA busy_timeout = {int(seconds * 1_000)}").fetchall()
+
+
+def _raise_interruption() -> None:
+    """Let a timeout end a loop of queries, which spends nearly all its time in requests."""
+    if (activity := current_activity.get()) is not None:
+        activity.delivery.raise_interruption()
 
 
 def _exclude_wait(seconds: float) -> None:
@@ -76,7 +85,9 @@ def abort_transactions(thread: int | None) -> None:
         vars(connection)["is_aborted"] = True
         cancel_query(driver)
         with suppress(Exception):  # the handler may have closed the connection
-            if connection.vendor == "sqlite":
+            if is_libsql(connection):  # the server gives the lock to the next writer
+                driver.closed = True
+            elif connection.vendor == "sqlite":
                 connection.needs_rollback = connection.in_atomic_block
                 driver.execute("PRAGMA query_only = ON")
                 driver.rollback()

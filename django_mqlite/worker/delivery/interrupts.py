@@ -29,6 +29,9 @@ UNINTERRUPTED = ("__del__", "start_tracked")
 SERIALIZER = "kombu.serialization"
 """It turns any exception into an EncodeError, which a task would not recognize as its limit."""
 
+LIBSQL = "django_mqlite.libsql.connection"
+"""Its requests share a pool of sockets with the worker's own threads."""
+
 RETRY_INTERVAL = 0.005
 
 SIGNAL = system.INTERRUPT_SIGNAL
@@ -108,7 +111,7 @@ def _is_safe(frame: FrameType) -> bool:
 def _protects_its_calls(frame: FrameType) -> bool:
     name = frame.f_code.co_name
     is_fragile = name in FRAGILE_FUNCTIONS and _module(frame).startswith(FRAGILE_MODULES)
-    return is_fragile or name in UNINTERRUPTED or _module(frame) == SERIALIZER
+    return is_fragile or name in UNINTERRUPTED or _module(frame) in (SERIALIZER, LIBSQL)
 
 
 def _module(frame: FrameType) -> str:

@@ -11,6 +11,7 @@ from django.db import Error, connections
 
 from ... import timing
 from ...exceptions import Discarded, LockLost
+from ...libsql import query_cost
 from ...logs import CurrentMessage, queue_and_task
 from ...models.messages import PROGRESS_INTERVAL_MS, Message
 from ...timing import EPOCH
@@ -65,6 +66,8 @@ class LeaseRenewer:
         self._discarded: dict[str | None, float] = {}
         """The monotonic times by which handlers of discarded messages have to end, by token."""
         self._version: int | None = None
+        self._notice_at = 0.0
+        self._notice_pause = MAX_CHECK_INTERVAL * (query_cost(connections[using]) - 1)
         self._failing = False
         self._progress_at = 0
         self._thread = Thread(target=self._run, name="mqlite-lease-renewer", daemon=True)
@@ -135,8 +138,9 @@ class LeaseRenewer:
         Reads all leases at once, and only if another connection has committed since the last time.
         """
         held = [message for message in self._under_lease() if not message.delivery.has_ended]
-        if not held:
+        if not held or time.monotonic() < self._notice_at:
             return
+        self._notice_at = time.monotonic() + self._notice_pause
         version = Message.objects.db_manager(self._using).data_version()
         if version == self._version:
             return

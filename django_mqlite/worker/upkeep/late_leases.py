@@ -11,13 +11,14 @@ from collections.abc import Callable, Collection
 
 from django.db import connections
 
+from ...libsql import is_libsql
 from ...store.rows import LateLease
 from ...types import Lease
 
 MIN_GRACE = 0.5
 """Seconds that every late worker gets, because an idle reaper does not notice a write lock."""
 
-START_GRACE = {"sqlite": 5.0, "postgresql": 15.0}
+START_GRACE = {"sqlite": 5.0, "postgresql": 15.0, "libsql": 15.0}
 """Seconds that workers get after the start of a reaper, which may have followed a stall.
 
 A worker may need 10 s to give up a connection to a server."""
@@ -34,7 +35,8 @@ class LateLeases:
     """The grace periods of the expired leases that one reaper has seen."""
 
     def __init__(self, using: str) -> None:
-        self._start_grace = START_GRACE[connections[using].vendor]
+        connection = connections[using]
+        self._start_grace = START_GRACE["libsql" if is_libsql(connection) else connection.vendor]
         self.own_tokens: Callable[[], Collection[str | None]] = tuple
         """Return the tokens of this process's deliveries, which it never releases."""
         self.is_waiting = False

@@ -7,10 +7,11 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
-from django.db import Error
+from django.db import Error, connections
 
 from ... import timing
 from ...extensions import optional_apps
+from ...libsql import query_cost
 from ...store.rows import QueueLine
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.foreign_code import get_logger
@@ -45,6 +46,10 @@ BATCH = 250
 Sweep = Callable[..., int]
 
 
+def batch_size(using: str) -> int:
+    return BATCH // query_cost(connections[using])
+
+
 def core_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
     """Return the sweeps that messages wait for; they run as soon as they are due."""
     return {
@@ -75,7 +80,7 @@ def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
 
 def run_round(sweeps: Mapping[str, Sweep], using: str) -> dict[str, int]:
     """Run one batch of each sweep; return the row counts."""
-    return {name: sweep(using, limit=BATCH) for name, sweep in sweeps.items()}
+    return {name: sweep(using, limit=batch_size(using)) for name, sweep in sweeps.items()}
 
 
 def run_all(using: str) -> dict[str, int]:
@@ -97,7 +102,8 @@ def run_all(using: str) -> dict[str, int]:
 
 def _has_more(using: str, retention: Retention, *, swept: int, started: int) -> bool:
     """Return whether a batch of `swept` rows has left work that was due at `started`."""
-    return swept >= BATCH or retention.is_unfinished or has_leftovers(using, due_at=started)
+    is_full = swept >= batch_size(using)
+    return is_full or retention.is_unfinished or has_leftovers(using, due_at=started)
 
 
 logger = get_logger("django_mqlite.worker")
@@ -138,6 +144,7 @@ class Reaper:
         self.is_dispatching = False
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
         self.late_leases = LateLeases(using)
+        self.query_cost = query_cost(connections[using])
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()
@@ -163,14 +170,15 @@ class Reaper:
             self._repair_lines()
         until_sweep, until_created = next_events_in(self._using, self._window)
         waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
-        if sum(app.sweep(self._using, limit=BATCH) for app in optional_apps().values()) >= BATCH:
+        batch = batch_size(self._using)
+        if sum(app.sweep(self._using, limit=batch) for app in optional_apps().values()) >= batch:
             waits.append(BATCH_PAUSE)
         self.late_leases.record_availability()
         return min(wait for wait in waits if wait is not None)
 
     def _repair_lines(self) -> None:
         started = time.monotonic()
-        self._repair_at = started + MAX_POLL_INTERVAL  # also after an error
+        self._repair_at = started + MAX_POLL_INTERVAL * self.query_cost  # also after an error
         self._repaired_to = repair_lines(self._using, self._repaired_to)
         if self._window.since:
             self._repair_at += (time.monotonic() - started) * BATCHES_APART
@@ -191,7 +199,7 @@ class Reaper:
     def _sweep(self, wait: float | None) -> float:
         if wait == 0:
             swept = self._run_batch(self._urgent, since=self._window.since)
-            if swept >= BATCH:
+            if swept >= batch_size(self._using):
                 return BATCH_PAUSE
             wait = next_event_in(self._using, self._window)
             if wait == 0 and swept == 0:
@@ -202,7 +210,7 @@ class Reaper:
             self._housekeeping_at = self._keep_house()
         until_batch = self._housekeeping_at - time.monotonic() if self._round_started else math.inf
         until_event = math.inf if wait is None else wait or BATCH_PAUSE
-        return min(max(until_batch, BATCH_PAUSE), until_event, MAX_POLL_INTERVAL)
+        return min(max(until_batch, BATCH_PAUSE), until_event, MAX_POLL_INTERVAL * self.query_cost)
 
     def _keep_house(self) -> float:
         """Run a housekeeping batch; return the monotonic time at which the next is due."""
@@ -213,7 +221,7 @@ class Reaper:
         due_at = 0 if self.late_leases.is_waiting else self._round_started
         if not _has_more(self._using, self._retention, swept=swept, started=due_at):
             self._round_started = 0
-            return time.monotonic() + HOUSEKEEPING_INTERVAL
+            return time.monotonic() + HOUSEKEEPING_INTERVAL * self.query_cost
         seconds = time.monotonic() - started
         if self._window.since:  # each batch reads the dead rows of all earlier ones
             return started + seconds * BATCHES_APART
@@ -224,11 +232,11 @@ class Reaper:
 
         The next batch starts with the following sweep, so that none starves.
         """
-        swept = 0
+        swept, batch = 0, batch_size(self._using)
         for sweep in list(sweeps):
-            if swept < BATCH:
+            if swept < batch:
                 sweeps.rotate(-1)
-                swept += sweep(self._using, limit=BATCH - swept, **options)
+                swept += sweep(self._using, limit=batch - swept, **options)
         return swept
 
     def _check_workers(self) -> None:
@@ -241,7 +249,7 @@ class Reaper:
             return now - found_at >= SUPERVISOR_GRACE
 
         release_dead_workers(self._using, is_due)
-        self._check_workers_at = now + WORKER_CHECK_INTERVAL
+        self._check_workers_at = now + WORKER_CHECK_INTERVAL * self.query_cost
 
     def run(self, shutdown: Shutdown) -> None:
         """Reap in a separate process until shutdown is requested.
@@ -265,4 +273,4 @@ class Reaper:
         except Error as error:
             return errors.failed(error)
         errors.cleared()
-        return min(seconds, STANDALONE_POLL_INTERVAL)
+        return min(seconds, STANDALONE_POLL_INTERVAL * self.query_cost)

@@ -31,6 +31,7 @@ class SweepTimer:
     def __init__(self, reaper: Reaper | None) -> None:
         self.reaper = reaper
         self.due_at = 0.0
+        self._query_cost = reaper.query_cost if reaper else 1
         self._not_before = 0.0
         self._error_logged_at = -math.inf
 
@@ -55,8 +56,16 @@ class SweepTimer:
 
     def run_soon(self, *, has_backlog: bool = False, within: float = math.inf) -> None:
         """Bring the next sweep forward, because a commit may have added an earlier event."""
-        seconds = min(within, REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT)
+        usual = REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT
+        seconds = min(within, usual * self._query_cost)
         self.due_at = min(self.due_at, max(time.monotonic() + seconds, self._not_before))
+
+    def record_poll(self, *, has_written: bool) -> None:
+        """Tell a reaper that polls rarely what its own queries would have shown."""
+        if self.reaper is not None and self._query_cost > 1:
+            self.reaper.late_leases.record_availability()
+            if has_written:
+                self.run_soon()
 
     def run(self) -> None:
         """Sweep one batch. An error that concerns only some rows is logged, not raised."""

@@ -8,9 +8,10 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.db import OperationalError, transaction
+from django.db import OperationalError, connection, transaction
 
 from django_mqlite import MessageTooLarge, QueueNotFound, ScheduleExists, ScheduleNotFound
+from django_mqlite.libsql import query_cost
 from django_mqlite.models import Message, MetaEntry, Queue, Schedule
 from django_mqlite.task_facts import task_facts
 from django_mqlite.testing import drain
@@ -335,7 +336,8 @@ def test_broken_schedule_blocks_nothing_and_is_reported(
         with django_capture_on_commit_callbacks(execute=True):
             waits = [reaper.poll() for _ in range(3)]
 
-    assert (ticks(), waits[-1]) == (["sound@01:00", "sound@02:00"], MAX_POLL_INTERVAL)
+    assert ticks() == ["sound@01:00", "sound@02:00"]
+    assert waits[-1] == MAX_POLL_INTERVAL * query_cost(connection)
     assert caplog.text.count("schedule broken:") == 1
     assert error in problems()["broken"]
     assert [status.explanation.code for status in schedules.statuses()] == ["failing", "waiting"]

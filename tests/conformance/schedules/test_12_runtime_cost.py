@@ -41,6 +41,7 @@ def cost_of(act) -> tuple[int, int]:
     return len(captured), int(execute(connection, ROWS_READ)[0][0] - before)
 
 
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 def test_periodic_work_costs_the_same_with_10_and_10_000_schedules():
     activities = {
         # The first poll also runs what later ones run at intervals.

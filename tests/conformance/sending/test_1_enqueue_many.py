@@ -74,6 +74,7 @@ def test_bodies_are_stored_unchanged(clock, queue, items, rows, monkeypatch):
 
 def test_chunk_is_limited_in_bytes(clock, queue, monkeypatch, inserts):
     monkeypatch.setattr(enqueue_rows, "CHUNK_BYTES", 10)
+    monkeypatch.setattr(enqueue_rows, "LIBSQL_CHUNK_BYTES", 10)
     items = [b"12345", b"67890", b"a", b"", b"x" * 30, b"b"]
 
     messages = enqueue_many("jobs", items)

@@ -7,6 +7,7 @@ import pytest
 from django.db import connection
 
 from django_mqlite.exceptions import LockLost
+from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
 from django_mqlite.verbs.upkeep.sweeps import interrupt
 from django_mqlite.worker.upkeep import late_leases, reaper
@@ -47,7 +48,7 @@ def poll(polled, message, time, seconds, *, every=None):
         wait = polled.poll()
         if state_of(message) != "locked":
             return time.monotonic() - started
-        time.sleep(every or wait)
+        time.sleep(every or min(wait, reaper.MAX_POLL_INTERVAL))
     return None
 
 
@@ -140,7 +141,7 @@ def test_single_run_of_the_reaper_waits_and_then_releases(queue, time):
 
     assert run_all("default")["leases released"] == 1
     assert time.monotonic() - started == pytest.approx(
-        late_leases.START_GRACE[connection.vendor], abs=0.11
+        late_leases.START_GRACE["libsql" if is_libsql(connection) else connection.vendor], abs=0.11
     )
 
 

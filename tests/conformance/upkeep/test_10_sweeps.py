@@ -8,6 +8,7 @@ import pytest
 from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
+from django_mqlite.libsql import query_cost
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store.rules import BATCH_BYTES
 from django_mqlite.types import Completion
@@ -179,7 +180,7 @@ def test_reaper_pauses_although_referenced_messages_are_due_again(clock, make_qu
         clock.advance(1)
         delays.append(poller.poll())
 
-    assert delays == [reaper.BATCH_PAUSE, MAX_POLL_INTERVAL]
+    assert delays == [reaper.BATCH_PAUSE, MAX_POLL_INTERVAL * query_cost(connection)]
 
 
 def test_sweep_has_no_leftovers_after_the_clock_was_set_back(clock, make_queue):

@@ -12,6 +12,7 @@ from django.urls import reverse
 from django_mqlite import publish
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.fields import DocumentField, EpochMillisecondsField
+from django_mqlite.libsql import is_libsql
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backends
@@ -66,10 +67,11 @@ WORKER = WorkerRecord(
 
 
 def insert(table, **values):
-    """Insert a row past the constraints of the table; on PostgreSQL, only if they allow it."""
+    """Insert a row past the constraints of the table; on a server, only if they allow it."""
     sql = f"INSERT INTO {table} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
     if connection.vendor == "postgresql":
         sql = sql.replace("VALUES", "OVERRIDING SYSTEM VALUE VALUES").replace("BLOB", "BYTEA")
+    if connection.vendor == "postgresql" or is_libsql(connection):
         with suppress(DataError, IntegrityError), transaction.atomic():
             execute(connection, sql)
         return

@@ -5,6 +5,7 @@ from django.db import IntegrityError, connection, transaction
 
 from django_mqlite import enqueue, handler, handlers
 from django_mqlite.fields import EpochMillisecondsField
+from django_mqlite.libsql import is_libsql
 from django_mqlite.models import (
     AccessKey,
     DeadLetter,
@@ -112,7 +113,7 @@ DAMAGES = {
     "properties are a text": {"properties": '"x"'},
     "errors are an object": {"errors": '{"a": 1}'},
 }
-if connection.vendor == "sqlite":  # PostgreSQL refuses it
+if connection.vendor == "sqlite" and not is_libsql(connection):  # servers refuse it
     DAMAGES["properties are no JSON"] = {"properties": "{"}
 
 CLAIMS = {

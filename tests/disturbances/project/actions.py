@@ -60,6 +60,11 @@ def query_and_wait(name, gate):
     ledger.wait_at(gate)
 
 
+def query_forever(name):
+    while True:
+        Row.objects.exists()
+
+
 def write_and_wait(name, gate):
     with transaction.atomic():
         Row.objects.bulk_create(Row(name=name) for _ in range(10))

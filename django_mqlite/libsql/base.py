@@ -1,0 +1,106 @@
+"""The database wrapper: Django's for SQLite, on connections to a server."""
+
+import math
+from functools import cache
+from typing import Any, NoReturn
+
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import CommandError
+from django.db import NotSupportedError
+from django.db.backends.base.client import BaseDatabaseClient
+from django.db.backends.sqlite3 import base, features, operations
+from django.utils.asyncio import async_unsafe
+
+from .connection import Connection
+from .creation import DatabaseCreation
+from .cursor import DjangoCursor
+from .server import TOKEN, Server, http_address
+from .values import lacks_function
+
+TIMEOUT = 30.0
+"""The default for the seconds that a request waits for the server, and for its write lock."""
+
+NAMESAKES = frozenset({
+    "LPAD", "RPAD", "REPEAT", "REVERSE", "MD5", "SHA1", "SHA256", "SHA384", "SHA512",
+    "STDDEV_POP", "STDDEV_SAMP", "VAR_POP", "VAR_SAMP",
+})  # fmt: skip
+"""The server has functions of these names that are not Django's. Its MD5() returns bytes."""
+
+_shared_server = cache(Server)
+
+
+class DatabaseFeatures(features.DatabaseFeatures):
+    can_clone_databases = False
+    supports_json_field = True  # Django's test would take the write lock
+    test_db_allows_multiple_connections = True
+
+
+class DatabaseOperations(operations.DatabaseOperations):
+    def check_expression_support(self, expression: Any) -> None:
+        if (name := getattr(expression, "function", None)) in NAMESAKES:
+            raise NotSupportedError(lacks_function(name))
+        super().check_expression_support(expression)
+
+    def last_executed_query(self, cursor: Any, sql: Any, params: Any) -> str:
+        """Describe the query without the request in which SQLite would quote its parameters."""
+        return f"{sql} -- {params!r}" if params else str(sql)
+
+
+class DatabaseClient(BaseDatabaseClient):
+    def runshell(self, parameters: object) -> NoReturn:
+        raise CommandError("dbshell needs a file. For a libSQL server, use `turso db shell URL`.")
+
+
+class DatabaseWrapper(base.DatabaseWrapper):
+    """A database on a Turso or libSQL server. Connecting sends no request."""
+
+    display_name = "libSQL"
+    is_libsql = True
+    transaction_mode = "IMMEDIATE"
+    max_timeout = math.inf
+
+    client_class = DatabaseClient  # type: ignore[assignment]
+    creation_class = DatabaseCreation  # type: ignore[assignment]
+    features_class = DatabaseFeatures
+    ops_class = DatabaseOperations
+
+    def get_connection_params(self) -> dict[str, Any]:
+        # Error pages show local variables, so none holds the token or an unchecked NAME.
+        if (address := http_address(self.settings_dict["NAME"])) is None:
+            self._refuse(
+                "NAME",
+                "must be a libsql://, https:// or http:// address without a user or a query; "
+                "the token belongs in PASSWORD",
+            )
+        if not TOKEN.fullmatch(self._token):
+            self._refuse("PASSWORD", "must be a token of ASCII characters without spaces")
+        if unknown := sorted(self.settings_dict["OPTIONS"].keys() - {"timeout"}):
+            self._refuse("OPTIONS", f"has {unknown[0]!r}, but libSQL's only option is 'timeout'")
+        timeout = self.settings_dict["OPTIONS"].get("timeout", TIMEOUT)
+        if type(timeout) not in (int, float) or not 0 < timeout <= 86_400:
+            self._refuse("OPTIONS", "needs a 'timeout' above 0 and of at most 86,400 seconds")
+        server = _shared_server(address, self._token)
+        return {"server": server, "timeout": min(timeout, self.max_timeout)}
+
+    @property
+    def _token(self) -> str:
+        return str(self.settings_dict["PASSWORD"] or "").strip()
+
+    def _refuse(self, key: str, problem: str) -> NoReturn:
+        raise ImproperlyConfigured(f"settings.DATABASES[{self.alias!r}][{key!r}] {problem}.")
+
+    def limit_timeout(self, seconds: float) -> None:
+        """Cap the timeout of this connection and of those that replace it."""
+        self.max_timeout = seconds
+        if self.connection is not None:
+            self.connection.timeout = self.get_connection_params()["timeout"]
+
+    @async_unsafe
+    def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
+        return Connection(**conn_params)
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        return DjangoCursor(self.connection.run)
+
+    def is_in_memory_db(self) -> bool:
+        return False

@@ -1,0 +1,207 @@
+"""Transactions and retries on a stream, with the interface of sqlite3.Connection."""
+
+import re
+import sqlite3
+import time
+from collections.abc import Callable
+from itertools import count
+
+from .cursor import Cursor
+from .errors import OutcomeUnknown, ServerUnavailable, TransactionLost
+from .server import Failure, Server
+from .stream import Reply, Stream
+from .values import Json, Parameters, decode, decode_error, encode, encode_statement
+
+RETRY_FOR = 3.0
+FIRST_PAUSE = 0.05
+"""Seconds. The first retry is immediate, and the pause doubles with each further one."""
+
+KEYWORD = re.compile(r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*(\w+|.?)", re.DOTALL)
+WRITE = re.compile(r"\b(INSERT|UPDATE|DELETE|REPLACE)\b", re.IGNORECASE)
+TO_SAVEPOINT = re.compile(r"ROLLBACK(\s+TRANSACTION)?\s+TO\b", re.IGNORECASE)
+KINDS = {"END": "COMMIT", "RELEASE": "SAVEPOINT", "EXPLAIN": "SELECT", "VALUES": "SELECT"}
+READS = ("SELECT", "PRAGMA")
+
+FOREIGN_KEYS = re.compile(r"PRAGMA\s+foreign_keys\s*=", re.IGNORECASE)
+DATA_VERSION = "PRAGMA data_version"
+SKIPPED = "PRAGMA ignore_check_constraints"
+"""Released migrations set it to tolerate damaged rows in old files. The server refuses it."""
+
+TOOK_TOO_LONG = "it was open for more than 5 s while another writer was waiting"
+
+NO_RESULT: Json = {"cols": [], "rows": [], "affected_row_count": 0}
+
+_stream_numbers = count(1)
+
+
+def kind_of(sql: str) -> str:
+    """Return the first keyword; "SELECT" for any query, and "SAVEPOINT" for any use of one."""
+    match = KEYWORD.match(sql)
+    keyword = match[1].upper() if match else ""
+    if keyword == "WITH" and not WRITE.search(sql):
+        return "SELECT"
+    if keyword == "ROLLBACK" and TO_SAVEPOINT.search(sql):
+        return "SAVEPOINT"
+    return KINDS.get(keyword, keyword)
+
+
+class Connection:
+    """A connection that outlives its streams, except in a transaction.
+
+    BEGIN and savepoints are sent with the next statement. Once a transaction is lost, statements
+    and commit() raise TransactionLost until rollback(): otherwise each would commit on its own.
+    """
+
+    def __init__(self, server: Server, timeout: float) -> None:
+        self.server = server
+        self.timeout = timeout
+        self.isolation_level: str | None = None
+        self.in_transaction = False
+        self.lost_because: str | None = None
+        self.closed = False
+        self.before_statement: Callable[[], None] = lambda: None
+        self._stream, self._stream_number = Stream(server), 0
+        self._has_begun = False
+        """True if the server knows of the transaction."""
+        self._unsent: list[Json] = []
+        self._foreign_keys = encode_statement("PRAGMA foreign_keys = ON")
+
+    def cursor(self) -> Cursor:
+        return Cursor(self.run)
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
+        return self.cursor().execute(sql, parameters)
+
+    def getlimit(self, category: int) -> int:
+        """Return SQLite's default limit for columns or parameters, which Django asks for."""
+        return 2_000 if category == sqlite3.SQLITE_LIMIT_COLUMN else 32_766
+
+    def run(self, sql: str, parameters: Parameters) -> Json:
+        """Run or postpone a statement, and return its result."""
+        kind, statement = kind_of(sql), encode_statement(sql, parameters)
+        if kind == "BEGIN":
+            self._begin(sql)
+        elif kind == "COMMIT":
+            self.commit()
+        elif kind == "ROLLBACK":
+            self.rollback()
+        elif kind and not sql.startswith(SKIPPED):
+            return self._run(statement, kind)
+        return NO_RESULT
+
+    def wait_for_begin(self) -> int:
+        """Send BEGIN if it is still unsent; return the server's time once it has taken effect."""
+        if self._has_begun:
+            return self.server.clock.now_ms()
+        self._send(encode_statement("SELECT 1"), "BEGIN")
+        return self._stream.server_time
+
+    def commit(self) -> None:
+        self._check_usable()
+        if self._has_begun:
+            self._send(encode_statement("COMMIT"), "COMMIT")
+        self._end()
+
+    def rollback(self) -> None:
+        """End the transaction. This cannot fail, because an abandoned stream never commits."""
+        if self._has_begun:
+            self._stream.close()
+        self._end()
+
+    def close(self) -> None:
+        self.closed = True
+        if self._has_begun or self._stream.is_fresh:
+            self._stream.close()
+
+    def _begin(self, sql: str) -> None:
+        if self.in_transaction:
+            raise sqlite3.OperationalError("cannot start a transaction within a transaction")
+        self.in_transaction, self._unsent = True, [encode_statement(sql)]
+
+    def _end(self) -> None:
+        self.in_transaction = self._has_begun = False
+        self.lost_because, self._unsent = None, []
+
+    def _run(self, statement: Json, kind: str) -> Json:
+        if not (self.in_transaction or self.isolation_level is None or kind in READS):
+            self._begin("BEGIN IMMEDIATE")
+        if kind == "SAVEPOINT":
+            if not self.in_transaction:
+                raise sqlite3.NotSupportedError("on libSQL, a savepoint needs a transaction")
+            # Even in a lost transaction: after an error here, atomic() would end without one.
+            self._unsent.append(statement)
+            return NO_RESULT
+        self.before_statement()
+        result = self._send(statement, kind)
+        if FOREIGN_KEYS.match(statement["sql"]) and not self.in_transaction:
+            self._foreign_keys = statement
+        elif statement["sql"] == DATA_VERSION:  # each stream counts from the same number
+            result["rows"] = [[encode((self._stream_number << 32) + decode(result["rows"][0][0]))]]
+        return result
+
+    def _check_usable(self) -> None:
+        if self.closed:
+            raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
+        if self._has_begun and not (self._stream.is_open or self.lost_because):
+            self.lost_because = "a request was interrupted or invalid, or the process has forked"
+        if self.lost_because is not None:
+            raise TransactionLost(self.lost_because)
+
+    def _lose(self, reason: str) -> None:
+        self._stream.close()
+        if self.in_transaction:
+            self.lost_because = reason
+
+    def _send(self, statement: Json, kind: str) -> Json:
+        """Send the statement, and again for as long as no attempt can have committed."""
+        commits = kind == "COMMIT" or not (self.in_transaction or kind in READS)
+        pause, ends_at = 0.0, None
+        while True:
+            self._check_usable()
+            try:
+                return self._attempt(statement, kind)
+            except Failure as failure:
+                ends_at = ends_at or time.monotonic() + RETRY_FOR
+                is_last = failure.is_final or time.monotonic() + pause > ends_at
+                if error := self._error_after(failure, commits=commits, is_last=is_last):
+                    self._lose(failure.reason)
+                    raise error from None
+            if not self._has_begun:
+                self._stream.close()
+            time.sleep(pause)
+            pause = 2 * pause or FIRST_PAUSE
+
+    def _error_after(self, failure: Failure, *, commits: bool, is_last: bool) -> Exception | None:
+        """Return the error to raise, or None to try again."""
+        if failure.may_have_run and commits:
+            return OutcomeUnknown(failure.reason)
+        if self._has_begun and (failure.may_have_run or failure.ends_stream):
+            return TransactionLost(failure.reason)
+        if is_last:
+            text = f"The libSQL server at {self.server.address} is unavailable: {failure.reason}"
+            return ServerUnavailable(text)
+        return None
+
+    def _attempt(self, statement: Json, kind: str) -> Json:
+        statements = [*self._unsent, statement]
+        if not (self._has_begun or self._stream.is_fresh):
+            self._stream, self._stream_number = Stream(self.server), next(_stream_numbers)
+            statements.insert(0, self._foreign_keys)
+        reply = self._stream.run(
+            statements,
+            in_transaction=self._has_begun,
+            is_large=kind == "SELECT" or (kind != "INSERT" and "RETURNING" in statement["sql"]),
+            timeout=self.timeout,
+        )
+        return self._result_of(reply, left_out=len(statements) - len(reply.results))
+
+    def _result_of(self, reply: Reply, *, left_out: int) -> Json:
+        if left_out and (not reply.error or reply.error.get("code") == "TRANSACTION_TIMEOUT"):
+            raise Failure(TOOK_TOO_LONG, ends_stream=True)
+        self._has_begun, self._unsent = self.in_transaction, []
+        if reply.error is None:
+            return reply.results[-1]
+        error = decode_error(reply.error)
+        if left_out > 1 or (self.in_transaction and not reply.is_in_transaction):
+            self._lose(str(error))
+        raise error

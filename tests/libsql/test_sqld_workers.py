@@ -1,0 +1,147 @@
+"""Real workers with skewed clocks, kills and lost replies, judged by the effects of their tasks."""
+
+import time
+from collections import Counter
+from contextlib import ExitStack
+from itertools import count
+
+import pytest
+
+from tests.disturbances.scenario import Scenario
+from tests.disturbances.site import Site
+from tests.libsql.relay import DROP_REPLY, DROP_REQUEST, relaying
+from tests.support import sqld
+from tests.support.machines import CLOCK_ERROR, MACHINE
+from tests.support.waiting import wait_until
+from tests.support.workers import at_alias
+
+SKEWS = (120, -120)
+
+
+@pytest.fixture
+def site(subprocesses, tmp_path, django_db_blocker):
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        stack.callback(sqld.drop_database, url := sqld.create_database())
+        database = stack.enter_context(at_alias(url, tmp_path))
+        site = Site(database=database, stack=stack, server=sqld.servers[url])
+        assert database.run("migrate", "--run-syncdb", **site.environment()).ended_well()
+        yield site
+
+
+@pytest.fixture
+def relay(site):
+    """A relay between the workers and the server."""
+    relay = site.stack.enter_context(relaying(site.server.url))
+    site.worker_environment["MQLITE_TEST_DATABASE"] = relay.url
+    return relay
+
+
+def start_on_machine(site, skew):
+    machine = {MACHINE: f"machine{skew}", CLOCK_ERROR: str(skew)}
+    return site.start("--threads=4", module="tests.libsql.machine", **machine).wait_ready()
+
+
+def disturb_every(relay, period, fault, *, only=""):
+    """Disturb each nth request that ends with the text; return the list of those disturbed."""
+    numbers, disturbed, earlier = count(1), [], relay.choose_fault
+
+    def choose_fault(statements):
+        if statements and only in statements[-1] and next(numbers) % period == 0:
+            disturbed.append(statements)
+            return fault
+        return earlier(statements)
+
+    relay.choose_fault = choose_fault
+    return disturbed
+
+
+def test_worker_whose_clock_is_ahead_takes_no_live_lease_and_starts_nothing_early(site):
+    start_on_machine(site, -120)
+    site.enqueue("handler", "long", "wait", "finish")
+    site.wait_for("start", "long")
+    start_on_machine(site, 120)
+    due = time.time() + 4 * site.lease
+
+    site.enqueue("handler", "delayed", delay=4 * site.lease)
+    (delayed,) = site.wait_for("start", "delayed")
+    site.ledger.open("finish")
+    site.database.wait_empty()
+
+    assert delayed.time >= due - 0.1
+    assert site.ledger.counts("start") == {"long": 1, "delayed": 1}
+
+
+def test_atomic_writes_happen_once_through_kills_and_lost_replies(site, relay):
+    kinds = ("atomic handler", "atomic task", "atomic step")
+    jobs = {f"job {number}": kinds[number % 3] for number in range(600)}
+    for name, kind in jobs.items():
+        site.enqueue(kind, name, "write_and_wait", "open")
+    site.ledger.open("open")
+    workers = {skew: start_on_machine(site, skew) for skew in SKEWS}
+    disturbed = [
+        disturb_every(relay, 11, DROP_REPLY, only="COMMIT"),
+        disturb_every(relay, 199, DROP_REQUEST, only="COMMIT"),
+        disturb_every(relay, 499, DROP_REPLY),
+    ]
+
+    for skew in SKEWS * 2:
+        site.wait_for("end", "job", len(site.ledger.entries("end")) + 15)
+        site.server.kill()
+        site.server.start()
+        site.wait_for("end", "job", len(site.ledger.entries("end")) + 15)
+        workers[skew].kill()
+        workers[skew] = start_on_machine(site, skew)
+    site.database.wait_empty(seconds=300)
+
+    rows = Counter(name for (name,) in site.database.rows("SELECT name FROM project_row"))
+    assert rows == dict.fromkeys(jobs, 10)
+    assert site.database.dead_letters() == []
+    assert all(disturbed)
+
+
+def lost_commit_replies(site, relay):
+    disturb_every(relay, 3, DROP_REPLY, only="COMMIT")
+
+
+def outage(site, relay):
+    site.server.kill()
+    time.sleep(4 * site.lease)
+    site.server.start()
+
+
+@pytest.mark.parametrize("pool", ["threads", "children"])
+@pytest.mark.parametrize("disturb", [lost_commit_replies, outage])
+def test_healthy_work_of_every_kind_starts_once(site, relay, disturb, pool):
+    scenario = Scenario(site, pool)
+    scenario.start()
+
+    disturb(site, relay)
+    scenario.finish()
+
+    assert scenario.healthy_counts("start") == dict.fromkeys(scenario.healthy, 1)
+    assert scenario.rows() == dict.fromkeys(scenario.writers, 10)
+    assert scenario.retried_messages() == []
+    assert {site.call("celery_state", name) for name in scenario.celery_ids} == {"SUCCESS"}
+
+
+def test_timeout_ends_a_loop_of_queries(site):
+    worker = site.start()
+
+    site.enqueue("timed task", "loop", "query_forever")
+
+    site.wait_for("raise", "loop: Interruption")
+    site.database.wait_empty()
+    assert worker.popen.poll() is None
+
+
+def test_idle_worker_sends_few_requests(site, relay):
+    site.start().wait_ready()
+    wait_until(lambda: relay.count("PRAGMA data_version") >= 12, "the polls to slow down")
+    relay.requests.clear()
+    started = time.monotonic()
+
+    wait_until(lambda: relay.count("PRAGMA data_version") >= 30, "thirty polls")
+
+    assert len(relay.requests) / (time.monotonic() - started) < 2.5, Counter(
+        b[-1][:70] for b in relay.batches
+    )
