@@ -17,6 +17,7 @@ from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.translation import gettext
 
+from ..libsql import OutcomeUnknown
 from ..types import Page
 from ..utils.validation import clamped
 from .permissions import RestrictedAdmin
@@ -207,6 +208,8 @@ def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
 
 
 def nothing_changed(error: Exception) -> str:
+    if isinstance(error, OutcomeUnknown):
+        return str(error)
     return gettext("Nothing was changed: %(error)s") % {"error": error}
 
 

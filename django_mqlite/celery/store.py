@@ -186,11 +186,11 @@ class Records(NamedTuple):
     def put(self, kind: str, name: str, value: str, keep_ms: int, state: str | None = None) -> None:
         """Store a row, unless it would replace a success."""
         row = {"kind": kind, "name": name, "value": value, "state": state}
-        PUT.run(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
+        PUT.submit(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
 
     def delete(self, kind: str, name: str) -> None:
         """Delete a row, and with a chord its parts."""
-        DELETE.run(self.connection, kind=kind, name=name)
+        DELETE.submit(self.connection, kind=kind, name=name)
         if kind == "chord":
             self.delete("part", name)
 

@@ -19,6 +19,8 @@ from .. import timing
 from ..doorbell import ring_results_after_commit
 from ..exceptions import MqliteError
 from ..handlers.middleware import without_middleware
+from ..libsql import is_libsql
+from ..libsql.errors import TransactionTooLarge
 from ..models import Message, Queue
 from ..transactions import can_commit, short_lock_waits, write_transaction
 from ..utils.foreign_code import get_logger
@@ -56,6 +58,9 @@ ERRORS = {
 RETRY_MS = 10_000
 """The time after which a note is tried again that could not be passed on."""
 
+LIBSQL_BATCH = 25
+TOO_LARGE_RETRY_MS = 60_000
+
 BROKEN_CHORD_MS = 30 * 86_400_000
 """The time for which the dead letter of a chord's join can be redriven."""
 
@@ -65,6 +70,8 @@ def sweep(using: str, *, limit: int) -> int:
     """Handle a batch of notes and expired rows; return their number. Only reads while idle."""
     if not is_broker_of(celery_app()):
         return 0
+    if is_libsql(connections[using]):
+        limit = min(limit, LIBSQL_BATCH)
     due = Records(connections[using], timing.now_ms()).due(limit)
     if not due:
         return 0
@@ -73,6 +80,16 @@ def sweep(using: str, *, limit: int) -> int:
         for kind, name, note, body in due
         if kind == "ended"
     }
+    try:
+        return _take(using, due, notes)
+    except TransactionTooLarge:  # try them singly and later, so that one cannot block the rest
+        with write_transaction(using) as begun:
+            for index, name in enumerate(notes):
+                Records(*begun).expire("ended", name, TOO_LARGE_RETRY_MS + index * RETRY_MS)
+        raise
+
+
+def _take(using: str, due: list[tuple[Any, ...]], notes: Mapping[str, list[Write]]) -> int:
     with running(None), short_lock_waits(using), write_transaction(using) as begun:
         records = Records(*begun)
         if notes:

@@ -13,6 +13,7 @@ from ..exceptions import MigrationRequired
 from ..extensions import optional_apps
 from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
+from ..libsql import is_libsql
 from ..migrations._0002_format_1 import is_format_1
 from ..schema import missing_app_table, needs_migration, schema_differences
 from ..store import VENDORS, for_connection
@@ -41,7 +42,7 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     connection = queried_connection(databases, *VENDORS)
     if connection is None:
         return []
-    alias, is_file = connection.alias, connection.vendor == "sqlite"
+    alias, is_file = connection.alias, connection.vendor == "sqlite" and not is_libsql(connection)
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
             steps = "Stop the workers, run" if is_format_1(connection) else "Run"

@@ -229,7 +229,7 @@ def _file_metrics(file: DatabaseFile) -> Iterator[Metric]:
     yield _gauges(
         "django_mqlite_database_bytes",
         "Size of the database file and of its write-ahead log.",
-        {("main",): file.size} | ({} if file.address else {("wal",): file.wal_size}),
+        {("main",): file.size, **({} if file.address else {("wal",): file.wal_size})},
         labels=["file"],
     )
     yield _gauge(

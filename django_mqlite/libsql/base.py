@@ -102,5 +102,12 @@ class DatabaseWrapper(base.DatabaseWrapper):
     def create_cursor(self, name: str | None = None) -> Any:
         return DjangoCursor(self.connection.run)
 
+    def execute_later(self, sql: str, params: dict[str, object]) -> None:
+        """Run a write of the store without a request of its own, if a transaction is open."""
+        self.ensure_connection()
+        self.validate_no_broken_transaction()
+        with self.wrap_database_errors:
+            DjangoCursor(self.connection.postpone).execute(sql, params)
+
     def is_in_memory_db(self) -> bool:
         return False

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from itertools import count
 
 from .cursor import Cursor
-from .errors import OutcomeUnknown, ServerUnavailable, TransactionLost
+from .errors import OutcomeUnknown, ServerUnavailable, TransactionLost, TransactionTooLarge
 from .server import Failure, Server
 from .stream import Reply, Stream
 from .values import Json, Parameters, decode, decode_error, encode, encode_statement
@@ -29,6 +29,11 @@ SKIPPED = "PRAGMA ignore_check_constraints"
 
 TOOK_TOO_LONG = "it was open for more than 5 s while another writer was waiting"
 
+MANY_REQUESTS = 20
+"""A transaction with fewer requests times out only if its process has stalled."""
+
+MAX_UNSENT = 500
+
 NO_RESULT: Json = {"cols": [], "rows": [], "affected_row_count": 0}
 
 _stream_numbers = count(1)
@@ -48,8 +53,8 @@ def kind_of(sql: str) -> str:
 class Connection:
     """A connection that outlives its streams, except in a transaction.
 
-    BEGIN and savepoints are sent with the next statement. Once a transaction is lost, statements
-    and commit() raise TransactionLost until rollback(): otherwise each would commit on its own.
+    BEGIN and savepoints wait for the next statement. Once a transaction is lost, statements and
+    commit() raise TransactionLost until rollback(): otherwise each would commit on its own.
     """
 
     def __init__(self, server: Server, timeout: float) -> None:
@@ -63,6 +68,7 @@ class Connection:
         self._stream, self._stream_number = Stream(server), 0
         self._has_begun = False
         """True if the server knows of the transaction."""
+        self._requests = 0
         self._unsent: list[Json] = []
         self._foreign_keys = encode_statement("PRAGMA foreign_keys = ON")
 
@@ -77,7 +83,7 @@ class Connection:
         return 2_000 if category == sqlite3.SQLITE_LIMIT_COLUMN else 32_766
 
     def run(self, sql: str, parameters: Parameters) -> Json:
-        """Run or postpone a statement, and return its result."""
+        """Run a statement, and return its result."""
         kind, statement = kind_of(sql), encode_statement(sql, parameters)
         if kind == "BEGIN":
             self._begin(sql)
@@ -87,6 +93,14 @@ class Connection:
             self.rollback()
         elif kind and not sql.startswith(SKIPPED):
             return self._run(statement, kind)
+        return NO_RESULT
+
+    def postpone(self, sql: str, parameters: Parameters) -> Json:
+        """Send a write with the transaction's next statement, which then raises its error."""
+        if not self._has_begun or len(self._unsent) >= MAX_UNSENT:
+            return self.run(sql, parameters)
+        self._check_usable()
+        self._unsent.append(encode_statement(sql, parameters))
         return NO_RESULT
 
     def wait_for_begin(self) -> int:
@@ -116,6 +130,7 @@ class Connection:
     def _begin(self, sql: str) -> None:
         if self.in_transaction:
             raise sqlite3.OperationalError("cannot start a transaction within a transaction")
+        self._requests = 0
         self.in_transaction, self._unsent = True, [encode_statement(sql)]
 
     def _end(self) -> None:
@@ -132,6 +147,8 @@ class Connection:
             self._unsent.append(statement)
             return NO_RESULT
         self.before_statement()
+        if self.in_transaction and kind not in ("SELECT", "INSERT"):
+            self.wait_for_begin()  # such a statement may be too slow for the cursor of BEGIN
         result = self._send(statement, kind)
         if FOREIGN_KEYS.match(statement["sql"]) and not self.in_transaction:
             self._foreign_keys = statement
@@ -156,6 +173,7 @@ class Connection:
         """Send the statement, and again for as long as no attempt can have committed."""
         commits = kind == "COMMIT" or not (self.in_transaction or kind in READS)
         pause, ends_at = 0.0, None
+        self._requests += 1
         while True:
             self._check_usable()
             try:
@@ -176,7 +194,8 @@ class Connection:
         if failure.may_have_run and commits:
             return OutcomeUnknown(failure.reason)
         if self._has_begun and (failure.may_have_run or failure.ends_stream):
-            return TransactionLost(failure.reason)
+            is_large = failure.reason == TOOK_TOO_LONG and self._requests >= MANY_REQUESTS
+            return (TransactionTooLarge if is_large else TransactionLost)(failure.reason)
         if is_last:
             text = f"The libSQL server at {self.server.address} is unavailable: {failure.reason}"
             return ServerUnavailable(text)
@@ -187,12 +206,18 @@ class Connection:
         if not (self._has_begun or self._stream.is_fresh):
             self._stream, self._stream_number = Stream(self.server), next(_stream_numbers)
             statements.insert(0, self._foreign_keys)
+        # BEGIN waits in a cursor, whose stream expires meanwhile. Otherwise each abandoned wait
+        # would go on to hold the lock for 5 s, and cause more abandoned waits.
+        begins = self.in_transaction and not self._has_begun
+        may_be_large = kind == "SELECT" or (kind != "INSERT" and "RETURNING" in statement["sql"])
         reply = self._stream.run(
             statements,
             in_transaction=self._has_begun,
-            is_large=kind == "SELECT" or (kind != "INSERT" and "RETURNING" in statement["sql"]),
+            as_cursor=begins or may_be_large,
             timeout=self.timeout,
         )
+        if begins and not self._stream.is_fresh:
+            raise Failure("the database is locked, or the first statement is too slow")
         return self._result_of(reply, left_out=len(statements) - len(reply.results))
 
     def _result_of(self, reply: Reply, *, left_out: int) -> Json:

@@ -18,9 +18,12 @@ class TransactionLost(RequestFailed):
 
     def __init__(self, reason: str) -> None:
         super().__init__(
-            f"The transaction on the libSQL server has ended: {reason}. Nothing of it was written; "
-            "repeat the whole atomic() block."
+            f"The transaction on the libSQL server has ended: {reason}. Nothing of it was written."
         )
+
+
+class TransactionTooLarge(TransactionLost):
+    """The transaction has used up its time with many requests, so a retry would do the same."""
 
 
 class OutcomeUnknown(RequestFailed):

@@ -70,7 +70,10 @@ class Server:
         self._pid, self._used_at = 0, 0.0
 
     def post(self, url: str, body: bytes, timeout: float) -> Response:
-        """Send one request, without retries or redirects. Raises Failure if there is no reply."""
+        """Send one request, without retries or redirects. Raises Failure if there is no reply.
+
+        No traceback includes the frames of urllib3, where error trackers would find the token.
+        """
         limits = urllib3.Timeout(connect=min(timeout, CONNECT_TIMEOUT), read=timeout)
         try:
             reply = self._sockets().urlopen(
@@ -78,11 +81,13 @@ class Server:
             )
         except urllib3.exceptions.HTTPError as error:
             failure = self._failure_of(error)
+        except BaseException as error:  # noqa: BLE001 - raised by a signal handler
+            raise error.with_traceback(None) from None
         else:
             return Response(
                 reply.status, reply.data if reply.status == 200 else self._masked(reply.data)
             )
-        raise failure  # not chained: error trackers would find the token in urllib3's frames
+        raise failure
 
     def _sockets(self) -> urllib3.PoolManager:
         before, self._used_at = self._used_at, time.monotonic()

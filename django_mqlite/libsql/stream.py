@@ -58,13 +58,13 @@ class Stream:
         return self.is_open and time.monotonic() - self._used_at < MAX_IDLE
 
     def run(
-        self, statements: list[Json], *, in_transaction: bool, is_large: bool, timeout: float
+        self, statements: list[Json], *, in_transaction: bool, as_cursor: bool, timeout: float
     ) -> Reply:
         """Run the statements until one fails. Raises Failure, or sqlite3.Error for invalid SQL.
 
         With `in_transaction`, the server skips them all if it has ended the transaction.
-        A result that `is_large` needs a cursor, because a pipeline's reply is limited to 10 MB.
-        Other statements avoid one, because the stream can expire while its cursor is running.
+        A pipeline's reply is limited to 10 MB. A cursor's is not, but its stream counts as idle
+        from the start of the request.
         """
         steps = [
             {"stmt": statement, "condition": {"type": "ok", "step": index - 1}}
@@ -73,7 +73,7 @@ class Stream:
         steps[0] = {"stmt": statements[0]}
         if in_transaction:
             steps[0]["condition"] = IN_TRANSACTION
-        send, sent_at = self._cursor if is_large else self._pipeline, machine_ms()
+        send, sent_at = self._cursor if as_cursor else self._pipeline, machine_ms()
         try:
             (*results, clock, probe), errors = send([*steps, CLOCK, PROBE], timeout)
         except (json.JSONDecodeError, UnicodeDecodeError, LookupError, TypeError):
@@ -94,6 +94,7 @@ class Stream:
     def _pipeline(self, steps: list[Json], timeout: float) -> tuple[list[Json | None], list[Json]]:
         request = {"type": "batch", "batch": {"steps": steps}}
         document = json.loads(self._post("pipeline", {"requests": [request]}, timeout))
+        self._used_at = time.monotonic()
         outcome = document["results"][0]
         self._take_baton(document)
         if outcome["type"] == "error":
@@ -102,6 +103,7 @@ class Stream:
         return [result["step_results"][index] for index in range(len(steps))], result["step_errors"]
 
     def _cursor(self, steps: list[Json], timeout: float) -> tuple[list[Json | None], list[Json]]:
+        self._used_at = time.monotonic()
         lines = self._post("cursor", {"batch": {"steps": steps}}, timeout).splitlines()
         self._take_baton(json.loads(lines[0]))
         results: list[Json | None] = [None] * len(steps)
@@ -138,7 +140,7 @@ class Stream:
 
     def _take_baton(self, document: Json) -> None:
         """Continue at the address that the server names, unless that would give up TLS."""
-        self._baton, self._used_at = document["baton"], time.monotonic()
+        self._baton = document["baton"]
         address = http_address(document.get("base_url"))
         if address and (address.startswith("https:") or self._address.startswith("http:")):
             self._address = address

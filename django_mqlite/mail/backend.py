@@ -20,6 +20,7 @@ from ..exceptions import MqliteError
 from ..extensions.mail import MAIL_BACKEND, mailers, uses_mail
 from ..extensions.tasks import extension_for
 from ..formatting import printable
+from ..libsql import OutcomeUnknown
 from ..message.mail import MAIL, MAIL_QUEUE, read_envelope
 from ..shortcuts import enqueue_many
 from ..types import NewMessage
@@ -83,8 +84,9 @@ class EmailBackend(BaseEmailBackend):
         except (Error, MqliteError) as error:
             if not self.fail_silently:
                 raise
+            outcome = "may not have been" if isinstance(error, OutcomeUnknown) else "was not"
             # Only the class, because the text of a database error can quote the row.
-            logger.error("mail with fail_silently was not queued: %s", type(error).__name__)
+            logger.error("mail with fail_silently %s queued: %s", outcome, type(error).__name__)
             return 0
 
 

@@ -95,6 +95,13 @@ class Statement:
             cursor.execute(self.sql, params)
             return int(cursor.rowcount)
 
+    def submit(self, connection: Connection, **params: object) -> None:
+        """Execute a write whose result is not needed. On libSQL, many of them share a request."""
+        if execute := getattr(connection, "execute_later", None):
+            execute(self.sql, params)
+        else:
+            self.run(connection, **params)
+
     def rows(self, connection: Connection, params: dict[str, object]) -> list[tuple[Any, ...]]:
         """Return the same as all(), for a caller that has the parameters as a dict."""
         rows: list[tuple[Any, ...]]

@@ -14,6 +14,7 @@ from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..libsql import is_libsql
+from ..libsql.errors import TransactionTooLarge
 from ..schema import check_schema
 from ..store import VENDORS
 from ..utils.foreign_code import run_guarded
@@ -216,7 +217,8 @@ REFUSALS = ("0A", "54", "P0")
 def is_refusal(error: BaseException) -> bool:
     """Return whether the database refused a statement for its data, so that others may work."""
     sqlstate = getattr(error.__cause__, "sqlstate", None) or ""
-    return isinstance(error, DataError | IntegrityError) or sqlstate.startswith(REFUSALS)
+    refusals = DataError | IntegrityError | TransactionTooLarge
+    return isinstance(error, refusals) or sqlstate.startswith(REFUSALS)
 
 
 def close_broken_connection(using: str) -> bool:

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..libsql.errors import OutcomeUnknown, RequestFailed
+from ..libsql.errors import OutcomeUnknown, RequestFailed, TransactionTooLarge
 from . import close_broken_connection, engine_module, is_lock_conflict, vendor_module
 from .own_connections import own_settings
 
@@ -31,7 +31,7 @@ def is_outage(using: str, error: BaseException) -> bool:
     Call it outside of a transaction.
     """
     if isinstance(error, RequestFailed):
-        return True
+        return not isinstance(error, TransactionTooLarge)
     if connections[using].vendor == "sqlite":
         if getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT:
             return False  # a half-read cursor keeps the connection from ever writing

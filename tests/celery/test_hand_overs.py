@@ -321,6 +321,7 @@ def test_failed_link_keeps_a_long_chain_for_its_redrive(task, add, ran, make_wor
 
 @has_doorbell
 @pytest.mark.parametrize("end", ["SUCCESS", "FAILURE", "REVOKED"])
+@pytest.mark.not_on_libsql("there is no doorbell")
 def test_doorbell_ends_the_wait_of_get(add, fail, monkeypatch, end):
     monkeypatch.setattr(backend, "poll_pause", lambda waited: 10 * PATIENCE)
     monkeypatch.setattr(waiting, "LINGER", 10 * PATIENCE)

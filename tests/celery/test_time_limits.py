@@ -82,7 +82,14 @@ def test_limit_ends_a_busy_task_once(app, task, source, option, error):
     assert (type(result.result), runs, DeadLetter.objects.count()) == (error, [], 1)
 
 
-@pytest.mark.parametrize("step", [query, write, lambda: time.sleep(0.001)])
+@pytest.mark.parametrize(
+    "step",
+    [
+        pytest.param(query, marks=pytest.mark.not_on_libsql("cancels a query")),
+        write,
+        lambda: time.sleep(0.001),
+    ],
+)
 def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step, patient_alarm):
     @task(soft_time_limit=SHORT)
     def careful():

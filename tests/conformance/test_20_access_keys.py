@@ -278,7 +278,6 @@ def test_use_that_another_process_recorded_is_not_recorded_again(created, clock)
 
 
 @pytest.mark.rule("20.4")
-@pytest.mark.not_on_libsql("needs PRAGMA query_only")
 def test_database_that_cannot_be_written_refuses_no_key(created, clock, caplog):
     with read_only():
         assert authenticated(created.secret) == created.key

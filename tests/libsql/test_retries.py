@@ -7,11 +7,14 @@ from contextlib import suppress
 import pytest
 from django.db import IntegrityError, transaction
 
+from django_mqlite.admin.base import nothing_changed
 from django_mqlite.http.errors import refusal_of
 from django_mqlite.libsql import OutcomeUnknown, ServerUnavailable, TransactionLost, stream
 from django_mqlite.libsql.connection import RETRY_FOR, kind_of
+from django_mqlite.libsql.errors import TransactionTooLarge
 from django_mqlite.transactions import libsql as transactions
 from django_mqlite.transactions.rollbacks import write_despite_rollback
+from django_mqlite.verbs.support.decorator import verb
 from tests.libsql.relay import (
     DROP_REPLY,
     HALF_REPLY,
@@ -87,6 +90,7 @@ def test_commit_that_may_have_run_is_unknown_and_runs_no_hook(remote, stub, faul
         write_despite_rollback("remote", lambda: execute(remote, WRITE))
         transaction.on_commit(pytest.fail, "remote")
 
+    assert "Nothing" not in nothing_changed(raised.value)
     refusal = refusal_of(raised.value)
     assert (refusal.status, refusal.code) == (503, "outcome_unknown")
     assert (stub.count(WRITE), stub.count("COMMIT")) == (1, 1)
@@ -137,6 +141,42 @@ def test_nothing_follows_the_end_of_a_transaction_even_if_errors_are_caught(remo
 
     assert [batch[-1] for batch in stub.batches] == [READ, WRITE]
     assert execute(remote, OTHER)
+
+
+def test_begin_that_has_outwaited_its_stream_is_repeated(remote, stub, time):
+    stub.choose_fault = lambda statements: time.sleep(0 if time.monotonic() else 12)
+
+    with transaction.atomic("remote"):
+        execute(remote, WRITE)
+
+    assert (stub.count("BEGIN IMMEDIATE"), stub.count("COMMIT")) == (2, 1)
+
+
+@pytest.mark.parametrize(("statements", "attempts"), [(2, 2), (30, 1)])
+def test_verb_is_repeated_after_a_stall_but_not_if_too_large(remote, stub, statements, attempts):
+    @verb(retries=True)
+    @transaction.atomic("remote")
+    def write(using):
+        for _ in range(statements):
+            execute(remote, WRITE)
+
+    stub.fail("COMMIT", ENDED["timed out"])
+
+    with suppress(TransactionTooLarge):
+        write("remote")
+
+    assert stub.count("COMMIT") == attempts
+
+
+def test_postponed_write_fails_the_commit(remote, stub):
+    error = {"message": "UNIQUE constraint failed", "code": "SQLITE_CONSTRAINT"}
+    stub.fail("COMMIT", pipeline_reply([None, None, RESULT, RESULT], [error]))
+
+    with pytest.raises(IntegrityError), transaction.atomic("remote"):
+        execute(remote, READ)
+        remote.execute_later(WRITE, {})
+
+    assert stub.batches[1:] == [[WRITE, "COMMIT"]]
 
 
 def test_error_that_rolls_back_ends_the_block(remote, stub):

@@ -65,6 +65,16 @@ def test_token_is_sent_but_in_no_error_and_no_log(remote, stub, caplog, fault):
     assert TOKEN not in report_of(raised.value) + caplog.text
 
 
+def test_interrupted_request_does_not_show_the_token(remote, monkeypatch):
+    remote.settings_dict["PASSWORD"] = TOKEN
+    monkeypatch.setattr("http.client.HTTPResponse.begin", sys.exit)
+
+    with pytest.raises(SystemExit) as raised:
+        execute(remote, "SELECT 1")
+
+    assert TOKEN not in report_of(raised.value)
+
+
 @pytest.fixture
 def secure(subprocesses, tmp_path):
     """A stub with a self-signed certificate for 127.0.0.1, in cert.pem."""

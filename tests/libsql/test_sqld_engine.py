@@ -18,8 +18,8 @@ from django_mqlite.libsql import OutcomeUnknown, TransactionLost
 from django_mqlite.libsql.creation import MARKER
 from django_mqlite.models import Message
 from tests.libsql.relay import DROP_REPLY, DROP_REQUEST
-from tests.support.engines import execute
-from tests.support.transactions import connect_driver
+from tests.support.engines import Running, execute
+from tests.support.transactions import another_writer_gets_in, connect_driver, lock_tables
 from tests.support.waiting import PATIENCE
 
 pytestmark = pytest.mark.django_db
@@ -148,6 +148,18 @@ def test_no_statement_commits_after_the_server_has_ended_the_transaction(transac
 
     assert [group.name for group in Group.objects.all()] == ["other"]
     assert not Message.objects.exists()
+
+
+def test_abandoned_waits_for_the_lock_do_not_add_up(relay, queue):
+    """The relay, like many proxies, does not tell the server that a client has gone."""
+    with closing(connect_driver(connection)) as holder:
+        lock_tables(holder)
+        waiters = [Running(another_writer_gets_in) for _ in range(30)]
+        assert [waiter.end() for waiter in waiters] == [None] * 30
+
+    enqueue("jobs", 1)
+
+    assert Message.objects.count() == 1
 
 
 def test_foreign_key_fails_the_commit(transactional_db):

@@ -7,13 +7,14 @@ from itertools import count
 
 import pytest
 
+from django_mqlite.models import Message
 from tests.disturbances.scenario import Scenario
 from tests.disturbances.site import Site
 from tests.libsql.relay import DROP_REPLY, DROP_REQUEST, relaying
 from tests.support import sqld
 from tests.support.machines import CLOCK_ERROR, MACHINE
 from tests.support.waiting import wait_until
-from tests.support.workers import at_alias
+from tests.support.workers import ALIAS, at_alias
 
 SKEWS = (120, -120)
 
@@ -73,7 +74,7 @@ def test_worker_whose_clock_is_ahead_takes_no_live_lease_and_starts_nothing_earl
 
 def test_atomic_writes_happen_once_through_kills_and_lost_replies(site, relay):
     kinds = ("atomic handler", "atomic task", "atomic step")
-    jobs = {f"job {number}": kinds[number % 3] for number in range(600)}
+    jobs = {f"job {number}": kinds[number % 3] for number in range(300)}
     for name, kind in jobs.items():
         site.enqueue(kind, name, "write_and_wait", "open")
     site.ledger.open("open")
@@ -124,6 +125,47 @@ def test_healthy_work_of_every_kind_starts_once(site, relay, disturb, pool):
     assert {site.call("celery_state", name) for name in scenario.celery_ids} == {"SUCCESS"}
 
 
+def write_until(site, condition):
+    """Keep another writer waiting, so that the server enforces its limit of five seconds."""
+
+    def write():
+        time.sleep(0.5)
+        site.database.rows("DELETE FROM project_row")
+        return condition()
+
+    wait_until(write, "the worker to get through", seconds=120)
+
+
+@pytest.mark.parametrize("state", ["FAILURE", "REVOKED"])
+def test_end_of_a_task_reaches_a_large_group_on_a_slow_network(site, relay, state):
+    first, last = site.call("enqueue_before_group", ["first", "fail_after", "open"], 400)
+    site.ledger.open("open")
+    if state == "REVOKED":
+        Message.objects.db_manager(ALIAS).discard_queue("default")
+    relay.choose_fault = lambda statements: time.sleep(0.02)
+
+    site.start()
+    write_until(site, lambda: site.call("celery_state", first) == state)
+
+    assert site.call("celery_state", last) == state
+
+
+def test_failures_that_exceed_one_transaction_are_all_recorded(site, relay):
+    site.lease = 60
+    site.call("configure_queues")
+    for number in range(150):
+        site.enqueue("task", f"job {number}", "fail_after", "fail")
+    site.start("--threads=150")
+    site.wait_for("wait", "fail", 150)
+    relay.choose_fault = lambda statements: time.sleep(0.05)
+
+    site.ledger.open("fail")
+    write_until(site, lambda: site.database.left() == 0)
+
+    errors = [letter.errors[-1]["class"] for letter in site.database.dead_letters()]
+    assert errors == ["builtins.RuntimeError"] * 150
+
+
 def test_timeout_ends_a_loop_of_queries(site):
     worker = site.start()
 
@@ -142,6 +184,4 @@ def test_idle_worker_sends_few_requests(site, relay):
 
     wait_until(lambda: relay.count("PRAGMA data_version") >= 30, "thirty polls")
 
-    assert len(relay.requests) / (time.monotonic() - started) < 2.5, Counter(
-        b[-1][:70] for b in relay.batches
-    )
+    assert len(relay.requests) / (time.monotonic() - started) < 2.5

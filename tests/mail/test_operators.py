@@ -61,6 +61,7 @@ def test_commands_show_only_the_envelope(letter):
         assert SECRET not in text
 
 
+@pytest.mark.not_on_libsql("the mail exceeds the limit of a row")
 def test_list_does_not_load_a_large_mail(server, admin_client, settings, letter):
     settings.MQLITE = {"ADMIN_MASKED_KEYS": ["password"]}
     admin_client.get(url := f"{MESSAGES}?state=dead_lettered")

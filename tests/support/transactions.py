@@ -4,7 +4,6 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
-from unittest.mock import patch
 
 from django.db import connection
 
@@ -31,8 +30,8 @@ def lock_tables(other: Any) -> None:
         other.execute("BEGIN IMMEDIATE")
     elif isinstance(other, libsql.Connection):
         other.execute("BEGIN IMMEDIATE")
-        with patch.object(libsql, "RETRY_FOR", -1):
-            other.wait_for_begin()
+        other._error_after = lambda failure, **_: ServerUnavailable(failure.reason)  # no retry
+        other.wait_for_begin()
     else:
         other.execute("BEGIN")
         other.execute("LOCK TABLE mqlite_queues, mqlite_messages IN EXCLUSIVE MODE")

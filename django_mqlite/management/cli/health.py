@@ -118,6 +118,7 @@ def _facts(diagnosis: Diagnosis) -> Iterator[str]:
         yield f"libSQL server with SQLite {database.sqlite_version}"
         yield f"database: {database.address}, {database.size:,} bytes"
         yield f"synchronous: {SYNCHRONOUS[database.synchronous]}"
+        yield "integrity: not checked on a server"
     else:
         yield from _file_facts(database, diagnosis)
     yield f"paused schedules: {_some(diagnosis.paused_schedules)}"

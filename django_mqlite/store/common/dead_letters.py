@@ -76,7 +76,7 @@ class DeadLetters(Subject, Protocol):
 
     def store_imported(self, columns: Mapping[str, object]) -> None:
         """Store a dead letter that was exported, under a new id."""
-        self.IMPORT.run(self.connection, **columns)
+        self.IMPORT.submit(self.connection, **columns)
 
     def purge(self, ids: Sequence[int]) -> int:
         """Delete these dead letters; return their number."""

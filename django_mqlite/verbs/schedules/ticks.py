@@ -13,6 +13,7 @@ from ... import timing
 from ...extensions.tasks import prepare_task
 from ...handlers.known_tasks import CallSkipped, Enqueue
 from ...handlers.middleware import without_middleware
+from ...libsql import is_libsql
 from ...schedules import Schedule, properties_of
 from ...store import for_connection
 from ...types import ScheduleRecord
@@ -43,6 +44,9 @@ HELD = (
     "schedule %s: a tick is postponed, because another transaction holds its group, its key, its "
     "queue or the schedule"
 )
+
+LIBSQL_TICKS = 10
+"""The most ticks that a schedule catches up on in one transaction on libSQL."""
 
 
 def dispatch_due(using: str, schedule: Schedule) -> int | None:
@@ -96,6 +100,9 @@ def enqueue_ticks(
     """Enqueue the ticks after the position; return the new record, and whether any were missed."""
     ticks, missed = schedule.to_enqueue(after=record.position, until=now)
     record = replace(record, position=max(record.position, now), error="")
+    if is_libsql(connection) and schedule.catch_up == "all" and len(ticks) > LIBSQL_TICKS:
+        ticks = ticks[:LIBSQL_TICKS]
+        record = replace(record, position=ticks[-1])
     for tick in ticks:
         record = _enqueue_tick(connection, schedule, record, tick, now=now)
     return record, missed

@@ -15,7 +15,7 @@ from ...exceptions import MessageReferenced, MigrationRequired
 from ...extensions import extensions
 from ...libsql import TransactionLost
 from ...tracing import traced
-from ...transactions import TransactionConflict
+from ...transactions import TransactionConflict, is_refusal
 from .references import referring_tables
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -59,8 +59,8 @@ def verb(
         while True:
             try:
                 return run(owner, *args, **options)
-            except (TransactionConflict, TransactionLost):
-                if attempt == attempts or not _is_own_transaction(owner):
+            except (TransactionConflict, TransactionLost) as error:
+                if attempt == attempts or is_refusal(error) or not _is_own_transaction(owner):
                     raise
             except (SynchronousOnlyOperation, DatabaseError) as error:
                 if (clearer := _clearer_error(error, owner, name, deletes=deletes)) is None:

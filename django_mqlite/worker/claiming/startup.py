@@ -3,12 +3,14 @@
 import fnmatch
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import ExitStack
 
 from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
 from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
 from ...handlers import Handler
+from ...libsql import is_libsql
 from ...models import Queue
 from ...schema import check_schema, missing_app_routine, missing_app_table, schema_differences
 from ...store import for_connection
@@ -33,10 +35,13 @@ def check_writable(using: str) -> None:
     """
     try:
         check_schema(connections[using])
-        with write_transaction(using) as (connection, _):
+        with ExitStack() as transaction:
+            connection, _ = transaction.enter_context(write_transaction(using))
             # On a read-only file BEGIN IMMEDIATE alone does not fail.
             store = for_connection(connection)
             store.storage.acquire_write_lock()
+            if is_libsql(connection):  # the comparison takes too many requests to hold the lock
+                transaction.close()
             differences = schema_differences(connection)
             missing = missing_app_table(connection) or missing_app_routine(connection)
     except Error as error:

@@ -37,13 +37,13 @@ def handler_thread(using: str) -> Iterator[None]:
 
 @receiver(connection_created)
 def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
+    if is_libsql(connection):
+        connection.connection.before_statement = _raise_interruption
     if get_ident() not in _threads:
         return
     using, opened = _threads[get_ident()]
     opened.add(connection)
-    if is_libsql(connection):
-        connection.connection.before_statement = _raise_interruption
-    elif connection.vendor == "sqlite" and connection.alias == using:
+    if connection.vendor == "sqlite" and connection.alias == using and not is_libsql(connection):
         seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
         if isinstance(driver := connection.connection, Connection):
             driver.timeout, driver.on_wait = seconds, _exclude_wait

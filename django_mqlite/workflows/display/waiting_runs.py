@@ -9,7 +9,7 @@ from django.db import OperationalError, ProgrammingError, connections
 from django.db.models import BigIntegerField, BooleanField, Q, TextField
 from django.db.models.expressions import RawSQL
 from django.db.models.functions import Cast
-from django.db.models.lookups import In, Regex
+from django.db.models.lookups import Contains, In
 from django.utils.translation import gettext as _
 
 from ...message import TASK
@@ -31,8 +31,10 @@ def runs_condition(reason: str, event: str = "") -> Q:
     if reason in waiting.RUN_IDS:
         return Q(pk__in=RawSQL(waiting.RUN_IDS[reason], []))  # noqa: S611
     # As text, because the JSON operators of both databases raise errors for some stored values.
-    has_role = Regex(Cast("properties", TextField()), f'"{WORKFLOW_ROLE}": ?"(run|batch)"')
-    return Q(content_type=TASK) & Q(has_role)
+    text, has_role = Cast("properties", TextField()), Q()
+    for role in ('"run"', '"batch"', ' "run"', ' "batch"'):  # libSQL has no regular expressions
+        has_role |= Q(Contains(text, f'"{WORKFLOW_ROLE}":{role}'))
+    return Q(content_type=TASK) & has_role
 
 
 def _rows(using: str, read: Callable[[Any], Iterable[Any]]) -> list[Any]:

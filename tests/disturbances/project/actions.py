@@ -60,6 +60,11 @@ def query_and_wait(name, gate):
     ledger.wait_at(gate)
 
 
+def fail_after(name, gate):
+    ledger.wait_at(gate)
+    raise RuntimeError(name)
+
+
 def query_forever(name):
     while True:
         Row.objects.exists()

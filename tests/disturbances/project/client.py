@@ -1,6 +1,6 @@
 """The project's calls of the public API. Tests make them with `Site.call()`."""
 
-from celery import chord
+from celery import chord, group
 from django.conf import settings
 
 from django_mqlite.models import DeadLetter, Message, Queue
@@ -46,6 +46,12 @@ def enqueue(kind, job, queue="default", **options):
 def enqueue_frozen_chord(frozen, others, body):
     first = tasks.repeatable_celery_task.s(frozen).set(queue="frozen")
     return _chord([first, *map(celery_task.s, others)], body)
+
+
+def enqueue_before_group(job, size):
+    """Return the ids of the job's task and of the last member of the group that follows it."""
+    result = (celery_task.s(job) | group([celery_task.s() for _ in range(size)])).delay()
+    return result.parent.id, result[-1].id
 
 
 def _chord(members, body):

@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from django.db import connection, transaction
+from django.db import OperationalError, connection, transaction
 from django.test import Client
 from django.urls import reverse
 
 from django_mqlite import timing
+from django_mqlite.libsql import is_libsql
+from django_mqlite.libsql.connection import kind_of
 from django_mqlite.models import Message
 from django_mqlite.types import UNFINISHED, Completion
 from tests.support.verbs import dead_letter, deferred, enqueue_and_claim
@@ -122,9 +124,19 @@ def text_after(client: Client) -> str:
     return text_of(client.get(QUEUES))
 
 
+def _refuse_writes(execute, sql, *arguments):
+    if kind_of(sql) not in ("SELECT", "SAVEPOINT"):
+        raise OperationalError("attempt to write a readonly database")
+    return execute(sql, *arguments)
+
+
 @contextmanager
 def read_only() -> Iterator[None]:
     """Make the database refuse writes inside the block."""
+    if is_libsql(connection):  # the server has no such setting for a connection
+        with connection.execute_wrapper(_refuse_writes):
+            yield
+        return
     if connection.vendor == "postgresql":
         with transaction.atomic(), connection.cursor() as cursor:
             cursor.execute("SET TRANSACTION READ ONLY")  # until the end of the savepoint

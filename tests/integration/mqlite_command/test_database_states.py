@@ -61,6 +61,7 @@ def test_read_only_database_keeps_dead_letters(queue, command):
 
 
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.not_on_libsql("the server ends the other transaction")
 def test_locked_database_can_be_inspected_but_not_changed(queue, monkeypatch):
     dead_letter("jobs")
     is_sqlite = connection.vendor == "sqlite"

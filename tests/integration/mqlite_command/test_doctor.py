@@ -44,8 +44,8 @@ def test_doctor_of_a_healthy_project_has_facts_and_no_findings(db):
 def test_doctor_says_in_words_that_there_are_no_problems(db):
     text = mqlite("doctor")
 
-    if connection.vendor == "postgresql":
-        assert text.startswith("No problems found.\nPostgreSQL ")
+    if connection.display_name != "SQLite":
+        assert text.startswith(f"No problems found.\n{connection.display_name} ")
         return
     assert text.startswith("No problems found.\nSQLite ")
     assert "without the WAL-reset bug" in text

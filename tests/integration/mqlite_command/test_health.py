@@ -5,6 +5,7 @@ import json
 import pytest
 from django.db import connection
 
+from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message, Queue
 from django_mqlite.verbs import health as health_verb
 from django_mqlite.verbs.health import LARGE_WAL, RESTART_MS, health
@@ -26,9 +27,8 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
 
     facts = [document.pop(key) for key in ("wal_bytes", "disk_free", "oldest_transaction_age")]
     on_a_file = [isinstance(fact, int) for fact in facts]
-    assert on_a_file == (
-        [True, True, False] if connection.vendor == "sqlite" else [False, False, True]
-    )
+    is_file = connection.vendor == "sqlite" and not is_libsql(connection)
+    assert on_a_file == [is_file, is_file, connection.vendor == "postgresql"]
     assert document == {
         "healthy": True,
         "problems": [],

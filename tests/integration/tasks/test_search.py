@@ -211,6 +211,7 @@ def work_of(function):
 
 
 @pytest.mark.parametrize("is_analyzed", [False, True])
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
     # The limits shrink with the table, which a planner would otherwise rightly scan.
     monkeypatch.setattr(common_find, "SAMPLE", 20)

@@ -14,6 +14,7 @@ from django.test import override_settings
 from django_mqlite import doorbell
 from django_mqlite.doorbell import postgresql, sqlite
 from django_mqlite.doorbell.wakeup import Wakeup
+from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
 from django_mqlite.task_backend import Draft
 from django_mqlite.task_backend import waiting as results
@@ -46,7 +47,7 @@ def watcher_threads():
 def production(transactional_db, make_queue, monkeypatch):
     make_queue("default")
     monkeypatch.setattr(results, "is_test_run", lambda: False)
-    if connection.vendor == "sqlite":
+    if connection.vendor == "sqlite" and not is_libsql(connection):
         sqlite.doorbell_path(connection, sqlite.RESULTS).unlink(missing_ok=True)
 
 
@@ -128,6 +129,7 @@ ENDINGS = {
 @pytest.mark.usefixtures("production", "without_polling")
 @pytest.mark.parametrize(("enqueue", "end", "state"), ENDINGS.values(), ids=ENDINGS)
 @has_doorbell
+@pytest.mark.not_on_libsql("there is no doorbell")
 def test_doorbell_wakes_the_waiter(request, enqueue, end, state):
     result = enqueue()
     hear = request.getfixturevalue("worker_hears")
@@ -156,6 +158,7 @@ def test_polling_notices_an_end_that_rings_no_doorbell():
 @pytest.mark.usefixtures("production")
 @pytest.mark.parametrize("is_awaited", [False, True])
 @has_doorbell
+@pytest.mark.not_on_libsql("there is no doorbell")
 def test_completion_rings_only_for_waiters_and_wakes_no_worker(is_awaited, monkeypatch, request):
     calls.bare.enqueue_many([Draft()] * 3)
     vendor = {"sqlite": sqlite, "postgresql": postgresql}[connection.vendor]
