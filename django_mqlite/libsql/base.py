@@ -1,6 +1,8 @@
 """The database wrapper: Django's for SQLite, on connections to a server."""
 
 import math
+from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache
 from typing import Any, NoReturn
 
@@ -43,7 +45,13 @@ class DatabaseOperations(operations.DatabaseOperations):
 
     def last_executed_query(self, cursor: Any, sql: Any, params: Any) -> str:
         """Describe the query without the request in which SQLite would quote its parameters."""
-        return f"{sql} -- {params!r}" if params else str(sql)
+        quote = self.connection.schema_editor().quote_value
+        with suppress(LookupError, TypeError, ValueError):  # the query itself reports these
+            if isinstance(params, Mapping):
+                sql %= {name: quote(value) for name, value in params.items()}
+            elif params:
+                sql %= tuple(map(quote, params))
+        return str(sql)
 
 
 class DatabaseClient(BaseDatabaseClient):

@@ -10,7 +10,8 @@ from django_mqlite.http.rpcs.services import ADMIN_SERVICE
 from django_mqlite.models import Queue
 from tests.http.in_process import serve_in_process
 from tests.http.serving import TOKEN, b64, lease_of
-from tests.support.workers import ALIAS, IS_POSTGRESQL
+from tests.settings import ENGINE
+from tests.support.workers import ALIAS, SERVER
 
 pytestmark = pytest.mark.rule("19.1")
 
@@ -365,8 +366,8 @@ def test_status_reports_the_time_of_a_query(file, monkeypatch):
 def test_status_describes_the_broker(client, served):
     status = client.call("Status")
 
-    assert status["backend"] == ("postgresql" if IS_POSTGRESQL else "local file")
-    assert (status["remote"], status["auth"]) == (IS_POSTGRESQL, True)
+    assert status["backend"] == (ENGINE if SERVER else "local file")
+    assert (status["remote"], status["auth"]) == (bool(SERVER), True)
     assert served.name in status["location"]
     assert status["db_size_bytes"] > 0
     assert status["queues"] >= status["subscriptions"]

@@ -92,6 +92,16 @@ def test_message_that_leaves_no_room_for_a_lease_is_refused(queue, settings):
     assert not Message.objects.exists()
 
 
+def test_bulk_change_starts_with_a_small_batch_and_keeps_its_limit(queue):
+    enqueue_many("jobs", range(300))
+    progress = []
+
+    Message.objects.discard_queue("jobs", limit=250, progress=progress.append)
+
+    assert (progress[0], progress[-1]) == (10, 250)
+    assert Message.objects.filter(state="active").count() == 50
+
+
 def test_enqueue_takes_two_requests_and_adds_one_to_a_transaction(relay, queue):
     relay.requests.clear()
 

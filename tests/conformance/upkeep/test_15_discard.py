@@ -271,6 +271,7 @@ def test_message_that_failed_otherwise_during_the_call_is_not_discarded(clock, q
 
 
 @pytest.mark.rule("15.5")
+@pytest.mark.not_on_libsql("the size of a batch depends on its time")
 def test_queue_is_discarded_in_batches_up_to_a_limit(clock, queue):
     Message.objects.enqueue_many("jobs", [b""] * 2_500)
     counts = []
