@@ -47,7 +47,7 @@ Sweep = Callable[..., int]
 
 
 def batch_size(using: str) -> int:
-    return BATCH // query_cost(connections[using])
+    return math.ceil(BATCH / query_cost(connections[using]))
 
 
 def core_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
