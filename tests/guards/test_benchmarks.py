@@ -56,7 +56,7 @@ def test_scenarios_in_the_docs_are_listed(listed):
     text = DOCS.read_text(encoding="utf-8")
     named = set(re.findall(r"python -m benchmarks run (\w+)", text))
     tables = set(re.findall(r"<!-- (\w+) -->", text)) - {"end"}
-    rows = set(re.findall(r"^\| `(\w+)` †? ?\|", text, re.MULTILINE))
+    rows = set(re.findall(r"^\| `(\w+)` \|", text, re.MULTILINE))
 
     assert all([named, tables, rows])
     assert named | tables | rows <= listed | {"all"}
