@@ -159,6 +159,12 @@ def clock(mqlite_clock):
 
 
 @pytest.fixture
+def full_batches(monkeypatch):
+    """Give bulk changes batches of 1,000 on libSQL too, where their size depends on the time."""
+    monkeypatch.setattr("django_mqlite.verbs.support.batches.is_libsql", lambda connection: False)
+
+
+@pytest.fixture
 def make_queue(db) -> Callable:
     """Create a queue with the options of MQLITE['QUEUES']. The first message has the id 1."""
     from django.db import connection  # noqa: PLC0415 - nothing before the apps are ready

@@ -16,7 +16,7 @@ from django_mqlite import MessageTooLarge, enqueue, enqueue_many
 from django_mqlite.http.writer import Job, Writer
 from django_mqlite.libsql import OutcomeUnknown, TransactionLost
 from django_mqlite.libsql.creation import MARKER
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from tests.libsql.relay import DROP_REPLY, DROP_REQUEST
 from tests.support.engines import Running, execute
 from tests.support.transactions import another_writer_gets_in, connect_driver, lock_tables
@@ -100,6 +100,8 @@ def test_bulk_change_starts_with_a_small_batch_and_keeps_its_limit(queue):
 
     assert (progress[0], progress[-1]) == (10, 250)
     assert Message.objects.filter(state="active").count() == 50
+    assert DeadLetter.objects.redrive_queue("jobs") == 250
+    assert Message.objects.empty_queue("jobs") == 300
 
 
 def test_enqueue_takes_two_requests_and_adds_one_to_a_transaction(relay, queue):

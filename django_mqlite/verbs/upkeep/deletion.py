@@ -129,7 +129,8 @@ class DeletionVerbs(Verbs[M]):
         def step(size: int, done: BulkCount) -> tuple[int, int]:
             # A full batch whatever the limit, so that referenced messages are passed quickly.
             batch = list(islice(ids, BATCH))
-            return len(batch), prune(batch, size) if batch else 0
+            room = BATCH if limit is None else limit - done
+            return len(batch), prune(batch, room) if batch else 0
 
         return repeat_step(self.database, step, limit=limit, progress=progress)
 

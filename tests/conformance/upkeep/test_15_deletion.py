@@ -70,6 +70,7 @@ def test_empty_deletes_messages_that_wait_and_dead_letters(clock, queue, make_qu
 
 @pytest.mark.rule("15.8")
 @TRANSACTIONAL
+@pytest.mark.usefixtures("full_batches")
 def test_queue_is_emptied_in_batches_up_to_the_newest_message(clock, queue):
     Message.objects.enqueue_many("jobs", [b""] * 2_500)
     counts, later = [], []

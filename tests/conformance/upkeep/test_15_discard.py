@@ -251,6 +251,7 @@ def test_messages_are_discarded_by_the_class_of_their_last_error(clock, queue, m
 
 @pytest.mark.rule("15.5")
 @TRANSACTIONAL
+@pytest.mark.usefixtures("full_batches")
 def test_message_that_failed_otherwise_during_the_call_is_not_discarded(clock, queue):
     Message.objects.enqueue_many("jobs", [b""] * 1_001)
     for message in Message.objects.claim("jobs", limit=1_001):
@@ -271,7 +272,7 @@ def test_message_that_failed_otherwise_during_the_call_is_not_discarded(clock, q
 
 
 @pytest.mark.rule("15.5")
-@pytest.mark.not_on_libsql("the size of a batch depends on its time")
+@pytest.mark.usefixtures("full_batches")
 def test_queue_is_discarded_in_batches_up_to_a_limit(clock, queue):
     Message.objects.enqueue_many("jobs", [b""] * 2_500)
     counts = []
