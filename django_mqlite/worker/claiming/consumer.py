@@ -40,6 +40,9 @@ MAX_GATHER = 0.01
 DRAIN_INTERVAL = 0.05
 """Seconds between two reads of the doorbell while the worker is busy."""
 
+SAVE_TIMEOUT = 1.0
+"""Seconds after the shutdown timeout for results that have waited for a rolled-back transaction."""
+
 
 class Consumer:
     """Claim only as many messages as there are free threads, so that none waits under a lease."""
@@ -133,7 +136,6 @@ class Consumer:
         """Wait for running handlers. The shutdown timeout counts from the shutdown request."""
         if awaited := len(self._pool.awaited):
             logger.info("no more claims; waiting for %d running handlers", awaited)
-        timeout = self._options.shutdown_timeout
         while self._has_unfinished and not self._shutdown.requested:
             self._poll_without_claims(math.inf)
         if self._status is not None and self._is_recycled:
@@ -143,14 +145,22 @@ class Consumer:
             self._poll_without_claims(math.inf)
         for message in self._pool.running:
             message.delivery.is_worker_stopping = True
-        deadline = time.monotonic() + timeout
-        while self._has_unfinished and (left := self._seconds_until(deadline)) > 0:
-            self._poll_without_claims(left)
+        self._wait_out(self._options.shutdown_timeout)
         if self._has_unfinished or self._pool.running:
             self._settles.release_running(self.timed_out)
 
-    def _seconds_until(self, deadline: float) -> float:
-        return min(deadline, self._shutdown.deadline) - time.monotonic()
+    def _wait_out(self, timeout: float) -> None:
+        while self._has_unfinished and (left := self._shutdown.seconds_left(timeout)) > 0:
+            self._poll_without_claims(left)
+        while self._is_saving and self._shutdown.seconds_left(timeout) > -SAVE_TIMEOUT:
+            self._poll_without_claims(DRAIN_INTERVAL)
+
+    @property
+    def _is_saving(self) -> bool:
+        """True if results are unsaved, or a handler's transaction may still be in the way."""
+        return bool(self.unsettled()) or any(
+            message.delivery.own_queries or has_open_transaction() for message in self._pool.awaited
+        )
 
     def _poll_without_claims(self, max_wait: float) -> None:
         seconds = self.poll(claim=False)
@@ -346,6 +356,10 @@ class Consumer:
             positions=self._queues.positions,
         )
         self._queues.record_claim(is_empty=not (messages or has_settles))
+        # The claim may have waited for a lock until little time is left to run its messages.
+        if self._shutdown.seconds_left(self._options.shutdown_timeout / 2) <= 0:
+            self._settles.give_back_unstarted(messages)
+            return
         messages = self._accept(messages)
         if messages and (self._pool.free == 0 or self._fill_their_queues(messages)):
             self._gather_seconds = min(time.monotonic() - started, MAX_GATHER)

@@ -173,6 +173,11 @@ class PendingSettles:
         if self._entry is not None:
             self._entry.count(ended.message, ended.ended_ms)
 
+    def give_back_unstarted(self, messages: Sequence[Message]) -> None:
+        """Queue uncounted retries. After an interruption, a Celery task would count as lost."""
+        retry, reason = Abandonment(delay_ms=1, counts=False), "its worker stopped before it began"
+        self.ready += [Settlement(message, retry, reason) for message in messages]
+
     def release_running(self, timed_out: Callable[[Message], DeliveryResult]) -> None:
         """Make the messages of running handlers claimable at once.
 
@@ -181,10 +186,11 @@ class PendingSettles:
         """
         self.postponed_until = 0
         self.collect()
-        running = [message for message in self._pool.running if message.state == State.LOCKED]
         interrupted = []
-        for message in running:
-            if is_overdue(message):
+        for message in self._pool.running:
+            if message.state != State.LOCKED:  # its own settle may have been rolled back
+                interrupted.append(message)
+            elif is_overdue(message):
                 if not self._options.supervised or message.delivery.deadline is None:
                     self.ready.append(timed_out(message).settlement())
             elif message.delivery.is_lost:
@@ -208,7 +214,7 @@ class PendingSettles:
         for message in messages:
             if message.pk in released_ids:
                 message.state = State.ACTIVE
-            else:
+            elif message.state == State.LOCKED:
                 _log_lost_lease(message)
 
 

@@ -11,6 +11,7 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from ...libsql import is_libsql
+from ...logs import current_message
 from ...sqlite3.connection import Connection
 from ...transactions import is_in_transaction
 from .cancellation import cancel_query, current_activity
@@ -23,6 +24,9 @@ that writes. There is a limit because a handler can deadlock with itself on two 
 
 _threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
 """For each thread of handlers, the alias of the queue's database and the thread's connections."""
+
+context_connections: WeakSet[BaseDatabaseWrapper] = WeakSet()
+"""The connections of other threads with a delivery's context, as in asyncio.to_thread()."""
 
 
 @contextmanager
@@ -40,6 +44,8 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     if is_libsql(connection):
         connection.connection.before_statement = _raise_interruption
     if get_ident() not in _threads:
+        if current_message.get() is not None:
+            context_connections.add(connection)
         return
     using, opened = _threads[get_ident()]
     opened.add(connection)
@@ -64,7 +70,8 @@ def _exclude_wait(seconds: float) -> None:
         activity.delivery.exclude_wait(seconds)
 
 
-def _in_transaction(thread: int | None) -> list[BaseDatabaseWrapper]:
+def open_transactions(thread: int | None) -> list[BaseDatabaseWrapper]:
+    """Return the connections of a handler's thread that are in a transaction."""
     with suppress(Exception):  # the thread may end, or open or close a connection
         return list(filter(is_in_transaction, _threads[thread or 0][1]))
     return []
@@ -72,7 +79,7 @@ def _in_transaction(thread: int | None) -> list[BaseDatabaseWrapper]:
 
 def has_open_transaction() -> bool:
     """Return whether a handler of this process is in a transaction."""
-    return any(map(_in_transaction, list(_threads)))
+    return any(map(open_transactions, list(_threads)))
 
 
 def abort_transactions(thread: int | None) -> None:
@@ -80,17 +87,21 @@ def abort_transactions(thread: int | None) -> None:
 
     The connections refuse writes afterwards, so code that goes on cannot commit half of its work.
     """
-    for connection in _in_transaction(thread):
-        driver = connection.connection
-        vars(connection)["is_aborted"] = True
-        cancel_query(driver)
-        with suppress(Exception):  # the handler may have closed the connection
-            if is_libsql(connection):  # the server gives the lock to the next writer
-                driver.closed = True
-            elif connection.vendor == "sqlite":
-                connection.needs_rollback = connection.in_atomic_block
-                driver.execute("PRAGMA query_only = ON")
-                driver.rollback()
-            else:  # closing the driver would free memory that the thread may be using
-                with socket.socket(fileno=socket.dup(driver.fileno())) as stream:
-                    stream.shutdown(socket.SHUT_RDWR)
+    for connection in open_transactions(thread):
+        abort_transaction(connection)
+
+
+def abort_transaction(connection: BaseDatabaseWrapper) -> None:
+    driver = connection.connection
+    vars(connection)["is_aborted"] = True
+    cancel_query(driver)
+    with suppress(Exception):  # the handler may have closed the connection
+        if is_libsql(connection):  # the server gives the lock to the next writer
+            driver.closed = True
+        elif connection.vendor == "sqlite":
+            connection.needs_rollback = connection.in_atomic_block
+            driver.execute("PRAGMA query_only = ON")
+            driver.rollback()
+        else:  # closing the driver would free memory that the thread may be using
+            with socket.socket(fileno=socket.dup(driver.fileno())) as stream:
+                stream.shutdown(socket.SHUT_RDWR)

@@ -25,6 +25,7 @@ from ..delivery.cancellation import track_subprocesses
 from ..delivery.context import DeliveryContexts
 from ..delivery.event_loop import EventLoop
 from ..delivery.executor import Executor
+from ..delivery.late_transactions import ending_late_transactions
 from ..delivery.lease_renewal import LeaseRenewer
 from ..delivery.main_thread import swap_threads
 from ..delivery.pool import Pool
@@ -145,6 +146,7 @@ class WorkerProcess:
             _burst_progress(options) as show_claimed,
             service_connection(options.using),
             tracked_cursors(),
+            ending_late_transactions(self._pool, self._shutdown, options.shutdown_timeout),
         ):
             queues = queue_labels(options.queues, options.queue_threads)
             logger.info("worker %s serves %s", options.name, ", ".join(queues))

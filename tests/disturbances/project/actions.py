@@ -13,8 +13,9 @@ from contextlib import contextmanager, suppress
 from logging.handlers import MemoryHandler
 from pathlib import Path
 
-from django.db import transaction
+from django.db import connections, transaction
 
+from django_mqlite.models import Message
 from tests.disturbances.ledger import Ledger
 from tests.support.waiting import HOUR
 
@@ -74,6 +75,48 @@ def write_and_wait(name, gate):
     with transaction.atomic():
         Row.objects.bulk_create(Row(name=name) for _ in range(10))
         ledger.wait_at(gate)
+
+
+def write_until_rollback(name, ending):
+    """Go on as soon as the worker has aborted the transaction."""
+    slow_exit = logging.Handler()
+    slow_exit.flush = lambda: time.sleep(1)
+    leaked.append(slow_exit)
+    with transaction.atomic():
+        Row.objects.create(name=name)
+        transaction.on_commit(lambda: ledger.record("commit", name))
+        ledger.record("wait", "rollback")
+        while "is_aborted" not in vars(connections["default"]):
+            time.sleep(0.001)
+        ledger.record("resume", name)
+        if ending == "query":
+            Row.objects.create(name=name)
+        elif ending == "log":  # the query runs under the lock of the worker's log handler
+            logging.getLogger("django_mqlite").warning("%s", Row.objects.all())
+
+
+def write_after(name, before, after):
+    ledger.wait_at(before)
+    with transaction.atomic():
+        ledger.record("begin", name)
+        write_and_wait(name, after)
+
+
+def log_in_transaction(name):
+    """Wait in a transaction under the lock of the worker's log handler."""
+
+    class Text:
+        def __str__(self):
+            write_until_rollback(name, "commit")
+            return name
+
+    logging.getLogger("django_mqlite").warning("%s", Text())
+
+
+def enqueue_and_wait(name, before, after):
+    ledger.wait_at(before)
+    Message.objects.enqueue("groups", ["next", "nothing"], group_id="a")
+    ledger.wait_at(after)
 
 
 def sleep(name, seconds=HOUR):

@@ -3,7 +3,7 @@
 import os
 
 from tests.support.worker_settings import *  # noqa: F403
-from tests.support.worker_settings import INSTALLED_APPS
+from tests.support.worker_settings import DATABASES, INSTALLED_APPS
 
 INSTALLED_APPS = [
     *(app for app in INSTALLED_APPS if app != "tests.support.worker_app"),
@@ -25,3 +25,6 @@ MQLITE = {
     "HANDLERS": ["tests.disturbances.project.tasks"],
     "MIDDLEWARE": ["tests.disturbances.project.actions.HoldBeforeTransaction"],
 }
+
+if os.environ.get("MQLITE_TEST_DEFAULT_ENGINE"):
+    DATABASES["default"].update(ENGINE="django.db.backends.sqlite3", OPTIONS={})

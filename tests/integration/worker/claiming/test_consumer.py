@@ -6,7 +6,7 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
-from django.db import connection
+from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject, Retry
@@ -374,6 +374,44 @@ def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, 
     pool.end(pool.running[0])
     poll_until_idle(consumer)
     assert pool.running_ids == [later.pk]
+
+
+@pytest.mark.rule("10.7")
+def test_claim_that_outlasts_a_shutdown_request_starts_nothing(
+    make_consumer, shutdown, queue, clock, monkeypatch
+):
+    enqueue(queue, 1)
+    write = MessageManager.settle_and_claim
+
+    def write_after_request(*args, **kwargs):
+        shutdown.request()
+        return write(*args, **kwargs)
+
+    monkeypatch.setattr(MessageManager, "settle_and_claim", write_after_request)
+
+    make_consumer(shutdown_timeout=0).run()
+
+    clock.advance(1)
+    Reaper("default").poll()
+    (message,) = Message.objects.claim("jobs")
+    assert (message.delivery_count, message.interruptions) == (1, 0)
+
+
+@pytest.mark.rule("10.7")
+@pytest.mark.parametrize(("rolls_back", "state"), [(True, "active"), (False, "gone")])
+def test_message_is_given_back_only_if_its_own_settle_was_rolled_back(
+    start_one, shutdown, caplog, rolls_back, state
+):
+    consumer, message = start_one(shutdown_timeout=0)
+    with transaction.atomic():
+        message.complete()
+        transaction.set_rollback(rolls_back)
+    shutdown.request()
+
+    consumer.run()
+
+    assert state_of(message) == state
+    assert "lost" not in caplog.text
 
 
 def test_finished_message_is_settled_at_the_end(make_consumer, pool, shutdown, queue):

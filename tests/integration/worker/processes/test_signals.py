@@ -152,11 +152,8 @@ def test_handler_beyond_shutdown_timeout_releases_its_message(database, busy_pro
 
 
 @pytest.mark.usefixtures("jobs")
-@pytest.mark.parametrize(
-    ("processes", "code", "row"), [(1, 1, ("locked", 1, 0)), (2, 0, ("active", 0, 1))], ids=str
-)
-def test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect(database, processes, code, row):
-    """It holds the write lock; only a supervisor can release its message."""
+@pytest.mark.parametrize("processes", [1, 2])
+def test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect(database, processes):
     worker = database.start(
         *(f"--processes={processes}", "--threads=1", "--shutdown-timeout=0.1"),
         MQLITE_TEST_TIMEOUT="0.1",
@@ -167,10 +164,10 @@ def test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect(database, proce
 
     worker.terminate()
 
-    assert worker.exit_code() == code
-    assert worker.output.count("exited with code 1") == processes - 1
+    assert worker.exit_code() == 0
+    assert "exited with code 1" not in worker.output
     assert "Traceback" not in worker.output
-    assert rows_of(database, [message]) == [row]
+    assert rows_of(database, [message]) == [("active", 0, 1)]
     assert database.effects() == []
 
 
@@ -337,7 +334,7 @@ PROOFS = {
         test_busy_worker_finishes_its_handlers_on_a_signal,
     ],
     "`--shutdown-timeout` expires": [test_handler_beyond_shutdown_timeout_releases_its_message],
-    "that timeout expires during an atomic handler on SQLite": [
+    "that timeout expires during a transaction": [
         test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect
     ],
     "a second signal": [
