@@ -39,11 +39,11 @@ if django.VERSION >= (6, 1):
         "mail.test_backends.FileBackendPathLibTests.test_error_if_file_path_is_not_writable",
         "mail.test_backends.FileBackendTests.test_error_if_file_path_is_not_writable",
     }
-SKIPPED = {
-    "It times the XML parser, without a database, and fails on a busy machine.": {
+SKIPPED = {}
+if django.VERSION < (6, 1):
+    SKIPPED["It times the XML parser, without a database, and fails on a busy machine."] = {
         "serializers.test_deserialization.TestDeserializer.test_crafted_xml_performance"
     }
-}
 if os.geteuid() == 0:
     SKIPPED["Root may read and write everything."] = NOT_FOR_ROOT
 SIGNATURES = "backends.sqlite.test_creation.TestDbSignatureTests"
