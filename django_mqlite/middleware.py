@@ -109,7 +109,7 @@ class DeferredReadsMiddleware:
         request.mqlite_attempt = None
         if request.method in SAFE_METHODS:
             untouched = {**vars(request), "META": request.META.copy()}
-            with Attempt() as attempt:
+            with FirstViewRun() as attempt:
                 request.mqlite_attempt = attempt
                 response = self.get_response(request)
             if not attempt.is_rolled_back:
@@ -140,7 +140,7 @@ class DeferredReadsMiddleware:
         return HttpResponse(status=500)  # with this status, Django does not save the session
 
 
-class Attempt(ExitStack):
+class FirstViewRun(ExitStack):
     """The first run of a view."""
 
     _has_conflict = False

@@ -24,7 +24,7 @@ from . import envelope
 from .context import context_of, inherited_properties
 from .project import stored_name
 from .runs import TaskRun, current_run, read, records, write, write_records
-from .store import Part
+from .store import ChordPart
 from .writes import CountMember
 
 logger = get_logger("django_mqlite.worker")
@@ -80,7 +80,7 @@ def on_chord_part_return(
     """
     if not (request.group and request.id) or getattr(request, "subtask_type", None) in CANVASES:
         return
-    part = Part(
+    part = ChordPart(
         name=str(request.group),
         member=str(request.id),
         number=LAST if request.group_index is None else request.group_index,
@@ -128,15 +128,15 @@ def _join_of(request: Any, run: TaskRun | None, app: Any) -> NewMessage:
 
 
 def own_message(
-    queue: str, body: bytes, role: str, properties: str | None = None, id: str | None = None
+    queue: str, body: bytes, reply_to: str, properties: str | None = None, id: str | None = None
 ) -> NewMessage:
     """Return a join or a report. Its contents have passed the size limit before."""
-    subject = role.replace(":", ".")
+    subject = reply_to.replace(":", ".")
     new = NewMessage(
         queue,
         body,
         CELERY,
-        reply_to=role,
+        reply_to=reply_to,
         subject=subject,
         properties=properties,
         correlation_id=id,

@@ -24,7 +24,7 @@ class NotSent(CallSkipped, NotSupported):
 
 
 @dataclass(slots=True)
-class Call:
+class OutgoingCall:
     """A call that is being sent. The transport passes it what Celery publishes."""
 
     name: str
@@ -44,7 +44,7 @@ class Call:
         self.message = messages.enqueue(queue, new)
 
 
-current_call: ContextVar[Call | None] = ContextVar("mqlite_celery_call", default=None)
+current_call: ContextVar[OutgoingCall | None] = ContextVar("mqlite_celery_call", default=None)
 
 
 def sender_of(
@@ -56,7 +56,7 @@ def sender_of(
     """
 
     def send(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
-        task, call = app.tasks.get(name), Call(name, using, properties)
+        task, call = app.tasks.get(name), OutgoingCall(name, using, properties)
         is_sent_by_task = task is not None and not app.conf.task_always_eager
         apply = task.apply_async if is_sent_by_task else partial(app.send_task, name)
         values = [_value(value) for value in args], {k: _value(v) for k, v in kwargs.items()}

@@ -148,7 +148,7 @@ TAKE_UNLOCKED = Statement(f"""
 EXPIRE = Statement(f"UPDATE mqlite_celery SET expires_at = %(at)s WHERE {ROW} AND member = ''")
 
 
-class Part(NamedTuple):
+class ChordPart(NamedTuple):
     """The outcome of a member of the chord `name`, and the message that follows the last one."""
 
     name: str
@@ -159,7 +159,7 @@ class Part(NamedTuple):
     join: NewMessage
 
 
-def add_parts(connection: Connection, parts: list[Part], now: int) -> Iterator[NewMessage]:
+def add_parts(connection: Connection, parts: list[ChordPart], now: int) -> Iterator[NewMessage]:
     """Count members, or replace their failures; yield the join of each chord that they fill."""
     add = ADD_PARTS_ON_POSTGRESQL if connection.vendor == "postgresql" else ADD_PARTS_ON_SQLITE
     for name in sorted({part.name for part in parts}):  # so that two batches cannot deadlock

@@ -15,7 +15,7 @@ from ..transactions import write_transaction
 from ..transactions.outages import LARGE_WRITE
 from ..types import Completion, NewMessage
 from .callers import replace_dropped_connection
-from .store import Part, add_parts
+from .store import ChordPart, add_parts
 
 Write = Callable[[], object]
 
@@ -44,7 +44,7 @@ class Send:
 class CountMember:
     """A write that counts the member of a chord, and enqueues the join after the last one."""
 
-    part: Part
+    part: ChordPart
 
     @property
     def size(self) -> int:

@@ -102,19 +102,19 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
     return message
 
 
-class Context(NamedTuple):
+class SavedContext(NamedTuple):
     """The additions of the middleware to a message, saved for messages that are enqueued later."""
 
     properties: Mapping[str, str]
     key_suffix: str = ""
 
 
-def current_context(message: NewMessage) -> Context | None:
+def current_context(message: NewMessage) -> SavedContext | None:
     """Run each on_enqueue() for an example of the later messages; return None if none adds any."""
     own, key = json.loads(message.properties or "{}"), message.queue
     message = with_middleware_properties(message._replace(unique_key=key))
     added = {k: v for k, v in json.loads(message.properties or "{}").items() if k not in own}
-    return Context(added, str(message.unique_key).removeprefix(key)) if added else None
+    return SavedContext(added, str(message.unique_key).removeprefix(key)) if added else None
 
 
 def _separated_key(message: NewMessage, names: Iterable[str]) -> str:

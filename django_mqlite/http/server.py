@@ -38,7 +38,7 @@ SHUTDOWN_SECONDS = 25
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Limits:
+class ConnectionLimits:
     """The limits of a connection, in seconds and bytes."""
 
     header_seconds: float = 10
@@ -88,7 +88,7 @@ class UpgradeIgnoringParser:
 class Protocol(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
     """A connection that is closed if the headers of a request take too long, or are too large."""
 
-    limits = Limits()
+    limits = ConnectionLimits()
     descriptors: Descriptors
     parser: Any
     _timer: asyncio.TimerHandle | None = None
@@ -150,9 +150,9 @@ class Server(uvicorn.Server):
         *,
         host: str,
         port: int,
-        limits: Limits | None = None,
+        limits: ConnectionLimits | None = None,
     ) -> None:
-        limits = limits or Limits()
+        limits = limits or ConnectionLimits()
         self._app = app
         self._descriptors = Descriptors()
         attributes = {"limits": limits, "descriptors": self._descriptors}

@@ -16,7 +16,7 @@ from django.utils.asyncio import async_unsafe
 from .connection import Connection
 from .creation import DatabaseCreation
 from .cursor import DjangoCursor
-from .server import TOKEN, Server, http_address
+from .server import TOKEN, LibsqlServer, http_address
 from .values import lacks_function
 
 TIMEOUT = 30.0
@@ -28,7 +28,7 @@ NAMESAKES = frozenset({
 })  # fmt: skip
 """The server has functions of these names that are not Django's. Its MD5() returns bytes."""
 
-_shared_server = cache(Server)
+_shared_server = cache(LibsqlServer)
 
 
 class DatabaseFeatures(features.DatabaseFeatures):

@@ -8,8 +8,8 @@ from itertools import count
 
 from .cursor import Cursor
 from .errors import OutcomeUnknown, ServerUnavailable, TransactionLost, TransactionTooLarge
-from .server import Failure, Server
-from .stream import Reply, Stream
+from .server import LibsqlServer, RequestFailure
+from .stream import Stream, StreamReply
 from .values import Json, Parameters, decode, decode_error, encode, encode_statement
 
 RETRY_FOR = 3.0
@@ -57,7 +57,7 @@ class Connection:
     commit() raise TransactionLost until rollback(): otherwise each would commit on its own.
     """
 
-    def __init__(self, server: Server, timeout: float) -> None:
+    def __init__(self, server: LibsqlServer, timeout: float) -> None:
         self.server = server
         self.timeout = timeout
         self.isolation_level: str | None = None
@@ -178,7 +178,7 @@ class Connection:
             self._check_usable()
             try:
                 return self._attempt(statement, kind)
-            except Failure as failure:
+            except RequestFailure as failure:
                 ends_at = ends_at or time.monotonic() + RETRY_FOR
                 is_last = failure.is_final or time.monotonic() + pause > ends_at
                 if error := self._error_after(failure, commits=commits, is_last=is_last):
@@ -189,7 +189,9 @@ class Connection:
             time.sleep(pause)
             pause = 2 * pause or FIRST_PAUSE
 
-    def _error_after(self, failure: Failure, *, commits: bool, is_last: bool) -> Exception | None:
+    def _error_after(
+        self, failure: RequestFailure, *, commits: bool, is_last: bool
+    ) -> Exception | None:
         """Return the error to raise, or None to try again."""
         if failure.may_have_run and commits:
             return OutcomeUnknown(failure.reason)
@@ -217,12 +219,12 @@ class Connection:
             timeout=self.timeout,
         )
         if begins and not self._stream.is_fresh:
-            raise Failure("the database is locked, or the first statement is too slow")
+            raise RequestFailure("the database is locked, or the first statement is too slow")
         return self._result_of(reply, left_out=len(statements) - len(reply.results))
 
-    def _result_of(self, reply: Reply, *, left_out: int) -> Json:
+    def _result_of(self, reply: StreamReply, *, left_out: int) -> Json:
         if left_out and (not reply.error or reply.error.get("code") == "TRANSACTION_TIMEOUT"):
-            raise Failure(TOOK_TOO_LONG, ends_stream=True)
+            raise RequestFailure(TOOK_TOO_LONG, ends_stream=True)
         self._has_begun, self._unsent = self.in_transaction, []
         if reply.error is None:
             return reply.results[-1]

@@ -35,7 +35,7 @@ MAX_SOCKETS = 128
 
 
 @dataclass
-class Failure(Exception):
+class RequestFailure(Exception):
     """A request without a result. `is_final`: repeating it would not help."""
 
     reason: str
@@ -44,7 +44,7 @@ class Failure(Exception):
     ends_stream: bool = False
 
 
-class Response(NamedTuple):
+class ServerResponse(NamedTuple):
     status: int
     body: bytes
 
@@ -56,7 +56,7 @@ def http_address(name: object) -> str | None:
     return f"{'http' if match[1] == 'http' else 'https'}://{match[2].rstrip('/')}"
 
 
-class Server:
+class LibsqlServer:
     """A database's address, token, sockets and clock, which the threads of a process share."""
 
     def __init__(self, address: str, token: str) -> None:
@@ -69,8 +69,8 @@ class Server:
         self._pool: urllib3.PoolManager | None = None
         self._pid, self._used_at = 0, 0.0
 
-    def post(self, url: str, body: bytes, timeout: float) -> Response:
-        """Send one request, without retries or redirects. Raises Failure if there is no reply.
+    def post(self, url: str, body: bytes, timeout: float) -> ServerResponse:
+        """Send one request, without retries or redirects; raise RequestFailure without a reply.
 
         No traceback includes the frames of urllib3, where error trackers would find the token.
         """
@@ -84,7 +84,7 @@ class Server:
         except BaseException as error:  # noqa: BLE001 - raised by a signal handler
             raise error.with_traceback(None) from None
         else:
-            return Response(
+            return ServerResponse(
                 reply.status, reply.data if reply.status == 200 else self._masked(reply.data)
             )
         raise failure
@@ -99,10 +99,10 @@ class Server:
     def _masked(self, text: bytes) -> bytes:
         return text.replace(self._token.encode(), b"[token]") if self._token else text
 
-    def _failure_of(self, error: Exception) -> Failure:
+    def _failure_of(self, error: Exception) -> RequestFailure:
         cause = error.__cause__ or error
         reason = f"the connection failed ({self._masked(str(cause).encode()).decode()})"
         if any(isinstance(argument, ssl.SSLCertVerificationError) for argument in error.args):
-            return Failure(reason, is_final=True)
+            return RequestFailure(reason, is_final=True)
         is_unsent = isinstance(error, urllib3.exceptions.ConnectTimeoutError)  # or refused
-        return Failure(reason, may_have_run=not is_unsent)
+        return RequestFailure(reason, may_have_run=not is_unsent)

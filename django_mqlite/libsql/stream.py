@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ..timing import machine_ms
-from .server import Failure, Response, Server, http_address
+from .server import LibsqlServer, RequestFailure, ServerResponse, http_address
 from .values import Json, decode, decode_error
 
 MAX_IDLE = 9.0
@@ -28,7 +28,7 @@ UNPARSED = re.compile(r"SQL string (could not be parsed|contains more|does not c
 """The server parses all statements of a request before it runs the first."""
 
 
-class Reply(NamedTuple):
+class StreamReply(NamedTuple):
     """The results of the statements that have succeeded, and the error of the next one."""
 
     results: list[Json]
@@ -39,7 +39,7 @@ class Reply(NamedTuple):
 class Stream:
     """Send statements in batches. The first request opens the stream."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: LibsqlServer) -> None:
         self.server_time = 0
         """The server's time at the end of the last batch, in epoch milliseconds."""
         self._server = server
@@ -59,10 +59,11 @@ class Stream:
 
     def run(
         self, statements: list[Json], *, in_transaction: bool, as_cursor: bool, timeout: float
-    ) -> Reply:
-        """Run the statements until one fails. Raises Failure, or sqlite3.Error for invalid SQL.
+    ) -> StreamReply:
+        """Run the statements until one fails.
 
         With `in_transaction`, the server skips them all if it has ended the transaction.
+        Raises RequestFailure, or sqlite3.Error for invalid SQL.
         A pipeline's reply is limited to 10 MB. A cursor's is not, but its stream counts as idle
         from the start of the request.
         """
@@ -77,17 +78,19 @@ class Stream:
         try:
             (*results, clock, probe), errors = send([*steps, CLOCK, PROBE], timeout)
         except (json.JSONDecodeError, UnicodeDecodeError, LookupError, TypeError):
-            raise Failure("the reply is incomplete or not libSQL's", may_have_run=True) from None
+            raise RequestFailure(
+                "the reply is incomplete or not libSQL's", may_have_run=True
+            ) from None
         if clock is not None:
             self.server_time = decode(clock["rows"][0][0])
             self._server.clock.adjust(self.server_time, sent_at=sent_at)
         error = next(filter(None, errors[: len(steps)]), None)
-        return Reply([result for result in results if result], error, probe is not None)
+        return StreamReply([result for result in results if result], error, probe is not None)
 
     def close(self) -> None:
         """Roll back and free the server's connection. If that fails, the stream expires."""
         if self.is_open:
-            with suppress(Failure):
+            with suppress(RequestFailure):
                 self._post("pipeline", {"requests": [{"type": "close"}]}, CLOSE_TIMEOUT)
         self._baton = None
 
@@ -122,7 +125,7 @@ class Stream:
                 case "error":
                     raise _error_of_batch(entry["error"]["message"])
         if not (results[-2] or errors[-2]):  # CLOCK always runs
-            raise Failure("the reply is incomplete", may_have_run=True)
+            raise RequestFailure("the reply is incomplete", may_have_run=True)
         return results, errors
 
     def _post(self, endpoint: str, request: Json, timeout: float) -> bytes:
@@ -132,7 +135,7 @@ class Stream:
             response = self._server.post(f"{self._address}/v3/{endpoint}", body, timeout)
             if response.status != 200:
                 raise _error_of_response(response, has_baton=baton is not None)
-        except Failure as failure:
+        except RequestFailure as failure:
             if not (failure.may_have_run or failure.ends_stream):
                 self._baton = baton
             raise
@@ -149,10 +152,10 @@ class Stream:
 def _error_of_batch(text: str) -> Exception:
     if unparsed := UNPARSED.search(text):
         return decode_error({"message": unparsed[0].removesuffix('`"}')})
-    return Failure(text, may_have_run=True)
+    return RequestFailure(text, may_have_run=True)
 
 
-def _error_of_response(response: Response, *, has_baton: bool) -> Exception:
+def _error_of_response(response: ServerResponse, *, has_baton: bool) -> Exception:
     status, text = response.status, " ".join(response.body[:300].decode(errors="replace").split())
     reason = f"HTTP status {status} {text}".strip()
     # A proxy may have passed the request on before it failed, or may have sent it twice.
@@ -160,7 +163,7 @@ def _error_of_response(response: Response, *, has_baton: bool) -> Exception:
         return _error_of_batch(reason)
     if status in (400, 404) and has_baton:
         reason = f"it was idle for 10 s, or the server has restarted ({reason})"
-        return Failure(reason, ends_stream=True)
+        return RequestFailure(reason, ends_stream=True)
     if status in (401, 403):
         reason += "; check the token in PASSWORD"
-    return Failure(reason, is_final=status != 429)
+    return RequestFailure(reason, is_final=status != 429)

@@ -41,7 +41,7 @@ def send_stored_mail(message: Message) -> HandlerResult:
     if message.queue != MAIL_QUEUE:  # the right to send to another queue must not allow mail
         raise Reject(REFUSED, f"mail is sent only from the queue {MAIL_QUEUE}")
     body = bytes(message.body)
-    attempt = Attempt(StoredEmail(body), real_backend(read_envelope(body)["mailer"]))
+    attempt = MailAttempt(StoredEmail(body), real_backend(read_envelope(body)["mailer"]))
     try:
         attempt.send()
     except Reject:
@@ -55,7 +55,7 @@ def send_stored_mail(message: Message) -> HandlerResult:
     return HandlerResult(outcome=SENT)
 
 
-class Attempt:
+class MailAttempt:
     """One attempt to send a mail, which records the replies that Django's backend discards."""
 
     def __init__(self, email: StoredEmail, backend: Any) -> None:

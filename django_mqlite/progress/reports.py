@@ -14,7 +14,7 @@ from ..models import Message
 from ..types import State
 from ..utils.error_text import stored_failures
 from ..utils.validation import checked_text
-from .tokens import Token
+from .tokens import ProgressToken
 
 LABELS = {
     "waiting": gettext_lazy("Waiting…"),
@@ -91,7 +91,7 @@ def _tasks() -> QuerySet[Message]:
     return Message.objects.using(Message.objects.database).filter(content_type=TASK)
 
 
-def read_report(token: Token) -> Report:
+def read_report(token: ProgressToken) -> Report:
     """Return the report of the token's call, with one query, or two for a batch."""
     columns = ["state", "delivery_count", "uncounted_retries", "properties", "progress"]
     if token.show_result:

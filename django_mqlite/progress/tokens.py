@@ -9,7 +9,7 @@ from .. import timing
 SALT = "django_mqlite.progress"
 
 
-class Token(NamedTuple):
+class ProgressToken(NamedTuple):
     """A call, and the facts about it that the holder may read. Times are in epoch milliseconds.
 
     The result's id is left out: it need not be unique, and may be derived from the arguments.

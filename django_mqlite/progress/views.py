@@ -12,7 +12,7 @@ from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 
 from .reports import new_report, read_report
-from .tokens import Token
+from .tokens import ProgressToken
 
 
 @login_not_required
@@ -21,7 +21,7 @@ from .tokens import Token
 def poll(request: HttpRequest, signed: str) -> JsonResponse:
     """Return the report of the call that the token identifies."""
     try:
-        token = Token.unsign(signed)
+        token = ProgressToken.unsign(signed)
     except BadSignature:  # also after a change of SECRET_KEY
         return _expired()
     with translation.override(token.language):

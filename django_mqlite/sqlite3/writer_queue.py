@@ -20,7 +20,7 @@ CHECK_INTERVAL = 0.05
 """Seconds between checks for a writer that ended without leaving the queue."""
 
 
-class Writer(Protocol):
+class WaitingWriter(Protocol):
     """A connection that waits for its turn."""
 
     is_interrupted: bool
@@ -34,7 +34,7 @@ class Writer(Protocol):
 class _Turn:
     """A place in the queue. Its lock is released when the turn comes."""
 
-    def __init__(self, writer: Writer) -> None:
+    def __init__(self, writer: WaitingWriter) -> None:
         self.writer = writer
         self.lock = Lock()
         self.lock.acquire()
@@ -54,10 +54,10 @@ class WriterQueue:
         """Reset the queue: the other threads do not exist in a forked process."""
         # Reentrant: a signal handler or finalizer may write while its thread holds the guard.
         self._guard = RLock()
-        self._current: ReferenceType[Writer] | None = None
+        self._current: ReferenceType[WaitingWriter] | None = None
         self._queue: deque[_Turn] = deque()
 
-    def enter(self, writer: Writer, *, deadline: float) -> bool:
+    def enter(self, writer: WaitingWriter, *, deadline: float) -> bool:
         """Wait for the turn of `writer`; return False if `deadline` (monotonic) passes first."""
         with self._guard:
             if self._is_current(writer) or (not self._queue and self._is_empty()):
@@ -79,7 +79,7 @@ class WriterQueue:
                     return False
         return True
 
-    def leave(self, writer: Writer) -> None:
+    def leave(self, writer: WaitingWriter) -> None:
         """End the turn of `writer`, or remove its place in the queue."""
         with self._guard:
             if self._is_current(writer):
@@ -87,7 +87,7 @@ class WriterQueue:
             elif self._queue:
                 self._queue = deque(turn for turn in self._queue if turn.writer is not writer)
 
-    def _is_current(self, writer: Writer) -> bool:
+    def _is_current(self, writer: WaitingWriter) -> bool:
         return self._current is not None and self._current() is writer
 
     def _is_empty(self) -> bool:

@@ -252,7 +252,7 @@ class Criteria(NamedTuple):
     tasks: tuple[str, ...] = ()
 
 
-class Position(NamedTuple):
+class PageCursor(NamedTuple):
     """The position at which a page begins: a section, and an offset in it; -1 is its beginning."""
 
     section: int = 0

@@ -13,7 +13,7 @@ from django.utils.translation import get_language
 
 from .. import timing
 from ..progress.reports import find_call, new_report, read_report
-from ..progress.tokens import Token
+from ..progress.tokens import ProgressToken
 
 register = Library()
 
@@ -36,7 +36,7 @@ def mqlite_progress(
     if (call := find_call(result)) is None:
         url, report = "", new_report("unknown")
     else:
-        token = Token(
+        token = ProgressToken(
             number=call.pk,
             enqueued_at=timing.epoch_ms(call.enqueued_at),
             expires_at=timing.now_ms() + timing.milliseconds(max_age, "max_age", minimum=1),
@@ -73,7 +73,7 @@ def _check_switches(**switches: object) -> None:
             raise TypeError(f"{name} must be True or False without quotes, not {value!r}")
 
 
-def _url(token: Token) -> str:
+def _url(token: ProgressToken) -> str:
     try:
         return reverse("mqlite_progress:poll", args=[token.sign()])
     except NoReverseMatch:

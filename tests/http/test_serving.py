@@ -17,7 +17,7 @@ from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.server import Limits
+from django_mqlite.http.server import ConnectionLimits
 from django_mqlite.http.server import Server as HttpServer
 from django_mqlite.models import AccessKey
 from django_mqlite.worker.shutdown import Shutdown
@@ -243,7 +243,7 @@ def serve(file):
     def serve(read_timeout=3_600, **limits):
         shutdown, port = Shutdown(), free_port()
         app = MqliteBroker(broker=broker, read_timeout=read_timeout)
-        limits = Limits(**{"header_seconds": 3_600, "idle_seconds": 3_600, **limits})
+        limits = ConnectionLimits(**{"header_seconds": 3_600, "idle_seconds": 3_600, **limits})
         server = HttpServer(app, shutdown, host="127.0.0.1", port=port, limits=limits)
         thread = threading.Thread(target=server.run_until_shutdown)
         thread.start()

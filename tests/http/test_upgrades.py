@@ -13,7 +13,7 @@ import pytest
 from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
-from django_mqlite.http.server import Limits, Server
+from django_mqlite.http.server import ConnectionLimits, Server
 from django_mqlite.worker.shutdown import Shutdown
 from tests.http.serving import TOKEN, Client, b64, free_port, start_server
 from tests.support.waiting import PATIENCE, wait_until
@@ -47,7 +47,7 @@ def connection(file):
     """A connection to the server of runbroker, which runs in a thread."""
     broker = Broker(using="worker", keyring=Keyring(using="worker", is_open=True), cors="")
     shutdown, port = Shutdown(), free_port()
-    limits = Limits(header_seconds=3_600)
+    limits = ConnectionLimits(header_seconds=3_600)
     server = Server(
         MqliteBroker(broker=broker), shutdown, host="127.0.0.1", port=port, limits=limits
     )

@@ -6,7 +6,7 @@ from rich.cells import cell_len
 from django_mqlite.management.cli.table import (
     Cell,
     Column,
-    Page,
+    TableStyle,
     display_width,
     format_table,
     text_column,
@@ -24,7 +24,7 @@ def cell(value):
 def table(columns, *rows, width=None, parts=1):
     columns = [Column(column) if isinstance(column, str) else column for column in columns]
     cells = [[cell(value) for value in row] for row in rows]
-    return format_table(columns, cells, Page(width=width), parts=parts).splitlines()
+    return format_table(columns, cells, TableStyle(width=width), parts=parts).splitlines()
 
 
 def test_numbers_are_aligned_to_the_right_and_texts_to_the_left():

@@ -39,7 +39,7 @@ MAX_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Progress:
+class BulkProgress:
     """The position of a bulk action, kept in hidden fields between requests.
 
     It is validated but not signed: a forged position grants nothing beyond the permission.
@@ -115,7 +115,7 @@ class Progress:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeavingProgress(Progress):
+class LeavingProgress(BulkProgress):
     """The position of an action after which a message is no longer in one of the action's states.
 
     `until` is the id of the newest message when the action began, and `due` is the time.
@@ -147,9 +147,9 @@ class LeavingProgress(Progress):
         return replace(self, left=self.left - len(batch) + len(count.kept), done=self.done + count)
 
 
-def _progress_of(action: Action) -> type[Progress]:
+def _progress_of(action: Action) -> type[BulkProgress]:
     """Return the order of the batches: that of dead letters, which may die again meanwhile."""
-    return Progress if tuple(action.states) == (State.DEAD_LETTERED,) else LeavingProgress
+    return BulkProgress if tuple(action.states) == (State.DEAD_LETTERED,) else LeavingProgress
 
 
 def act_on_many(
@@ -260,7 +260,7 @@ def _require_target(
             raise PermissionDenied(gettext("You may not change %(message)s.") % {"message": row})
 
 
-def _with_delay(options: Options, progress: Progress) -> Options:
+def _with_delay(options: Options, progress: BulkProgress) -> Options:
     """Add the delay that continues the rate of the previous batches."""
     if not options.get("rate"):
         return options
@@ -272,9 +272,9 @@ def _logged(
     request: HttpRequest,
     action: Action,
     options: Options,
-    progress: Progress,
+    progress: BulkProgress,
     rows: Sequence[Message],
-) -> Progress:
+) -> BulkProgress:
     """Write or update the one log entry of the action; return the progress with its id.
 
     It is in the transaction of the batch, and has the number of messages so far.
@@ -316,7 +316,7 @@ def _continuation(
     request: HttpRequest,
     action: Action,
     options: Options,
-    progress: Progress,
+    progress: BulkProgress,
 ) -> TemplateResponse:
     """Return the page whose buttons continue or stop the action."""
     field_values = [(name, value) for name, value in options.items() if value not in (None, "")]

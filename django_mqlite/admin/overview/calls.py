@@ -15,7 +15,7 @@ from ...verbs.statistics.workers import split_by_life
 from ..charts import grouped
 from ..formatting import printable
 from ..messages.columns import MessageColumns
-from .situation import WARNING, Fact, Situation
+from .situation import WARNING, Situation, StatusItem
 
 MAX_NAMED = 5
 """The most warnings that are named, and the most running calls."""
@@ -23,7 +23,7 @@ MAX_NAMED = 5
 
 def calls_context(
     request: HttpRequest, message_admin: MessageColumns | None, situation: Situation
-) -> tuple[list[Fact], list[dict[str, Any]]]:
+) -> tuple[list[StatusItem], list[dict[str, Any]]]:
     """Return the warnings for the status line, and the rows of the longest-running calls."""
     using = Message.objects.database
     busy = {row.stats.queue for row in situation.overviews if row.stats.counts[State.LOCKED]}
@@ -39,7 +39,9 @@ def calls_context(
     messages = _visible(request, message_admin, warned | {call.id for call in running})
     sees_all = not message_admin.hides_rows(request)
     facts = [
-        Fact(_text(warning, counts=sees_all), WARNING, message_admin.url("change", warning.id))
+        StatusItem(
+            _text(warning, counts=sees_all), WARNING, message_admin.url("change", warning.id)
+        )
         for warning in named
         if warning.id in messages
     ]
@@ -78,11 +80,11 @@ def _text(warning: TaskWarning, *, counts: bool) -> str:
     return f"{text} ({more})" if counts and warning.calls > 1 else text
 
 
-def _counted(warnings: Sequence[TaskWarning]) -> list[Fact]:
+def _counted(warnings: Sequence[TaskWarning]) -> list[StatusItem]:
     count = sum(warning.calls for warning in warnings)
     text = ngettext(
         "%(count)s call may be stuck: see “manage.py mqlite health”",
         "%(count)s calls may be stuck: see “manage.py mqlite health”",
         count,
     )
-    return [Fact(text % {"count": grouped(count)}, WARNING)] if count else []
+    return [StatusItem(text % {"count": grouped(count)}, WARNING)] if count else []

@@ -10,30 +10,30 @@ from django.utils.translation import gettext
 from ...timing import EPOCH, moment
 from ...verbs.inspection.runs import has_runs
 from ..charts import chart, combined, totals
-from .queue_table import Row, queue_row
-from .situation import Fact, Situation, Urls
+from .queue_table import QueueRow, queue_row
+from .situation import Situation, StatusItem, Urls
 from .status_line import status_line
 from .worker_table import worker_row
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Filter:
+class OverviewFilter:
     """The queues and figures that the user has chosen to see."""
 
     name: str = ""
     problems_only: bool = False
 
     @classmethod
-    def from_query(cls, query: Mapping[str, str]) -> "Filter":
+    def from_query(cls, query: Mapping[str, str]) -> "OverviewFilter":
         return cls(name=query.get("q", "").strip(), problems_only=bool(query.get("problems")))
 
-    def matches(self, row: Row) -> bool:
+    def matches(self, row: QueueRow) -> bool:
         is_named = self.name.casefold() in row.name.casefold()
         return is_named and (row.has_problem or not self.problems_only)
 
 
 def overview_context(
-    situation: Situation, urls: Urls, request_filter: Filter, of_tasks: Sequence[Fact]
+    situation: Situation, urls: Urls, request_filter: OverviewFilter, of_tasks: Sequence[StatusItem]
 ) -> dict[str, Any]:
     """Return the context of the overview's tables; `of_tasks` go into the status line."""
     rows = [queue_row(overview, situation, urls) for overview in situation.overviews]

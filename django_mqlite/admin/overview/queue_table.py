@@ -20,7 +20,7 @@ from ...verbs.health import LATE, STUCK, UNSERVED
 from ...verbs.inspection.find import BLOCKED, RETRYING
 from ...verbs.inspection.plain_states import NOT_DUE, WAITING
 from ..charts import grouped, sparkline, totals
-from .situation import ALARM, PLAIN, QUIET, WARNING, Fact, Situation, Urls
+from .situation import ALARM, PLAIN, QUIET, WARNING, Situation, StatusItem, Urls
 
 UNITS = (86_400_000, 3_600_000, 60_000, 1_000)
 
@@ -38,13 +38,13 @@ class Figure(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Row:
+class QueueRow:
     """A queue in the table."""
 
     name: str
     paused: bool
     url: str
-    status: Fact
+    status: StatusItem
     figures: Sequence[Figure]
     chart: str
     deliveries: str
@@ -63,11 +63,11 @@ class Row:
         return bool(levels & {ALARM, WARNING})
 
 
-def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> Row:
+def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> QueueRow:
     """Return the row of a queue."""
     name = overview.stats.queue
     has_deliveries = overview.completed or overview.failed
-    return Row(
+    return QueueRow(
         name=name,
         paused=overview.stats.paused,
         url=urls.queue.replace("QUEUE", name),
@@ -78,7 +78,7 @@ def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> Row:
     )
 
 
-def status_of(overview: QueueOverview, situation: Situation, urls: Urls) -> Fact:
+def status_of(overview: QueueOverview, situation: Situation, urls: Urls) -> StatusItem:
     """Return the condition of a queue, with the reason for it."""
     name = overview.stats.queue
     label, level = _condition(overview, situation.problems_of(name))
@@ -92,7 +92,7 @@ def status_of(overview: QueueOverview, situation: Situation, urls: Urls) -> Fact
             )
         )
     texts = format_html_join(" · ", "{}", [(text,) for text in (label, *details)])
-    return Fact(texts, level)
+    return StatusItem(texts, level)
 
 
 def _linked(text: str, url: str) -> str:

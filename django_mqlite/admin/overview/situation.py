@@ -18,7 +18,7 @@ ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
 """The CSS classes of a figure, from the worst."""
 
 
-class Fact(NamedTuple):
+class StatusItem(NamedTuple):
     """A part of the status line, and where it leads to."""
 
     text: str

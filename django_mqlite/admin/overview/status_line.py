@@ -19,30 +19,34 @@ from ...verbs.health import (
 )
 from ...verbs.inspection.find import RETRYING
 from ..charts import grouped
-from .situation import ALARM, PLAIN, WARNING, Fact, Situation, Urls
+from .situation import ALARM, PLAIN, WARNING, Situation, StatusItem, Urls
 
 PROBLEMS = "?problems=1"
 """The overview of the queues with problems."""
 
 
-def status_line(situation: Situation, urls: Urls, of_tasks: Sequence[Fact]) -> list[Fact]:
+def status_line(
+    situation: Situation, urls: Urls, of_tasks: Sequence[StatusItem]
+) -> list[StatusItem]:
     """Return what is wrong, the worst first; if nothing is, a fact that says so."""
     facts = [*_alarms(situation.health, urls), *of_tasks, *_warnings(situation, urls)]
-    return facts or [Fact(gettext("Nothing is wrong: no due message waits for long."), PLAIN)]
+    return facts or [StatusItem(gettext("Nothing is wrong: no due message waits for long."), PLAIN)]
 
 
-def _alarms(health: Health, urls: Urls) -> Iterator[Fact]:
+def _alarms(health: Health, urls: Urls) -> Iterator[StatusItem]:
     if health.is_disk_low:
         size = filesizeformat(health.disk_free or 0)
-        yield Fact(gettext("the disk has only %(size)s left") % {"size": size}, ALARM)
+        yield StatusItem(gettext("the disk has only %(size)s left") % {"size": size}, ALARM)
     yield from _queue_alarms(health)
     yield from _schedule_alarms(health, urls)
     if (wal_bytes := health.wal_bytes or 0) > LARGE_WAL:
         size = filesizeformat(wal_bytes)
-        yield Fact(gettext("the write-ahead log has %(size)s") % {"size": size}, ALARM)
+        yield StatusItem(gettext("the write-ahead log has %(size)s") % {"size": size}, ALARM)
     if (seconds := health.oldest_transaction_age or 0) > LONG_TRANSACTION:
         time = format_duration(seconds * 1000)
-        yield Fact(gettext("a transaction has been open for %(time)s") % {"time": time}, ALARM)
+        yield StatusItem(
+            gettext("a transaction has been open for %(time)s") % {"time": time}, ALARM
+        )
     if count := health.recent_dead_letters:
         text = ngettext(
             "%(count)s dead letter in the last hour",
@@ -52,7 +56,7 @@ def _alarms(health: Health, urls: Urls) -> Iterator[Fact]:
         yield _counted(text, count, ALARM, urls.of_recent_dead_letters())
 
 
-def _queue_alarms(health: Health) -> Iterator[Fact]:
+def _queue_alarms(health: Health) -> Iterator[StatusItem]:
     problems = {(problem.code, problem.queue) for problem in health.queue_problems}
     queues = Counter(code for code, _queue in problems)
     if count := queues[UNSERVED]:
@@ -74,7 +78,7 @@ def _queue_alarms(health: Health) -> Iterator[Fact]:
         yield _counted(text, count, ALARM, PROBLEMS)
 
 
-def _schedule_alarms(health: Health, urls: Urls) -> Iterator[Fact]:
+def _schedule_alarms(health: Health, urls: Urls) -> Iterator[StatusItem]:
     schedules: Counter[str] = Counter()
     for problem in health.schedule_problems:
         schedules[problem.code] += problem.count
@@ -90,7 +94,7 @@ def _schedule_alarms(health: Health, urls: Urls) -> Iterator[Fact]:
         yield _counted(text, count, ALARM, urls.schedules)
 
 
-def _warnings(situation: Situation, urls: Urls) -> Iterator[Fact]:
+def _warnings(situation: Situation, urls: Urls) -> Iterator[StatusItem]:
     health = situation.health
     if count := len(health.lost_workers):
         text = ngettext("%(count)s worker is gone", "%(count)s workers are gone", count)
@@ -118,5 +122,5 @@ def _warnings(situation: Situation, urls: Urls) -> Iterator[Fact]:
         yield _counted(text, count, WARNING, urls.schedules)
 
 
-def _counted(text: str, count: int, level: str, url: str) -> Fact:
-    return Fact(text % {"count": grouped(count)}, level, url)
+def _counted(text: str, count: int, level: str, url: str) -> StatusItem:
+    return StatusItem(text % {"count": grouped(count)}, level, url)

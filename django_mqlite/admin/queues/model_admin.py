@@ -29,7 +29,7 @@ from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
 from ..overview.calls import calls_context
-from ..overview.context import Filter, overview_context
+from ..overview.context import OverviewFilter, overview_context
 from ..overview.queue_table import key_rows, queue_row, time_rows
 from ..overview.situation import Situation, Urls
 from ..tasks.model_admin import TaskAdmin
@@ -113,7 +113,7 @@ class QueueAdmin(BaseAdmin):
         return TemplateResponse(request, "admin/django_mqlite/overview_tables.html", context)
 
     def _overview(self, request: HttpRequest) -> dict[str, Any]:
-        chosen = Filter.from_query(request.GET)
+        chosen = OverviewFilter.from_query(request.GET)
         queues = list(self.get_queryset(request))
         visible = [queue for queue in queues if self.has_view_permission(request, queue)]
         is_restricted = self.is_restricted(request) or len(visible) < len(queues)

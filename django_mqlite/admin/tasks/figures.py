@@ -17,7 +17,7 @@ from ...verbs.statistics.task_stats import TaskStats
 from ...verbs.statistics.unfinished_calls import CallCounts
 from ..charts import Bar, chart, duration_chart, grouped, small_chart, sparkline
 from ..formatting import age, printable
-from ..overview.situation import ALARM, PLAIN, QUIET, WARNING, Fact
+from ..overview.situation import ALARM, PLAIN, QUIET, WARNING, StatusItem
 
 MAX_NAMED = 3
 """The most tasks that the status line names."""
@@ -129,11 +129,11 @@ def _jump_with_time(jump: Jump) -> str:
 
 def jump_facts(
     tasks: Sequence[TaskStats], url_of: Callable[[str], str], all_url: str
-) -> list[Fact]:
+) -> list[StatusItem]:
     """Return a part of the status line for each of the first tasks, and one for all of them."""
     this_hour = HOUR.since(timing.now_ms())
     facts = [
-        Fact(
+        StatusItem(
             f"{printable(task.name)}: {', '.join(map(_jump_text, task.jumps))}",
             ALARM,
             url_of(task.name) + ("?period=hour" if task.jumps[0].since_ms > this_hour else ""),
@@ -143,11 +143,11 @@ def jump_facts(
     return facts + (unnamed_jump_facts(len(tasks), all_url) if len(tasks) > MAX_NAMED else [])
 
 
-def unnamed_jump_facts(count: int, url: str = "") -> list[Fact]:
+def unnamed_jump_facts(count: int, url: str = "") -> list[StatusItem]:
     """Return the part of the status line that counts the tasks with a jump, if there are any."""
     text = ngettext(
         "%(count)s task is slower or fails more often",
         "%(count)s tasks are slower or fail more often",
         count,
     )
-    return [Fact(text % {"count": grouped(count)}, ALARM, url)] if count else []
+    return [StatusItem(text % {"count": grouped(count)}, ALARM, url)] if count else []

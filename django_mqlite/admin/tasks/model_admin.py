@@ -17,7 +17,7 @@ from ...verbs.statistics.task_counts import DAY, HOUR, Window
 from ...verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
 from ...verbs.statistics.unfinished_calls import call_counts
 from ..formatting import printable
-from ..overview.situation import Fact
+from ..overview.situation import StatusItem
 from ..permissions import RestrictedAdmin
 from .base import KEY_PREFIX, BaseTaskAdmin
 from .figures import calls_of, charts_of, figures_of, jump_facts, unnamed_jump_facts
@@ -92,7 +92,7 @@ class TaskAdmin(BaseTaskAdmin):
             return True
         return queues.hides_rows(request) or self.hides_rows(request)
 
-    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> list[Fact]:
+    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> list[StatusItem]:
         """Return the jumps of tasks in these queues, for the overview's status line."""
         tasks = [task for task in self._visible_tasks(request, queues) if task.jumps]
         if not self.has_view_permission(request):

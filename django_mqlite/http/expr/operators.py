@@ -47,7 +47,7 @@ CONVERSIONS = {"int": ("int", "int"), "float": ("double", "float"), "string": ("
 NUMBERS = ("int", "float")
 
 
-class Part(NamedTuple):
+class Translation(NamedTuple):
     """A translated part of a filter."""
 
     cel: str
@@ -56,7 +56,7 @@ class Part(NamedTuple):
     """False if the text needs parentheses as an operand."""
     literal: str | int | None = None
     """The value of a literal text or whole number."""
-    terms: tuple[str, tuple["Part", ...]] = ("", ())
+    terms: tuple[str, tuple["Translation", ...]] = ("", ())
     """The operator and the terms of a chain of `and` or `or`."""
 
     @property
@@ -68,13 +68,13 @@ def unsupported(what: str) -> NoReturn:
     raise ValueError(f"The filter uses {what}, which this broker does not support.")
 
 
-def limited(part: Part) -> Part:
+def limited(part: Translation) -> Translation:
     if len(part.cel) > MAX_TRANSLATION:
         unsupported("too many operators ??")
     return part
 
 
-def require(part: Part, kinds: tuple[str, ...], what: str) -> None:
+def require(part: Translation, kinds: tuple[str, ...], what: str) -> None:
     if part.kind not in (*kinds, "any"):
         raise ValueError(f"In the filter, {what} cannot be applied to a value of type {part.kind}.")
 
@@ -82,14 +82,14 @@ def require(part: Part, kinds: tuple[str, ...], what: str) -> None:
 # Literals
 
 
-def number(value: float) -> Part:
+def number(value: float) -> Translation:
     """Return a whole number or a float as a part."""
     if isinstance(value, int):
-        return Part(str(value), "int", literal=value)
-    return Part(repr(value).replace("inf", "1e999"), "float")
+        return Translation(str(value), "int", literal=value)
+    return Translation(repr(value).replace("inf", "1e999"), "float")
 
 
-def text(value: str) -> Part:
+def text(value: str) -> Translation:
     escaped = "".join(
         f"\\{character}"
         if character in '"\\'
@@ -98,28 +98,28 @@ def text(value: str) -> Part:
         else f"\\U{ord(character):08x}"
         for character in value
     )
-    return Part(f'"{escaped}"', "string", literal=value)
+    return Translation(f'"{escaped}"', "string", literal=value)
 
 
 # Operators
 
 
-def negated(part: Part) -> Part:
+def negated(part: Translation) -> Translation:
     require(part, ("bool",), "not")
-    return Part(f"!{part.operand}", "bool", is_operand=False)
+    return Translation(f"!{part.operand}", "bool", is_operand=False)
 
 
-def signed(sign: str, part: Part) -> Part:
+def signed(sign: str, part: Translation) -> Translation:
     require(part, (*NUMBERS, "duration"), sign)
     if sign == "+":
         return part
     literal = -part.literal if isinstance(part.literal, int) else None
     if part.kind == "duration":
-        return Part(f'duration("0s") - {part.operand}', "duration", is_operand=False)
-    return Part(f"-{part.operand}", part.kind, is_operand=False, literal=literal)
+        return Translation(f'duration("0s") - {part.operand}', "duration", is_operand=False)
+    return Translation(f"-{part.operand}", part.kind, is_operand=False, literal=literal)
 
 
-def binary(name: str, left: Part, right: Part) -> Part:
+def binary(name: str, left: Translation, right: Translation) -> Translation:
     if name in ("and", "or"):
         return _logical(name, left, right)
     if name in ("==", "!=", "<", "<=", ">", ">="):
@@ -130,23 +130,23 @@ def binary(name: str, left: Part, right: Part) -> Part:
         return _membership(left, right)
     if name == "??":
         kind = left.kind if left.kind == right.kind else "any"
-        return Part(f"({left.operand} != null ? {left.operand} : {right.operand})", kind)
+        return Translation(f"({left.operand} != null ? {left.operand} : {right.operand})", kind)
     return _arithmetic(name, left, right)
 
 
-def _logical(name: str, left: Part, right: Part) -> Part:
+def _logical(name: str, left: Translation, right: Translation) -> Translation:
     require(left, ("bool",), name)
     require(right, ("bool",), name)
     terms = (*_terms(name, left), *_terms(name, right))
-    return Part(_chain(name, terms), "bool", is_operand=False, terms=(name, terms))
+    return Translation(_chain(name, terms), "bool", is_operand=False, terms=(name, terms))
 
 
-def _terms(name: str, part: Part) -> tuple[Part, ...]:
+def _terms(name: str, part: Translation) -> tuple[Translation, ...]:
     operator, terms = part.terms
     return terms if operator == name else (part,)
 
 
-def _chain(name: str, terms: tuple[Part, ...]) -> str:
+def _chain(name: str, terms: tuple[Translation, ...]) -> str:
     """Return the terms as conditionals, halved so that a long chain is not nested deeply."""
     if len(terms) == 1:
         return terms[0].cel
@@ -155,31 +155,31 @@ def _chain(name: str, terms: tuple[Part, ...]) -> str:
     return f"{left} ? true : {right}" if name == "or" else f"{left} ? {right} : false"
 
 
-def _text_operator(name: str, left: Part, right: Part) -> Part:
+def _text_operator(name: str, left: Translation, right: Translation) -> Translation:
     require(left, ("string",), name)
     require(right, ("string",), name)
-    return Part(f"{left.operand}.{name}({right.cel})", "bool")
+    return Translation(f"{left.operand}.{name}({right.cel})", "bool")
 
 
-def _membership(left: Part, right: Part) -> Part:
+def _membership(left: Translation, right: Translation) -> Translation:
     require(right, ("strings", "list", "map", "properties"), "in")
     if right.kind in ("map", "properties", "strings"):
         require(left, ("string", "nil"), "in")
-    return Part(f"{left.operand} in {right.operand}", "bool", is_operand=False)
+    return Translation(f"{left.operand} in {right.operand}", "bool", is_operand=False)
 
 
 def _family(kind: str) -> str:
     return "number" if kind in NUMBERS else "list" if kind == "strings" else kind
 
 
-def _comparison(name: str, left: Part, right: Part) -> Part:
+def _comparison(name: str, left: Translation, right: Translation) -> Translation:
     families = {_family(left.kind), _family(right.kind)} - {"any", "nil"}
     ordered = name not in ("==", "!=")
     if ordered and left.kind == "bool" and not left.is_operand:
         unsupported("a chained comparison")
     if len(families) > 1 or (ordered and families - {"number", "string", "time", "duration"}):
         raise ValueError(f"A filter cannot compare {left.kind} {name} {right.kind}.")
-    return Part(f"{left.operand} {name} {right.operand}", "bool", is_operand=False)
+    return Translation(f"{left.operand} {name} {right.operand}", "bool", is_operand=False)
 
 
 SUMS = {
@@ -193,62 +193,62 @@ SUMS = {
 }
 
 
-def _arithmetic(name: str, left: Part, right: Part) -> Part:
+def _arithmetic(name: str, left: Translation, right: Translation) -> Translation:
     kinds = (left.kind, right.kind)
     plain = f"{left.operand} {name} {right.operand}"
     if (result := SUMS.get((left.kind, name, right.kind))) is not None:
-        return Part(plain, result, is_operand=False)
+        return Translation(plain, result, is_operand=False)
     if name == "+" and set(kinds) in ({"any"}, {"any", "string"}):
-        return Part(plain, "any", is_operand=False)
+        return Translation(plain, "any", is_operand=False)
     if not all(kind in (*NUMBERS, "any") for kind in kinds):
         raise ValueError(f"A filter cannot compute {left.kind} {name} {right.kind}.")
     if name == "%":
-        return Part(plain, "int", is_operand=False)
+        return Translation(plain, "int", is_operand=False)
     if kinds == ("int", "int") and name != "/":
-        return Part(plain, "int", is_operand=False)
-    return Part(f"{_double(left)} {name} {_double(right)}", "float", is_operand=False)
+        return Translation(plain, "int", is_operand=False)
+    return Translation(f"{_double(left)} {name} {_double(right)}", "float", is_operand=False)
 
 
-def _double(part: Part) -> str:
+def _double(part: Translation) -> str:
     return part.operand if part.kind == "float" else f"double({part.cel})"
 
 
 # Elements and functions
 
 
-def element(part: Part, index: Part) -> Part:
+def element(part: Translation, index: Translation) -> Translation:
     if part.kind == "properties":
         require(index, ("string",), "[] of properties")
         cel = f'({index.operand} in {part.operand} ? {part.operand}[{index.cel}] : "")'
-        return Part(cel, "string")
+        return Translation(cel, "string")
     if part.kind == "map" or (part.kind == "any" and index.kind == "string"):
         require(index, ("string",), "[] of a map")
         if part.kind == "any":
-            return Part(f"member({part.cel}, {index.cel})", "any")
+            return Translation(f"member({part.cel}, {index.cel})", "any")
         cel = f"({index.operand} in {part.operand} ? {part.operand}[{index.cel}] : null)"
-        return Part(cel, "any")
+        return Translation(cel, "any")
     require(part, ("strings", "list"), "[] or .")
     require(index, ("int",), "[] of a list")
     position = index.cel
     if isinstance(index.literal, int) and index.literal < 0:
         position = f"size({part.cel}) - {-index.literal}"
-    return Part(f"{part.operand}[{position}]", "string" if part.kind == "strings" else "any")
+    return Translation(f"{part.operand}[{position}]", "string" if part.kind == "strings" else "any")
 
 
-def _length(name: str, part: Part) -> Part:
+def _length(name: str, part: Translation) -> Translation:
     require(part, ("string", "strings", "list", "map", "properties"), "len()")
     function = "length" if part.kind in ("string", "any") else "size"
-    return Part(f"{function}({part.cel})", "int")
+    return Translation(f"{function}({part.cel})", "int")
 
 
-def _duration_of_units(name: str, part: Part) -> Part:
+def _duration_of_units(name: str, part: Translation) -> Translation:
     require(part, ("int",), f"{name}()")
     if isinstance(part.literal, int):
         return _duration(part.literal * SECONDS[name] * UNITS["s"])
-    return Part(f'duration(string({part.operand} * {SECONDS[name]}) + "s")', "duration")
+    return Translation(f'duration(string({part.operand} * {SECONDS[name]}) + "s")', "duration")
 
 
-def _duration_of_text(name: str, part: Part) -> Part:
+def _duration_of_text(name: str, part: Translation) -> Translation:
     if not isinstance(part.literal, str):
         unsupported("duration() of anything but a literal text")
     text = part.literal
@@ -264,26 +264,26 @@ def _duration_of_text(name: str, part: Part) -> Part:
     return _duration(sign * sum(int(float(number) * UNITS[unit]) for number, unit in parts))
 
 
-def _duration(nanoseconds: int) -> Part:
+def _duration(nanoseconds: int) -> Translation:
     if abs(nanoseconds) > MAX_INTEGER:
         raise ValueError("The filter has a duration of more than 292 years.")
-    return Part(f'duration("{nanoseconds}ns")', "duration")
+    return Translation(f'duration("{nanoseconds}ns")', "duration")
 
 
-def _conversion(name: str, part: Part) -> Part:
+def _conversion(name: str, part: Translation) -> Translation:
     require(part, ("string", "bool", *NUMBERS), f"{name}()")
     function, kind = CONVERSIONS[name]
-    return Part(f"{function}({part.cel})", kind)
+    return Translation(f"{function}({part.cel})", kind)
 
 
-def _affix(name: str, text: Part, affix: Part) -> Part:
+def _affix(name: str, text: Translation, affix: Translation) -> Translation:
     return _text_operator("startsWith" if name == "hasPrefix" else "endsWith", text, affix)
 
 
-FUNCTIONS: Mapping[str, tuple[int, Callable[..., Part]]] = {
+FUNCTIONS: Mapping[str, tuple[int, Callable[..., Translation]]] = {
     "len": (1, _length),
     "duration": (1, _duration_of_text),
-    "now": (0, lambda name: Part("enqueued_at", "time")),
+    "now": (0, lambda name: Translation("enqueued_at", "time")),
     **dict.fromkeys(SECONDS, (1, _duration_of_units)),
     **dict.fromkeys(CONVERSIONS, (1, _conversion)),
     **dict.fromkeys(("hasPrefix", "hasSuffix"), (2, _affix)),

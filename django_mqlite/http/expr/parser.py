@@ -19,7 +19,7 @@ from .operators import (
     FUNCTIONS,
     METHODS,
     TEXT_OPERATORS,
-    Part,
+    Translation,
     binary,
     element,
     limited,
@@ -138,7 +138,7 @@ class _Translator:
 
     # Operators
 
-    def _expression(self, precedence: int = 0) -> Part:
+    def _expression(self, precedence: int = 0) -> Translation:
         self._depth += 1
         if self._depth > MAX_DEPTH:
             unsupported(f"more than {MAX_DEPTH} levels of nesting")
@@ -184,15 +184,15 @@ class _Translator:
         self._position += 1 + is_negated
         return is_negated, token.text
 
-    def _conditional(self, condition: Part) -> Part:
+    def _conditional(self, condition: Translation) -> Translation:
         require(condition, ("bool",), "the condition of ?:")
         yes = self._expression()
         self._expect(":")
         no = self._expression()
         cel = f"{condition.operand} ? {yes.operand} : {no.operand}"
-        return Part(cel, yes.kind if yes.kind == no.kind else "any", is_operand=False)
+        return Translation(cel, yes.kind if yes.kind == no.kind else "any", is_operand=False)
 
-    def _unary(self) -> Part:
+    def _unary(self) -> Translation:
         if self._accept("not"):
             return negated(self._expression(PRECEDENCE_OF_NOT))
         for sign in ("-", "+"):
@@ -202,7 +202,7 @@ class _Translator:
 
     # Operands
 
-    def _primary(self) -> Part:
+    def _primary(self) -> Translation:
         token = self._take()
         match token:
             case Token("number"):
@@ -218,12 +218,12 @@ class _Translator:
             case Token("operator", "["):
                 return self._list()
             case Token("operator", "#") if self._item is not None:
-                return Part("item", self._item)
+                return Translation("item", self._item)
             case _:
                 raise self._unexpected(token)
 
-    def _list(self) -> Part:
-        items: list[Part] = []
+    def _list(self) -> Translation:
+        items: list[Translation] = []
         while not self._accept("]"):
             if items:
                 self._expect(",")
@@ -235,30 +235,30 @@ class _Translator:
             unsupported(f"more than {MAX_BODY_ELEMENTS} list elements that read the body or #")
         is_text = all(item.kind == "string" for item in items)
         cel = ", ".join(item.cel for item in items)
-        return Part(f"[{cel}]", "strings" if is_text else "list")
+        return Translation(f"[{cel}]", "strings" if is_text else "list")
 
-    def _named(self, name: str) -> Part:
+    def _named(self, name: str) -> Translation:
         if name in ("true", "false"):
-            return Part(name, "bool")
+            return Translation(name, "bool")
         if name == "nil":
-            return Part("null", "nil")
+            return Translation("null", "nil")
         if self._accept("("):
             return self._call(name)
         if name in VARIABLES:
-            return Part(name, VARIABLES[name])
+            return Translation(name, VARIABLES[name])
         if name in ("let", "if", "$env"):
             unsupported(name)
         raise ValueError(
             f"The filter uses {name!r:.100}; the variables are {', '.join(sorted(VARIABLES))}."
         )
 
-    def _call(self, name: str) -> Part:
+    def _call(self, name: str) -> Translation:
         if name in LOOPS or name == "count":
             return self._loop(name)
         if name not in FUNCTIONS:
             unsupported(f"the function {name:.100}()")
         count, call = FUNCTIONS[name]
-        arguments: list[Part] = []
+        arguments: list[Translation] = []
         while not self._accept(")"):
             if arguments:
                 self._expect(",")
@@ -267,7 +267,7 @@ class _Translator:
             raise ValueError(f"{name}() takes {count} argument(s), not {len(arguments)}.")
         return call(name, *arguments)
 
-    def _loop(self, name: str) -> Part:
+    def _loop(self, name: str) -> Translation:
         if self._item is not None:
             unsupported(f"{name}() inside another loop")
         items = self._expression()
@@ -284,12 +284,16 @@ class _Translator:
         require(condition, ("bool",), f"the condition of {name}()")
         cel = f"{items.operand}.{LOOPS.get(name, 'filter')}(item, {condition.cel})"
         if name == "filter":
-            return Part(cel, items.kind)
+            return Translation(cel, items.kind)
         if name == "count":
-            return Part(f"size({cel})", "int")
-        return Part(f"!{cel}", "bool", is_operand=False) if name == "none" else Part(cel, "bool")
+            return Translation(f"size({cel})", "int")
+        return (
+            Translation(f"!{cel}", "bool", is_operand=False)
+            if name == "none"
+            else Translation(cel, "bool")
+        )
 
-    def _postfix(self, part: Part) -> Part:
+    def _postfix(self, part: Translation) -> Translation:
         while True:
             if self._accept("["):
                 if self._next.text == ":":
@@ -305,7 +309,7 @@ class _Translator:
             else:
                 return part
 
-    def _member(self, part: Part, *, is_optional: bool) -> Part:
+    def _member(self, part: Translation, *, is_optional: bool) -> Translation:
         token = self._take()
         if token.kind != "name":
             raise self._unexpected(token)
@@ -317,12 +321,12 @@ class _Translator:
         if not is_optional:
             return element(part, name)
         require(part, ("map",), "?.")
-        return Part(f"optional_member({part.cel}, {name.cel})", "any")
+        return Translation(f"optional_member({part.cel}, {name.cel})", "any")
 
-    def _method(self, part: Part, name: str) -> Part:
+    def _method(self, part: Translation, name: str) -> Translation:
         if name not in METHODS[part.kind]:
             unsupported(f"{name:.100} of a {part.kind}")
         self._expect("(")
         self._expect(")")
         template, kind = METHODS[part.kind][name]
-        return Part(template.format(part.operand), kind)
+        return Translation(template.format(part.operand), kind)

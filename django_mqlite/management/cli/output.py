@@ -22,7 +22,7 @@ from django_mqlite.formatting import SECOND, format_duration, printable
 from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.progress_bar import progress_bar
 
-from .table import Cell, Column, Page, format_table, truncated
+from .table import Cell, Column, TableStyle, format_table, truncated
 
 PREVIEW = 50
 MAX_CAUSE = 100
@@ -147,10 +147,10 @@ class Output:
         is_empty = value in (None, "", 0)
         return Cell(text=self._encodable(text), is_empty=is_empty, is_number=is_number)
 
-    def _page(self) -> Page:
+    def _page(self) -> TableStyle:
         """Return the page of a terminal; a pipe or a file is of unlimited width."""
         has_ellipsis = self._encodable("…") == "…"
-        return Page(
+        return TableStyle(
             width=max(shutil.get_terminal_size().columns, 20) if self.stdout.isatty() else None,
             ellipsis="…" if has_ellipsis else "...",
             paint=self.colored,

@@ -49,7 +49,7 @@ Paint = Callable[[str, str], str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Page:
+class TableStyle:
     """The width of the output in columns, None if it is not limited, and how to write on it."""
 
     width: int | None
@@ -58,7 +58,7 @@ class Page:
 
 
 def format_table(
-    columns: Sequence[Column], rows: Sequence[Row], page: Page, *, parts: int = 1
+    columns: Sequence[Column], rows: Sequence[Row], page: TableStyle, *, parts: int = 1
 ) -> str:
     """Return the rows as a table, or as records if it would be wider than the page.
 
@@ -77,7 +77,7 @@ def format_table(
 
 
 def _tables(
-    columns: Sequence[Column], rows: Sequence[Row], page: Page, parts: int
+    columns: Sequence[Column], rows: Sequence[Row], page: TableStyle, parts: int
 ) -> list[str] | None:
     """Return up to `parts` tables, each with the first column; None if they do not fit."""
     table = _table(columns, rows, page)
@@ -93,7 +93,7 @@ def _tables(
     return None
 
 
-def _table(columns: Sequence[Column], rows: Sequence[Row], page: Page) -> str | None:
+def _table(columns: Sequence[Column], rows: Sequence[Row], page: TableStyle) -> str | None:
     """Return the table, with headings of several lines if necessary; None if it does not fit."""
     for headings in ([[column.heading] for column in columns], _wrapped_headings(columns, rows)):
         widths = _widths(columns, headings, rows, page)
@@ -113,7 +113,10 @@ def _wrapped_headings(columns: Sequence[Column], rows: Sequence[Row]) -> list[li
 
 
 def _widths(
-    columns: Sequence[Column], headings: Sequence[Sequence[str]], rows: Sequence[Row], page: Page
+    columns: Sequence[Column],
+    headings: Sequence[Sequence[str]],
+    rows: Sequence[Row],
+    page: TableStyle,
 ) -> list[int] | None:
     """Return the width of each column; None if the table does not fit on the page.
 
@@ -145,7 +148,7 @@ def _shrink(widths: list[int], columns: Sequence[int], minimum: int, excess: int
 
 
 def _lines(
-    headings: Sequence[Sequence[str]], rows: Sequence[Row], widths: Sequence[int], page: Page
+    headings: Sequence[Sequence[str]], rows: Sequence[Row], widths: Sequence[int], page: TableStyle
 ) -> Iterator[str]:
     numeric = [any(row[index].is_number for row in rows) for index in range(len(widths))]
     # The last line of each heading is next to the values.
@@ -164,14 +167,14 @@ def _lines(
         ).rstrip()
 
 
-def _padded(cell: Cell, width: int, page: Page, *, right: bool) -> str:
+def _padded(cell: Cell, width: int, page: TableStyle, *, right: bool) -> str:
     text = truncated(cell.text, width, page.ellipsis)
     padding = " " * (width - display_width(text))
     painted = page.paint(text, cell.level)
     return padding + painted if right else painted + padding
 
 
-def _records(columns: Sequence[Column], rows: Sequence[Row], page: Page) -> Iterator[str]:
+def _records(columns: Sequence[Column], rows: Sequence[Row], page: TableStyle) -> Iterator[str]:
     """Yield each row as its first value, followed by its other values with their headings."""
     width = page.width or 0
     for first, *others in rows:

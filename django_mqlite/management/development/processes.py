@@ -26,7 +26,7 @@ POLL_INTERVAL = 0.5
 """Seconds between two checks of the processes."""
 
 
-class Child:
+class RestartingProcess:
     """A process that starts again after an exit, once the cause may have been fixed.
 
     Both reloaders exit on some errors, such as a syntax error in the settings. `state` returns what
@@ -68,9 +68,9 @@ def run_together(
     shutdown = Shutdown()
     code = partial(project_files, project_roots())
     with shutdown_on_signals(shutdown), _guarded() as environment:
-        server = Child(lambda: Popen(server_command, env=environment), code)  # noqa: S603 - manage.py
+        server = RestartingProcess(lambda: Popen(server_command, env=environment), code)  # noqa: S603 - manage.py
         start_worker = partial(_start_worker, worker_command, environment)
-        worker = Child(start_worker, lambda: (code(), _queues(using)))
+        worker = RestartingProcess(start_worker, lambda: (code(), _queues(using)))
         while not shutdown.wait(POLL_INTERVAL):
             if server.poll():
                 if not server.has_restarted:  # no edit caused it: the port may be in use

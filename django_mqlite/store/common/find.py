@@ -5,7 +5,7 @@ from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from ...message import TASK
-from ..rows import Criteria, MessageRow, Position
+from ..rows import Criteria, MessageRow, PageCursor
 from ..statement import Statement
 from .lists import LOWEST_CHARACTER, Lists
 from .subject import Subject
@@ -123,7 +123,7 @@ class Find(Subject, Protocol):
         """
         if criteria.tasks and (criteria.queue or criteria.state or criteria.group):
             others = criteria._replace(text=None, tasks=())
-            ids, following = self.find(others, limit=MAX_CANDIDATES, position=Position())
+            ids, following = self.find(others, limit=MAX_CANDIDATES, position=PageCursor())
             if following is None:
                 return self.task_ids_among(ids, criteria, limit)
         return self.task_ids_by_subject(criteria, limit)
@@ -146,8 +146,8 @@ class Find(Subject, Protocol):
         return sorted(ids, reverse=True)[:limit]
 
     def find(
-        self, criteria: Criteria, *, limit: int, position: Position
-    ) -> tuple[list[int], Position | None]:
+        self, criteria: Criteria, *, limit: int, position: PageCursor
+    ) -> tuple[list[int], PageCursor | None]:
         """Return the ids of one page, and the position of the next page or None."""
         parts = {"retrying": self.RETRYING_IDS, "blocked": self.BLOCKED_IDS}
         lists = Lists(

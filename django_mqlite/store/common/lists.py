@@ -6,11 +6,11 @@ from typing import Any, NamedTuple
 
 from ...types import State
 from ...utils.validation import MAX_INTEGER
-from ..rows import Criteria, Position
+from ..rows import Criteria, PageCursor
 from ..statement import Connection, Statement
 
 
-class Section(NamedTuple):
+class ListSection(NamedTuple):
     """A part of the list with its own order. With `by_id`, a position is an id, not an offset."""
 
     statement: Statement | None
@@ -47,8 +47,8 @@ class Lists:
     array: Callable[[tuple[str, ...]], object]
 
     def find(
-        self, connection: Connection, criteria: Criteria, *, limit: int, position: Position
-    ) -> tuple[list[int], Position | None]:
+        self, connection: Connection, criteria: Criteria, *, limit: int, position: PageCursor
+    ) -> tuple[list[int], PageCursor | None]:
         """Return the ids of one page, and the position of the next page or None."""
         sections = self._sections(criteria)
         if not sections:
@@ -62,14 +62,14 @@ class Lists:
             page += ids[:left]
             if len(ids) > left:
                 if left == 0:
-                    return page, Position(number)
+                    return page, PageCursor(number)
                 following = ids[left - 1] if section.by_id else max(offset, 0) + left
-                return page, Position(number, following)
+                return page, PageCursor(number, following)
         return page, None
 
     def _page_by_state(
-        self, connection: Connection, criteria: Criteria, *, limit: int, position: Position
-    ) -> tuple[list[int], Position | None]:
+        self, connection: Connection, criteria: Criteria, *, limit: int, position: PageCursor
+    ) -> tuple[list[int], PageCursor | None]:
         """Return a page of one queue, one state or both; each state is a section."""
         offset = max(position.offset, 0)
         rows = self.by_state.all(
@@ -89,37 +89,37 @@ class Lists:
             return ids, None
         section = page[-1][0]
         taken = sum(row[0] == section for row in page)
-        return ids, Position(section, taken + (offset if section == position.section else 0))
+        return ids, PageCursor(section, taken + (offset if section == position.section else 0))
 
-    def _sections(self, criteria: Criteria) -> list[Section]:
+    def _sections(self, criteria: Criteria) -> list[ListSection]:
         """Return the sections of the list; [] for messages of a queue or a state."""
         if criteria.tasks and not criteria.text:
-            return [Section(None, criteria._asdict(), by_id=True)]
+            return [ListSection(None, criteria._asdict(), by_id=True)]
         if part := self.parts.get(criteria.state or ""):
-            return [Section(part, criteria._asdict())]
+            return [ListSection(part, criteria._asdict())]
         if criteria.text:
             return self._by_text(criteria, criteria.text)
         if criteria.group is not None:
-            return [Section(self.of_group, criteria._asdict(), by_id=True)]
+            return [ListSection(self.of_group, criteria._asdict(), by_id=True)]
         bounds = {"first": criteria.first, "end": criteria.end}
         if criteria.queue is None and criteria.state is None:
-            return [Section(self.newest, bounds, by_id=True)]
+            return [ListSection(self.newest, bounds, by_id=True)]
         if criteria.queue is None and criteria.state == State.DEAD_LETTERED:
-            return [Section(self.dead_letters, bounds)]
+            return [ListSection(self.dead_letters, bounds)]
         return []
 
-    def _by_text(self, criteria: Criteria, text: str) -> list[Section]:
+    def _by_text(self, criteria: Criteria, text: str) -> list[ListSection]:
         digits = text.removeprefix("#")
         number = int(digits) if digits.isascii() and digits.isdecimal() and len(digits) < 19 else 0
         values = criteria._asdict()
-        identifiers = Section(self.by_identifier, values | {"number": number})
+        identifiers = ListSection(self.by_identifier, values | {"number": number})
         # A task's own path is left to the section of the tasks, so that it is not read twice.
         lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
-        tasks = Section(None, values, by_id=True)
-        return [identifiers, tasks, Section(self.by_subject, values | {"lowest": lowest})]
+        tasks = ListSection(None, values, by_id=True)
+        return [identifiers, tasks, ListSection(self.by_subject, values | {"lowest": lowest})]
 
     def _section_ids(
-        self, connection: Connection, section: Section, offset: int, *, limit: int
+        self, connection: Connection, section: ListSection, offset: int, *, limit: int
     ) -> list[int]:
         beginning = MAX_INTEGER if section.by_id else 0
         position = beginning if offset < 0 else offset

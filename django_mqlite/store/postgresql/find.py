@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from ...message.mail import MAIL
 from ..common import find as common
-from ..rows import Criteria, MessageRow, Position
+from ..rows import Criteria, MessageRow, PageCursor
 from ..rules import TASK_TYPES
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
@@ -423,8 +423,8 @@ class Find(PostgreSQL, common.Find):
     """)
 
     def find(
-        self, criteria: Criteria, *, limit: int, position: Position
-    ) -> tuple[list[int], Position | None]:
+        self, criteria: Criteria, *, limit: int, position: PageCursor
+    ) -> tuple[list[int], PageCursor | None]:
         """Find nothing for a text with U+0000, because PostgreSQL cannot store it."""
         if any("\0" in value for value in criteria if isinstance(value, str)):
             return [], None

@@ -12,7 +12,7 @@ from django.db.models import F, Func
 from django.utils.translation import gettext
 
 from ...store import for_connection
-from ...store.rows import Criteria, Position
+from ...store.rows import Criteria, PageCursor
 from ...timing import epoch_ms
 from ...types import Explanation, Page, State
 from ...utils.foreign_code import safe_repr
@@ -41,16 +41,16 @@ MIN_SEARCH_BATCH = 100
 RETRYING, BLOCKED = "retrying", "blocked"
 
 
-class Part(NamedTuple):
+class StatePart(NamedTuple):
     """Some of the messages of a state."""
 
     state: State
     condition: models.Q
 
 
-PARTS: Mapping[str, Part] = {
-    RETRYING: Part(State.SCHEDULED, models.Q(delivery_count__gt=0)),
-    BLOCKED: Part(State.ACTIVE, models.Q(blocked=True)),
+PARTS: Mapping[str, StatePart] = {
+    RETRYING: StatePart(State.SCHEDULED, models.Q(delivery_count__gt=0)),
+    BLOCKED: StatePart(State.ACTIVE, models.Q(blocked=True)),
 }
 """Scheduled messages that wait for a retry, and active ones behind another of their group."""
 
@@ -247,7 +247,7 @@ class FindVerbs(Verbs[M]):
         among: models.QuerySet[Any] | None,
         *,
         limit: int,
-        position: Position,
+        position: PageCursor,
     ) -> Page:
         """Read the list in batches until a page is full, its end is reached, or a limit is."""
         matching: list[int] = []
@@ -344,14 +344,14 @@ def _check_search_text(value: object, name: str) -> None:
     encode_text(value or "", name)
 
 
-def _parse_position(text: str | None) -> Position:
+def _parse_position(text: str | None) -> PageCursor:
     if text is None:
-        return Position()
+        return PageCursor()
     match = POSITION.fullmatch(text) if isinstance(text, str) else None
     if match is None:
         raise ValueError(f"after must be the `next` of a page, not {safe_repr(text)}")
-    return Position(int(match[1]), int(match[2]) - 1)
+    return PageCursor(int(match[1]), int(match[2]) - 1)
 
 
-def _format_position(position: Position | None) -> str | None:
+def _format_position(position: PageCursor | None) -> str | None:
     return None if position is None else f"{position.section}-{position.offset + 1}"

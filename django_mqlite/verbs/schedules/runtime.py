@@ -15,7 +15,7 @@ from ...conf import get_settings
 from ...extensions.tasks import get_known_tasks
 from ...formatting import printable
 from ...handlers.known_tasks import KnownTask
-from ...handlers.middleware import Context, current_context
+from ...handlers.middleware import SavedContext, current_context
 from ...message import LAST_VISIBLE_AT, encode_json, new_message
 from ...message.former_names import current_path
 from ...schedules import Schedule, ScheduleOptions, read_schedule
@@ -44,7 +44,7 @@ REPLACED = {"cron": ("every", "phase"), "every": ("cron", "timezone")}
 """The stored options that a new option replaces."""
 
 CONTEXT = "middleware_context"
-"""The stored option that holds the Context. Version 0.2.0 refuses to tick with an unknown option,
+"""The stored option that holds the context. Version 0.2.0 refuses to tick with an unknown option,
 whereas it would silently drop any other part of the entry."""
 
 KnownTasks = Callable[[], Mapping[str, KnownTask]]
@@ -60,7 +60,7 @@ class Entry:
     name: str
     options: Mapping[str, Any]
     record: ScheduleRecord
-    context: Context | None = None
+    context: SavedContext | None = None
     due: int = 0
     has_index_rows: bool = True
 
@@ -90,7 +90,7 @@ def read_entry(name: str, text: str) -> Entry | None:
         case None:
             context = None
         case [dict(properties), str(key_suffix)]:
-            context = Context(properties, key_suffix)
+            context = SavedContext(properties, key_suffix)
         case _:
             return None
     return Entry(name=name, options=options, record=record, context=context, due=due)
@@ -149,7 +149,7 @@ def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, d
     return checked, stored, schedule.queue or task.queue
 
 
-def context_for(schedule: Schedule, queue: str) -> Context | None:
+def context_for(schedule: Schedule, queue: str) -> SavedContext | None:
     """Return the caller's context, such as a tenant, for the ticks of a checked schedule."""
     if not get_settings().middleware:
         return None
