@@ -63,7 +63,7 @@ class Failure:
     failed_at: datetime | None = None
 
 
-@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CallFacts:
     """The facts that are needed to run a message's task.
 
@@ -80,7 +80,7 @@ class CallFacts:
     options: dict[str, Any]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class TaskFacts(CallFacts):
     """All facts about a message's task. `worker_ids` has one entry per attempt, in order.
 
@@ -136,9 +136,14 @@ def call_facts(message: "Message") -> CallFacts:
         raise NotATask(f"{message} is not a task: its content type is {message.content_type}")
     properties = _properties(message)
     run_after, options = _options(message, properties)
-    typed_call = None if call is document else document
-    backend = properties.get("backend", "default")
-    return CallFacts(args, kwargs, typed_call, backend, run_after, options)
+    return CallFacts(
+        args=args,
+        kwargs=kwargs,
+        typed_call=None if call is document else document,
+        backend=properties.get("backend", "default"),
+        run_after=run_after,
+        options=options,
+    )
 
 
 def task_facts(message: "Message", call: CallFacts | None = None) -> TaskFacts:

@@ -2,8 +2,6 @@
 
 `posix.py` and `windows.py` define the same names, and `posix.py` documents them. `linux.py` and
 `macos.py` have the parts in which those two systems differ.
-
-Functions that need psutil import it themselves, so that a web process does not load it.
 """
 
 import sys

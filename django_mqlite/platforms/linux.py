@@ -5,6 +5,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+import psutil
+
 IN_ATTRIB = 0x4
 
 
@@ -24,8 +26,6 @@ def pid_namespace() -> int:
 
 def started_at(pid: int) -> float:
     """Return seconds since the boot. psutil adds the boot time, which moves with the clock."""
-    import psutil
-
     stat = Path(psutil.PROCFS_PATH, str(pid), "stat").read_bytes()
     after_name = stat.rpartition(b")")[2].split()
     return int(after_name[19]) / os.sysconf("SC_CLK_TCK")

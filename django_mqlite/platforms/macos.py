@@ -11,6 +11,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import psutil
+
 PROCESS_BY_PID = (1, 14, 1)
 """CTL_KERN, KERN_PROC and KERN_PROC_PID. The result is a `kinfo_proc`."""
 
@@ -37,8 +39,6 @@ def started_at(pid: int) -> float:
     From version 7.1 on, psutil shifts it by the corrections of the clock since its import, so two
     processes would get different times.
     """
-    import psutil
-
     if not psutil.MACOS:
         return psutil.Process(pid).create_time()
     name = (ctypes.c_int * 4)(*PROCESS_BY_PID, pid)

@@ -8,10 +8,9 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
-if TYPE_CHECKING:
-    import psutil
+import psutil
 
 if sys.platform == "linux":
     from . import linux as kernel
@@ -50,7 +49,7 @@ def pid_exists(pid: int) -> bool:
     return True
 
 
-def descendants(process: "psutil.Process") -> "list[psutil.Process]":
+def descendants(process: psutil.Process) -> list[psutil.Process]:
     """Return the children of the process, their children, and so on. Raises psutil.Error."""
     return process.children(recursive=True)
 
@@ -159,8 +158,6 @@ def path_in_uri(path: str) -> Path:
 
 def file_system_of(directory: Path) -> str:
     """Return the type of the resolved directory's file system, or '' if it is unknown."""
-    import psutil
-
     mounted = {
         Path(partition.mountpoint): partition.fstype
         for partition in psutil.disk_partitions(all=True)

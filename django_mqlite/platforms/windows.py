@@ -15,10 +15,9 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from ctypes.wintypes import BOOL, DWORD, HANDLE, HKEY
 from pathlib import Path, PureWindowsPath
 from threading import Thread
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
-if TYPE_CHECKING:
-    import psutil
+import psutil
 
 assert sys.platform == "win32"  # noqa: S101 - on other systems, mypy skips the rest
 
@@ -70,21 +69,15 @@ def _volatile_key(path: str) -> winreg.HKEYType:
 
 
 def started_at(pid: int) -> float:
-    import psutil
-
     return psutil.Process(pid).create_time()
 
 
 def pid_exists(pid: int) -> bool:
-    import psutil
-
     return psutil.pid_exists(pid)  # os.kill() with signal 0 would send Ctrl-C
 
 
-def descendants(process: "psutil.Process") -> "list[psutil.Process]":
+def descendants(process: psutil.Process) -> list[psutil.Process]:
     """Compare each generation with its own parent, whose pid an older orphan may still name."""
-    import psutil
-
     found = []
     for child in process.children():
         with suppress(psutil.NoSuchProcess):
@@ -118,8 +111,6 @@ def terminate(pid: int) -> None:
     The `python.exe` of a virtual environment, make_restartable() and Django's autoreloader each run
     the program in a child. If none of the processes has such an event, kill them all.
     """
-    import psutil
-
     try:
         process = psutil.Process(pid)
         family = [process, *descendants(process)]
@@ -206,7 +197,7 @@ LAUNCHER = "MQLITE_LAUNCHER"
 RESTART = 75
 """The exit code that requests a restart. Django's 3 is also that of abort()."""
 
-_launchers: "list[psutil.Process]" = []
+_launchers: list[psutil.Process] = []
 
 
 def register_at_fork(**hooks: Callable[[], object]) -> None:
@@ -218,8 +209,6 @@ def make_restartable(command: Callable[[], Sequence[str]]) -> None:
 
     Windows has no exec(): `os.execv()` starts another process, and returns control to the shell.
     """
-    import psutil
-
     if pid := os.environ.pop(LAUNCHER, None):
         try:
             _launchers.append(psutil.Process(int(pid)))

@@ -204,7 +204,7 @@ async def run_async(message: "Message") -> HandlerResult:
     return attempt.succeeded(value)
 
 
-@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+@dataclass(slots=True, kw_only=True)
 class Attempt:
     """One run of a task, from its message to the outcome."""
 
@@ -229,8 +229,14 @@ class Attempt:
         except TypeError as error:
             raise UnknownTask(message.subject or "", str(error)) from error
         backend = shared_backend(call.backend)
-        retain_ms, typed_results = backend.result_ttl_ms, backend.conversion.typed
-        return cls(message, call, task, type(backend), retain_ms, typed_results)
+        return cls(
+            message=message,
+            call=call,
+            task=task,
+            sender=type(backend),
+            retain_ms=backend.result_ttl_ms,
+            typed_results=backend.conversion.typed,
+        )
 
     @property
     def result(self) -> MqliteTaskResult:

@@ -12,7 +12,7 @@ from ...verbs.sending.routing import Publication
 from ..access_keys import Key
 
 
-@dataclass(slots=True, kw_only=True)  # frozen dataclasses are slow to create
+@dataclass(slots=True, kw_only=True)
 class Context:
     """The database, the key and the broker's state, which an RPC needs besides its request."""
 

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from ...models import Message
 
 
-@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+@dataclass(slots=True)
 class Settlement:
     """A delivery and its outcome."""
 

@@ -13,7 +13,7 @@ from ...verbs.delivery.settle import Settlement
 COMPLETION = Completion()
 
 
-@dataclass(slots=True)  # frozen or keyword-only instances are slower to create
+@dataclass(slots=True)
 class DeliveryResult:
     """The result of a delivery. `returned` is set only if the handler returned a HandlerResult."""
 
