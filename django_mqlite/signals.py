@@ -14,9 +14,9 @@ from django.db import connections
 from django.dispatch import Signal
 
 from .doorbell import ring_after_commit
+from .extensions.tasks import extension_for
 from .formatting import printable
 from .logs import result_id_of, task_suffix
-from .message import CELERY
 from .store.rows import Released
 from .timing import moment
 from .transactions import after_commit
@@ -165,7 +165,8 @@ def _log_abandoned(**facts: Any) -> None:
 
 
 def _log_dead_lettered(**facts: Any) -> None:
-    is_logged = facts["content_type"] == CELERY and facts["reason"] == "TaskFailed"  # by Celery
+    extension = extension_for(facts["content_type"])
+    is_logged = extension is not None and facts["reason"] in extension.logged_reasons
     logger.log(
         logging.WARNING if is_logged else logging.ERROR,
         "message #%s of %s is a dead letter: %s %s",

@@ -23,6 +23,8 @@ class CeleryExtension(Extension):
     content_type = CELERY
     queue_setting = "Celery's routes"
     has_dotted_names = False
+    has_async_tasks = False
+    logged_reasons = ("TaskFailed",)
 
     queues = staticmethod(routed_queues)
     created_queues = staticmethod(created_queues)

@@ -43,6 +43,12 @@ class Extension:
     has_dotted_names = True
     """False if the name of a task may be any text instead of an import path."""
 
+    has_async_tasks = True
+    """False if none of its handlers is a coroutine, so a worker need not build one to find out."""
+
+    logged_reasons: tuple[str, ...] = ()
+    """The reasons of dead letters that it logs as errors itself; the core logs a warning."""
+
     admin_hooks: str | None = None
     """The path of a subclass of AdminHooks, which is in `admin/messages/page.py`."""
 
@@ -109,6 +115,10 @@ class Extension:
         If the check returns False, it has settled the message, and the handler does not run.
         """
         return None
+
+    def has_started(self, message: "Message") -> bool:
+        """Return True if an earlier delivery has done work that the task may have to undo."""
+        return False
 
     def batch_of(self, message: "Message") -> Any:
         """Return the `batch` of the message's result, or None."""

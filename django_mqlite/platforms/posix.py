@@ -68,7 +68,7 @@ CONSOLE_SIGNALS: tuple[signal.Signals, ...] = (signal.SIGINT,)
 """The signals that a user sends to all processes of a terminal in order to stop them."""
 
 INTERRUPT_SIGNAL: signal.Signals | None = signal.SIGUSR1
-"""The signal that ends a blocking call of the main thread. Celery uses the same one."""
+"""The signal that ends a blocking call of the main thread."""
 
 TASK_SIGNALS: tuple[signal.Signals, ...] = (signal.SIGALRM, signal.SIGUSR1)
 """The other signals whose handlers a task may replace."""

@@ -19,7 +19,7 @@ from django.dispatch import receiver
 
 from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
-from ..extensions import extensions
+from ..extensions import extensions, workflow_extensions
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, encode_json, timeout_ms_of
@@ -264,8 +264,8 @@ class Attempt:
             postpone(self.message)
             raise
         except InstanceDoesNotExist as error:
-            has_started = getattr(self.task.func, "mqlite_has_started", None)
-            if has_started and has_started(self.message):  # a workflow may have to compensate
+            hooks = workflow_extensions(self.message)
+            if any(extension.has_started(self.message) for extension in hooks):
                 return decoded(self.call.typed_call, allow_deleted=True)
             if error.using == self.message._state.db:
                 raise

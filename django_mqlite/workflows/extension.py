@@ -11,6 +11,7 @@ class WorkflowsExtension(StepsExtension):
 
     wrap_handler = staticmethod(runs.extended)
     precondition_of = staticmethod(runs.precondition_of)
+    has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)
     explain = staticmethod(explain)
     check_new_ids = staticmethod(runs.check_new_ids)

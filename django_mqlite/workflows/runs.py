@@ -69,7 +69,6 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
     vars(run).update(
         __signature__=signature.replace(parameters=parameters),
         mqlite_role="run",
-        mqlite_has_started=_has_started,
     )
     defined = _defined(run, options)
     if options_of(defined).atomic:
@@ -104,8 +103,10 @@ def _check_function(function: Any, options: dict[str, Any]) -> None:
     raise InvalidTask(f"The workflow {function.__name__}() {problem}.")
 
 
-def _has_started(message: Message) -> bool:
-    return Step.objects.using(message._state.db).filter(run=message.pk, ordinal__gt=1).exists()
+def has_started(message: Message) -> bool:
+    """Return whether the message is a run that has steps, and so may have to compensate."""
+    steps = Step.objects.using(message._state.db).filter(run=message.pk, ordinal__gt=1)
+    return message.properties[WORKFLOW_ROLE] == "run" and steps.exists()
 
 
 def is_run(message: Message) -> bool:

@@ -15,9 +15,9 @@ from threading import Thread, get_ident
 from django.db import connections
 
 from ...delivery import Delivery
-from ...extensions.tasks import handler_of
+from ...extensions.tasks import extension_for, handler_of
 from ...handlers import Handler
-from ...message import CELERY, TASK, timeout_ms_of
+from ...message import TASK, timeout_ms_of
 from ...models import Message
 from ...tracing import delivery_span
 from .cancellation import REPEAT_AFTER, Activity, current_activity
@@ -49,7 +49,8 @@ class Executor:
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
-        if message.content_type == CELERY:  # its handler is never async, and slow to build
+        extension = extension_for(message.content_type)
+        if extension and not extension.has_async_tasks:
             return False
         if message.content_type != TASK:  # only a task may import code of the project
             return handler_of(message, self.handlers).is_async
