@@ -2,6 +2,7 @@
 
 import gc
 import os
+import signal
 import sqlite3
 import sys
 import zlib
@@ -38,6 +39,12 @@ settings.register_profile(
     "thorough", derandomize=False, deadline=None, max_examples=2_000, stateful_step_count=100
 )
 settings.load_profile("default")
+
+
+def pytest_configure() -> None:
+    """Accept Ctrl-C in a background job too: a shell ignores it there, and so would workers."""
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_report_header() -> str:
