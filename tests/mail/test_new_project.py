@@ -3,6 +3,7 @@
 import pytest
 
 from tests.neighbors.conftest import project  # noqa: F401 - a fixture
+from tests.support.pages import python_block
 from tests.support.waiting import wait_until
 
 from .conftest import ANN, BOB, EVE, HAS_MAILERS, SECRET, smtp_settings
@@ -26,28 +27,23 @@ INSTALLED_APPS += ["django_mqlite"]
 MQLITE = {"QUEUES": {"mail": {}}}
 """
 
-BACKEND = "django_mqlite.mail.EmailBackend"
-OVERRIDE = (
-    {"MAILERS": {"default": {"BACKEND": BACKEND}}} if HAS_MAILERS else {"EMAIL_BACKEND": BACKEND}
-)
+BACKEND = '"django_mqlite.mail.EmailBackend"'
 TESTS = f"""
 from django.core import mail
-from django.test import TestCase
+from django.core.mail import send_mail
+from django.test import TestCase, override_settings
 from django_mqlite.testing import drain
 
-class MailTests(TestCase):
+class OutboxTests(TestCase):
     def test_outbox(self):
-        mail.send_mail("Hi", "", None, ["{ANN}"])
+        send_mail("Hi", "", None, ["{ANN}"])
         assert len(mail.outbox) == 1
 
-    def test_queue(self):
-        real = {{"MAIL_BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
-        with self.settings(MQLITE=real, **{OVERRIDE}):
-            mail.send_mail("Hi", "", None, ["{ANN}"])
-            assert mail.outbox == []
-            drain()
-        assert len(mail.outbox) == 1
+{python_block("mail.md", "class WelcomeTests")}
 """
+if HAS_MAILERS:  # as the page says below the block
+    MAILERS = f'MAILERS={{"default": {{"BACKEND": {BACKEND}}}}}'
+    TESTS = TESTS.replace(f"EMAIL_BACKEND={BACKEND}", MAILERS)
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ from django_mqlite.conf import get_settings
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
 from django_mqlite.testing import FakeClock, drain
+from django_mqlite.workflows import cancel, send
 from tests.support.pages import python_block
 from tests.support.verbs import dead_letter
 
@@ -105,6 +106,47 @@ def test_endless_run_charges_once_a_month_with_a_new_key(shop, clock):
     keys = {call.kwargs["key"] for call in shop.charge.call_args_list}
     assert (shop.charge.call_count, len(keys), Message.objects.count()) == (3, 3, 1)
     assert shop.bill_monthly.get_result(run.id).args == [7, 3]
+
+
+@pytest.mark.parametrize(
+    ("decision", "places"), [("approved", ["dock", "van", "door"]), ("rejected", [])]
+)
+def test_approval_decides_whether_the_scans_are_read(shop, clock, decision, places):
+    exec(python_block("workflows.md", "def track"), vars(shop))
+    run = shop.track.enqueue()
+    drain()
+
+    for place in ("dock", "van", "door"):
+        send(run.id, "scanned", place, append=True)
+    send(run.id, decision)
+    drain()
+
+    assert shop.track.get_result(run.id).return_value == places
+
+
+def test_cancelled_transfer_deposits_what_it_has_withdrawn(shop, clock):
+    vars(shop).update(withdraw=lambda amount: cancel(run.id), deposit=Mock(return_value=None))
+    exec(python_block("workflows.md", "def transfer"), vars(shop))
+    run = shop.transfer.enqueue(50)
+
+    drain()
+
+    shop.deposit.assert_called_once_with(50)
+
+
+def test_run_that_has_charged_keeps_its_provider(shop, clock):
+    shop.charge.side_effect = [ConnectionError, "payment-1"]
+    shop.charge_wallet = Mock(return_value=None)
+    exec("@workflow\ndef pay(flow, id): flow.step('charge', charge, id)", vars(shop))
+    shop.pay.enqueue(1)
+    drain(retries=False)
+
+    exec(python_block("workflows.md", "def pay"), vars(shop))
+    shop.pay.enqueue(2)
+    drain()
+
+    assert [call.args for call in shop.charge.call_args_list] == [(1,), (1,)]
+    shop.charge_wallet.assert_called_once_with(2)
 
 
 def test_workflow_gets_through_its_week(shop):
