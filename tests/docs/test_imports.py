@@ -103,6 +103,21 @@ def test_retry_continues_after_the_last_committed_chunk(shop, result, monkeypatc
     assert imported(shop) == NAMES
 
 
+@pytest.mark.parametrize(
+    "content",
+    [b"sku\n1", b"sku,name\n1", "name\nThéière".encode("latin-1")],
+    ids=["no column", "short row", "encoding"],
+)
+def test_invalid_file_is_not_retried(shop, result, tmp_path, content):
+    (file,) = tmp_path.rglob("*.csv")
+    file.write_bytes(content)
+
+    drain("default")
+
+    result.refresh()
+    assert (result.status, result.attempts, imported(shop)) == ("FAILED", 1, [])
+
+
 def test_overtaken_attempt_imports_nothing(shop, result):
     stale = shop.models.Upload.objects.get()
     drain("default", raise_errors=True)

@@ -55,12 +55,17 @@ def manage(page: str, pattern: str, *more: str) -> str:
     return output.getvalue()
 
 
+def clear_copy() -> None:
+    for table in ("mqlite_messages", "mqlite_steps", "mqlite_celery"):
+        execute(statements_of(block_of("staging.md", "sql", table)))
+
+
 def test_cleared_copy_runs_nothing_of_production(filled, clock):
     Schedule.objects.create_schedule("of-a-customer", every=60, queue="jobs", data=1)
     assert len(set(Message.objects.values_list("state", flat=True))) == 6
     kept = (Queue.objects.count(), Subscription.objects.count())
 
-    execute(statements_of(block_of("staging.md", "sql")))
+    clear_copy()
 
     assert {table for table, rows in contents().items() if rows} <= {
         "mqlite_celery", "mqlite_meta", "mqlite_queues", "mqlite_subscriptions",
@@ -75,7 +80,7 @@ def test_cleared_copy_runs_nothing_of_production(filled, clock):
 
 
 def test_cleared_copy_delivers_new_messages_of_busy_groups_and_keys(filled):
-    execute(statements_of(block_of("staging.md", "sql")))
+    clear_copy()
 
     sent = [enqueue("strict", 1), enqueue("customers", 2, limit_key="a")]
 
@@ -84,7 +89,7 @@ def test_cleared_copy_delivers_new_messages_of_busy_groups_and_keys(filled):
 
 def test_declared_schedule_can_be_paused_before_a_worker_starts(filled, settings, clock):
     settings.MQLITE = {"SCHEDULES": {"report": {"every": 60, "queue": "ticks"}}}
-    execute(statements_of(block_of("staging.md", "sql")))
+    clear_copy()
 
     call_command("mqlite", "schedules", "report", "pause", stdout=StringIO())
 

@@ -5,7 +5,7 @@ from datetime import UTC, date, datetime, timedelta
 from functools import wraps
 from itertools import count
 from types import ModuleType
-from unittest.mock import Mock
+from unittest.mock import ANY, Mock
 
 import pytest
 from django.apps.registry import Apps
@@ -108,20 +108,37 @@ def test_endless_run_charges_once_a_month_with_a_new_key(shop, clock):
     assert shop.bill_monthly.get_result(run.id).args == [7, 3]
 
 
-@pytest.mark.parametrize(
-    ("decision", "places"), [("approved", ["dock", "van", "door"]), ("rejected", [])]
-)
-def test_approval_decides_whether_the_scans_are_read(shop, clock, decision, places):
+@pytest.mark.parametrize("end", ["approved", "rejected", "cancelled", "unanswered"])
+def test_expense_is_either_paid_or_released(shop, clock, end):
+    for name in ("reserve_budget", "pay_out", "release_budget"):
+        setattr(shop, name, Mock(return_value=None))
+    exec(python_block("workflows.md", "def approve_expense"), vars(shop))
+    run = shop.approve_expense.enqueue(7)
+    drain()
+
+    if end == "cancelled":
+        cancel(run.id)
+    elif end == "unanswered":
+        clock.advance(timedelta(days=2))
+    else:
+        send(run.id, end)
+    drain()
+
+    is_approved = end == "approved"
+    assert shop.approve_expense.get_result(run.id).return_value is is_approved
+    assert shop.reserve_budget.call_count == 1
+    assert shop.pay_out.call_count == 1 - shop.release_budget.call_count == is_approved
+
+
+def test_appended_events_are_read_in_order(shop, clock):
     exec(python_block("workflows.md", "def track"), vars(shop))
     run = shop.track.enqueue()
-    drain()
 
     for place in ("dock", "van", "door"):
         send(run.id, "scanned", place, append=True)
-    send(run.id, decision)
     drain()
 
-    assert shop.track.get_result(run.id).return_value == places
+    assert shop.track.get_result(run.id).return_value == ["dock", "van", "door"]
 
 
 def test_cancelled_transfer_deposits_what_it_has_withdrawn(shop, clock):
@@ -164,7 +181,7 @@ def test_workflow_refunds_an_order_that_is_not_packed(shop, clock):
     clock.advance(timedelta(days=2))
     drain()
 
-    shop.refund.assert_called_once_with("payment-1")
+    shop.refund.assert_called_once_with("payment-1", key=ANY)
     assert DeadLetter.objects.get().dead_letter_reason == "WaitTimeout"
 
 
