@@ -77,6 +77,8 @@ def main(directory, *arguments):
         WINEPATH=r"C:\venv\Scripts;C:\python;C:\python\Library\bin",
         MQLITE_TEST_POSTGRESQL_PORT=str(port),
     )
+    # Each start of Django takes about 10 s here, and `rundev` needs three in a row.
+    os.environ.setdefault("MQLITE_TEST_PATIENCE", "180")
     if not (prefix / "drive_c" / "venv").exists():
         install_python(prefix / "drive_c")
     install_packages(prefix / "drive_c")
