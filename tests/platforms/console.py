@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import psutil
 
+from tests.platforms.jobs import CREATE_SUSPENDED, Job
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
 
@@ -21,7 +22,7 @@ class Console:
         self.log = directory / f"{self.mark}.log"
         options = {"start_new_session": True}
         if psutil.WINDOWS:
-            options = {"creationflags": subprocess.CREATE_NO_WINDOW}
+            options = {"creationflags": subprocess.CREATE_NO_WINDOW | CREATE_SUSPENDED}
         with self.log.open("wb") as log:
             self.popen = subprocess.Popen(
                 command,
@@ -33,6 +34,7 @@ class Console:
                 stderr=subprocess.STDOUT,
                 **options,
             )
+        self._job = Job(self.popen.pid) if psutil.WINDOWS else None
 
     @property
     def output(self):
@@ -60,9 +62,10 @@ class Console:
 
     def processes(self):
         processes = []
-        for process in psutil.process_iter():
+        for pid in self._job.pids() if self._job else psutil.pids():
             with suppress(psutil.Error, OSError):
-                if process.environ().get(MARK) == self.mark:
+                process = psutil.Process(pid)
+                if self._job or process.environ().get(MARK) == self.mark:
                     processes.append(process)
         return processes
 
