@@ -126,7 +126,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
         """Without autocommit, let the driver begin transactions in `transaction_mode`."""
         level = None if autocommit else (self.transaction_mode or "")
         with self.wrap_database_errors:
-            self.connection.isolation_level = level
+            self.connection.isolation_level = level  # None commits an open transaction
+            self.connection.leave_if_ended()
 
 
 @lru_cache(maxsize=512)

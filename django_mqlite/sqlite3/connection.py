@@ -69,13 +69,11 @@ class Connection(Database.Connection):  # type: ignore[misc]
         """The cursors that can read ahead; see chunks.py."""
         super().__init__(database, timeout=0, **options)
 
-    @property
-    def is_writing(self) -> bool:
-        """True while a transaction is open or the connection is waiting for one."""
+    def __exit__(self, *error: object) -> Any:
         try:
-            return self.is_waiting or bool(self.in_transaction)
-        except Database.ProgrammingError:  # closed
-            return False
+            return super().__exit__(*error)
+        finally:
+            self.leave_if_ended()
 
     if not hasattr(Database.Connection, "getlimit"):  # missing in pysqlite3 0.6, used by Django
 
@@ -165,9 +163,13 @@ class Connection(Database.Connection):  # type: ignore[misc]
         deadline = time.monotonic() + self.timeout
         self.is_waiting, self.is_interrupted = True, False
         try:
-            if not self.writer_queue.enter(self, deadline=deadline):
+            has_turn = self.writer_queue.enter(self, deadline=deadline)
+            if not has_turn and (once or self.is_interrupted):
                 raise _locked()
+            # At the deadline, try without the turn: its owner may have ended without leaving.
             result = self._retry_until(0 if once else deadline, operation)
+            if not has_turn:
+                self.writer_queue.take_turn(self)
         except BaseException:
             self.is_waiting = False
             self.writer_queue.leave(self)

@@ -17,7 +17,7 @@ from ..platforms import system
 from .paths import URI, file_of
 
 CHECK_INTERVAL = 0.05
-"""Seconds between checks for a writer that ended without leaving the queue."""
+"""Seconds between checks for a writer that was deleted without leaving the queue."""
 
 
 class WaitingWriter(Protocol):
@@ -25,10 +25,6 @@ class WaitingWriter(Protocol):
 
     is_interrupted: bool
     on_wait: Callable[[float], None]
-
-    @property
-    def is_writing(self) -> bool:
-        """True while a transaction is open or the connection is waiting for one."""
 
 
 class _Turn:
@@ -45,6 +41,9 @@ class WriterQueue:
 
     A turn belongs to a connection, not to a thread, because a transaction may move between threads.
     The queue only improves fairness; SQLite's own lock excludes other writers.
+
+    It never asks another thread's driver whether a transaction is open. In current versions of
+    SQLite, that waits for the running query while holding the GIL, which the query may need.
     """
 
     def __init__(self) -> None:
@@ -79,6 +78,11 @@ class WriterQueue:
                     return False
         return True
 
+    def take_turn(self, writer: WaitingWriter) -> None:
+        """Give the turn to a writer that has acquired SQLite's lock without it."""
+        with self._guard:
+            self._current = ref(writer)
+
     def leave(self, writer: WaitingWriter) -> None:
         """End the turn of `writer`, or remove its place in the queue."""
         with self._guard:
@@ -91,9 +95,8 @@ class WriterQueue:
         return self._current is not None and self._current() is writer
 
     def _is_empty(self) -> bool:
-        """Return whether no writer has the turn; one that ended without leaving does not count."""
-        writer = None if self._current is None else self._current()
-        return writer is None or not writer.is_writing
+        """Return whether no writer has the turn; one that was deleted does not count."""
+        return self._current is None or self._current() is None
 
     def _admit_next(self) -> None:
         if self._queue:

@@ -3,6 +3,7 @@
 from contextlib import closing, contextmanager
 from random import Random
 from statistics import mean
+from threading import get_ident
 
 import pytest
 from django.db import IntegrityError, OperationalError, connections, transaction
@@ -11,6 +12,7 @@ from django_mqlite.sqlite3.connection import (
     LONGEST_INTERVAL,
     RAMP,
     SHORTEST_INTERVAL,
+    Connection,
     retry_interval,
 )
 from django_mqlite.sqlite3.driver import Database
@@ -177,6 +179,12 @@ def end_with_the_driver(engine):
         execute(engine, INSERT, [1])
 
 
+def end_with_autocommit(engine):
+    engine.set_autocommit(False)
+    execute(engine, INSERT, [1])
+    engine.set_autocommit(True)
+
+
 def end_in_another_thread(engine):
     engine.inc_thread_sharing()
     engine.set_autocommit(False)
@@ -208,17 +216,53 @@ def fail_in_executemany(engine):
         (end_with_sql("COMMIT"), [1, 2]),
         (end_with_sql("ROLLBACK"), [2]),
         (end_with_the_driver, [1, 2]),
+        (end_with_autocommit, [1, 2]),
         (end_in_another_thread, [1, 2]),
         (end_with_the_thread, [2]),
         (fail_in_executemany, [1, 2]),
     ],
-    ids=["COMMIT", "ROLLBACK", "driver", "another thread", "thread dies", "executemany fails"],
+    ids=["COMMIT", "ROLLBACK", "driver", "autocommit", "other thread", "dies", "executemany fails"],
 )
 def test_transaction_that_ended_leaves_the_writer_queue(engine, end, values):
     end(engine)
 
-    assert Running(single_statement, 2).end() is None
-    assert stored(engine) == values
+    assert Running(many_rows, 2).end() is None  # it never writes without its turn
+    assert stored(engine) == [*values, 3]
+
+
+def test_transaction_that_ended_unnoticed_fails_no_other_writer(open_database):
+    engine = open_database(timeout=0.01)
+    execute(engine, "CREATE TABLE t (a)")
+    execute(engine, "BEGIN IMMEDIATE")
+    Database.Cursor(engine.connection).execute("COMMIT")
+
+    assert Running(in_transaction, 1).end() is None
+    assert Running(many_rows, 2).end() is None
+    assert stored(engine) == [1, 2, 3]
+
+
+def test_waiting_writer_does_not_use_the_connection_that_it_waits_for(engine, monkeypatch):
+    """In current versions of SQLite, that would deadlock with a query that calls Python."""
+    driver, readers, writers = engine.connection, set(), []
+
+    def read_in_transaction(connection):
+        if connection is driver:
+            readers.add(get_ident())
+        return readers <= {owner} and Database.Connection.in_transaction.__get__(connection)
+
+    def start_writer():
+        writers.append(Running(single_statement, 1))
+        wait_until(lambda: driver.writer_queue._queue or len(readers) > 1, "the writer to wait")
+
+    owner = get_ident()
+    monkeypatch.setattr(Connection, "in_transaction", property(read_in_transaction))
+    driver.create_function("start_writer", 0, start_writer)
+
+    with transaction.atomic("engine"):
+        execute(engine, "SELECT start_writer()")
+
+    assert writers[0].end() is None
+    assert (readers, stored(engine)) == ({owner}, [1])
 
 
 def test_deferred_transaction_with_a_stale_read_fails_at_once(engine):

@@ -11,7 +11,6 @@ from tests.support.waiting import wait_until
 
 
 class Writer:
-    is_writing = True
     is_interrupted = False
 
     def on_wait(self, seconds):
@@ -71,7 +70,7 @@ def test_writer_that_was_deleted_is_not_inside():
     assert writer_queue.enter(Writer(), deadline=0)
 
 
-def test_writer_that_ended_without_leaving_is_not_inside():
+def test_writer_that_is_deleted_lets_the_waiting_one_in():
     writer_queue, ended = WriterQueue(), Writer()
     writer_queue.enter(ended, deadline=0)
     waiting = Writer()
@@ -79,7 +78,7 @@ def test_writer_that_ended_without_leaving_is_not_inside():
     thread.start()
     wait_until(lambda: writer_queue._queue, "the thread to queue up")
 
-    ended.is_writing = False
+    del ended
 
     thread.join(60)
     assert writer_queue._is_current(waiting)

@@ -16,6 +16,7 @@ import pytest
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django.db import OperationalError, connections
 from django.db.backends.sqlite3.base import DatabaseWrapper
+from django.db.utils import DatabaseErrorWrapper
 from django.utils import autoreload
 
 
@@ -69,6 +70,18 @@ def test_wrapper_sets_errors_occurred(wrapper):
         cursor.execute("SELECT nothing FROM nowhere")
 
     assert wrapper.errors_occurred is True
+
+
+@pytest.mark.parametrize("call", ["execute", "executemany", "fetchmany", "fetchall", "commit"])
+def test_wrapper_enters_wrap_database_errors_for_each_call_of_the_driver(wrapper, call):
+    arguments = {"execute": ["SELECT 1"], "executemany": ["DELETE FROM t", []]}.get(call, [])
+    with wrapper.cursor() as cursor:
+        cursor.execute("CREATE TABLE t (a)")
+        with mock.patch.object(DatabaseErrorWrapper, "__enter__") as enter:
+            getattr(wrapper if call == "commit" else cursor, call)(*arguments)
+
+    assert enter.call_count == 1
+    assert vars(wrapper)["wrap_database_errors"].wrapper is wrapper
 
 
 def test_wrapper_has_close_at_and_close_if_unusable_or_obsolete(wrapper):

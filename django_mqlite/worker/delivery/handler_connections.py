@@ -3,6 +3,7 @@
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from threading import get_ident
 from weakref import WeakSet
 
@@ -15,6 +16,7 @@ from ...logs import current_message
 from ...sqlite3.connection import Connection
 from ...transactions import is_in_transaction
 from .cancellation import cancel_query, current_activity
+from .sqlite_calls import calls_of, track_calls
 
 WRITE_LOCK_TIMEOUT = 600.0
 """Seconds that a handler waits for the write lock of the queue's SQLite database.
@@ -43,13 +45,13 @@ def handler_thread(using: str) -> Iterator[None]:
 def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     if is_libsql(connection):
         connection.connection.before_statement = _raise_interruption
-    if get_ident() not in _threads:
-        if current_message.get() is not None:
-            context_connections.add(connection)
+    if get_ident() not in _threads and current_message.get() is None:
         return
-    using, opened = _threads[get_ident()]
+    using, opened = _threads.get(get_ident(), (None, context_connections))
+    if is_file := connection.vendor == "sqlite" and not is_libsql(connection):
+        track_calls(connection)
     opened.add(connection)
-    if connection.vendor == "sqlite" and connection.alias == using and not is_libsql(connection):
+    if is_file and connection.alias == using:
         seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
         if isinstance(driver := connection.connection, Connection):
             driver.timeout, driver.on_wait = seconds, _exclude_wait
@@ -73,8 +75,13 @@ def _exclude_wait(seconds: float) -> None:
 def open_transactions(thread: int | None) -> list[BaseDatabaseWrapper]:
     """Return the connections of a handler's thread that are in a transaction."""
     with suppress(Exception):  # the thread may end, or open or close a connection
-        return list(filter(is_in_transaction, _threads[thread or 0][1]))
+        return list(filter(_is_in_transaction, _threads[thread or 0][1]))
     return []
+
+
+def _is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
+    calls = calls_of(connection)
+    return calls.is_in_transaction() if calls else is_in_transaction(connection)
 
 
 def has_open_transaction() -> bool:
@@ -98,10 +105,18 @@ def abort_transaction(connection: BaseDatabaseWrapper) -> None:
     with suppress(Exception):  # the handler may have closed the connection
         if is_libsql(connection):  # the server gives the lock to the next writer
             driver.closed = True
-        elif connection.vendor == "sqlite":
-            connection.needs_rollback = connection.in_atomic_block
-            driver.execute("PRAGMA query_only = ON")
-            driver.rollback()
+        elif calls := calls_of(connection):
+            calls.when_idle(partial(_roll_back_sqlite, connection))
         else:  # closing the driver would free memory that the thread may be using
             with socket.socket(fileno=socket.dup(driver.fileno())) as stream:
                 stream.shutdown(socket.SHUT_RDWR)
+
+
+def _roll_back_sqlite(connection: BaseDatabaseWrapper) -> None:
+    connection.needs_rollback = connection.in_atomic_block
+    with suppress(Exception):  # the handler may have closed the connection
+        # After an interruption, SQLite refuses every statement until all queries have ended.
+        for cursor in list(getattr(connection.connection, "cursors", ())):
+            cursor.close()
+        connection.connection.execute("PRAGMA query_only = ON")
+        connection.connection.rollback()

@@ -62,7 +62,7 @@ def _end_blocks(connections: Iterable[BaseDatabaseWrapper]) -> None:
     for connection in connections:
         if connection.in_atomic_block and "is_aborted" not in vars(connection):
             _halt_at_end_of_block(connection)
-            # This blocks while the connection itself waits inside SQLite for the write lock.
+            # In a thread, because a database server may be slow to cancel the query.
             Thread(target=abort_transaction, args=[connection], daemon=True).start()
 
 

@@ -10,7 +10,12 @@ from django.db import Error, connection, connections, transaction
 from django_mqlite import enqueue
 from django_mqlite.delivery import Delivery
 from django_mqlite.models import Message, Queue
-from django_mqlite.worker.delivery.handler_connections import abort_transactions, handler_thread
+from django_mqlite.worker.delivery.handler_connections import (
+    abort_transactions,
+    handler_thread,
+    has_open_transaction,
+)
+from django_mqlite.worker.delivery.sqlite_cursors import tracked_cursors
 from tests.settings import ENGINE, OWN_ENGINE
 from tests.support.steps import run_handler
 from tests.support.transactions import another_connection
@@ -51,6 +56,66 @@ def test_stuck_transaction_frees_its_locks_and_never_commits(queue):
         ended.result()
 
     assert ([message.data for message in Message.objects.all()], hooks) == (["healthy"], [])
+
+
+@pytest.mark.sqlite_only("runs queries in the process")
+def test_transaction_is_aborted_without_waiting_for_its_running_query(queue):
+    """In current versions of SQLite, that wait would hold the GIL and never end."""
+    in_query, was_aborted, goes_on, thread, waits = Event(), Event(), Event(), [], []
+
+    def slow_function():
+        in_query.set()
+        waits.append(was_aborted.wait(PATIENCE))
+
+    def stuck():
+        with handler_thread("default"), suppress(Error), transaction.atomic():
+            enqueue("jobs", "stuck")
+            thread.append(get_ident())
+            connection.connection.create_function("slow", 0, slow_function)
+            with suppress(Error):
+                connection.cursor().execute("SELECT slow()")
+            goes_on.wait(PATIENCE)
+
+    with tracked_cursors(), ThreadPoolExecutor() as threads:
+        ended = in_thread(threads, stuck)
+        in_query.wait(PATIENCE)
+
+        was_open = has_open_transaction()
+        abort_transactions(*thread)
+        was_aborted.set()
+        enqueue("jobs", "healthy")
+        goes_on.set()
+        ended.result()
+
+    assert (was_open, waits) == (True, [True])
+    assert [message.data for message in Message.objects.all()] == ["healthy"]
+
+
+@pytest.mark.sqlite_only("has one writer")
+def test_transaction_that_is_stuck_in_a_loop_over_rows_frees_the_write_lock(queue):
+    is_stuck, goes_on, thread, rows = Event(), Event(), [], []
+
+    def stuck():
+        with handler_thread("default"), suppress(Error), transaction.atomic():
+            Message.objects.enqueue_many("jobs", range(5))
+            thread.append(get_ident())
+            for message in Message.objects.iterator(chunk_size=1):
+                rows.append(message.data)
+                is_stuck.set()
+                goes_on.wait(PATIENCE)
+
+    with tracked_cursors(), ThreadPoolExecutor() as threads:
+        ended = in_thread(threads, stuck)
+        is_stuck.wait(PATIENCE)
+
+        abort_transactions(*thread)
+        try:
+            enqueue("jobs", "healthy")
+        finally:
+            goes_on.set()
+        ended.result()
+
+    assert ([message.data for message in Message.objects.all()], rows) == (["healthy"], [0])
 
 
 @pytest.mark.sqlite_only("has one writer")

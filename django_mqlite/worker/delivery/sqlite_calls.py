@@ -1,0 +1,67 @@
+"""Let the worker's threads use a handler's SQLite connection only between the handler's calls.
+
+SQLite locks a connection during each call, and Python's driver can wait for that lock while it
+holds the GIL. In current versions of SQLite, even reading `in_transaction` takes the lock. If the
+handler's query then needs the GIL, as Django's SQL functions do, the whole process deadlocks.
+"""
+
+from collections.abc import Callable
+from threading import RLock
+from types import TracebackType
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.utils import DatabaseErrorWrapper
+
+
+class DriverCalls(DatabaseErrorWrapper):
+    """A connection's `wrap_database_errors`, which Django enters for each call of the driver."""
+
+    wrapper: BaseDatabaseWrapper
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        super().__init__(connection)
+        self._guard = RLock()
+        self._running = 0
+        self._postponed: Callable[[], None] | None = None
+
+    def __enter__(self) -> None:
+        with self._guard:
+            self._running += 1
+
+    def __exit__(
+        self,
+        error_class: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        with self._guard:
+            self._running -= 1
+            if self._postponed and not self._running:
+                action, self._postponed = self._postponed, None
+                action()
+        super().__exit__(error_class, error, traceback)
+
+    def is_in_transaction(self) -> bool:
+        """Return whether a transaction is open. During a call, only Django's are known."""
+        with self._guard:
+            if self._running:
+                return not self.wrapper.autocommit
+            return bool(self.wrapper.connection and self.wrapper.connection.in_transaction)
+
+    def when_idle(self, action: Callable[[], None]) -> None:
+        """Call `action` now, or else in the handler's thread as soon as its call has ended."""
+        with self._guard:
+            if self._running:
+                self._postponed = action
+            else:
+                action()
+
+
+def track_calls(connection: BaseDatabaseWrapper) -> None:
+    if calls_of(connection) is None:
+        vars(connection)["wrap_database_errors"] = DriverCalls(connection)
+
+
+def calls_of(connection: BaseDatabaseWrapper) -> DriverCalls | None:
+    calls = connection.wrap_database_errors
+    return calls if isinstance(calls, DriverCalls) else None
