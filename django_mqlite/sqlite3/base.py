@@ -95,13 +95,10 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement without Django's cursor; return its rows and its row count."""
-        try:
+        with self.wrap_database_errors:
             result: tuple[list[Any], int] = self.connection.fetch(
                 _with_named_placeholders(sql), params
             )
-        except Database.Error:
-            with self.wrap_database_errors:
-                raise
         return result
 
     @property

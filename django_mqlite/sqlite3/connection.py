@@ -163,13 +163,12 @@ class Connection(Database.Connection):  # type: ignore[misc]
         deadline = time.monotonic() + self.timeout
         self.is_waiting, self.is_interrupted = True, False
         try:
-            has_turn = self.writer_queue.enter(self, deadline=deadline)
-            if not has_turn and (once or self.is_interrupted):
+            if self.writer_queue.enter(self, deadline=deadline):
+                result = self._retry_until(0 if once else deadline, operation)
+            elif once or self.is_interrupted:
                 raise _locked()
-            # At the deadline, try without the turn: its owner may have ended without leaving.
-            result = self._retry_until(0 if once else deadline, operation)
-            if not has_turn:
-                self.writer_queue.take_turn(self)
+            else:
+                result = self._run_out_of_turn(operation)
         except BaseException:
             self.is_waiting = False
             self.writer_queue.leave(self)
@@ -177,6 +176,20 @@ class Connection(Database.Connection):  # type: ignore[misc]
         self.is_waiting = False
         if not self.in_transaction:
             self.writer_queue.leave(self)
+        return result
+
+    def _run_out_of_turn(self, operation: Callable[[], T]) -> T:
+        """Try once before giving up: code that uses the driver itself may have kept the turn."""
+        self.set_busy_timeout(0)
+        try:
+            result = operation()
+        except Database.OperationalError as error:
+            if "is locked" in str(error):  # with a shared cache, SQLite names a table
+                raise _locked() from None
+            raise
+        finally:
+            self.set_busy_timeout(self._usual_busy_timeout)
+        self.writer_queue.take_turn(self)
         return result
 
     def _retry_until(self, deadline: float, operation: Callable[[], T]) -> T:
@@ -254,9 +267,12 @@ class Cursor(Database.Cursor):  # type: ignore[misc]
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Any:
         """Execute without retries: outside a transaction each row is a separate commit."""
         run = partial(super().executemany, sql, parameters)
-        if self.connection.in_transaction and not self.connection.may_wait:
+        if self.connection.may_wait or not self.connection.in_transaction:
+            return self._run_once(run)
+        try:
             return run()
-        return self._run_once(run)
+        finally:
+            self.connection.leave_if_ended()
 
     def executescript(self, script: str) -> Any:
         return self._run_once(partial(super().executescript, script))

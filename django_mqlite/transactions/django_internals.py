@@ -98,7 +98,8 @@ class DirectAtomic(transaction.Atomic):
     def __enter__(self) -> tuple[BaseDatabaseWrapper, int]:  # type: ignore[override]
         connection = self._connection
         try:
-            connection.connection.begin()
+            with connection.wrap_database_errors:
+                connection.connection.begin()
             now = timing.now_ms()
         except BaseException:
             with connection.wrap_database_errors:

@@ -73,21 +73,19 @@ class _DirectTransaction:
 
     def __enter__(self) -> tuple[BaseDatabaseWrapper, int]:
         try:
-            self._connection.connection.begin()
+            with self._connection.wrap_database_errors:
+                self._connection.connection.begin()
             return self._connection, timing.now_ms()
         except BaseException:
             self._connection.rollback()
-            with self._connection.wrap_database_errors:
-                raise
+            raise
 
     def __exit__(self, error_class: object, *_: object) -> None:
         connection = self._connection
         try:
             if error_class is None:
-                connection.connection.commit()
-        except Exception:
-            with connection.wrap_database_errors:
-                raise
+                with connection.wrap_database_errors:
+                    connection.connection.commit()
         finally:
             if connection.connection.in_transaction:
                 connection.rollback()

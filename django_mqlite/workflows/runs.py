@@ -106,7 +106,7 @@ def _check_function(function: Any, options: dict[str, Any]) -> None:
 def has_started(message: Message) -> bool:
     """Return whether the message is a run that has steps, and so may have to compensate."""
     steps = Step.objects.using(message._state.db).filter(run=message.pk, ordinal__gt=1)
-    return message.properties[WORKFLOW_ROLE] == "run" and steps.exists()
+    return is_run(message) and steps.exists()
 
 
 def is_run(message: Message) -> bool:

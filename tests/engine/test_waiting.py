@@ -210,6 +210,13 @@ def fail_in_executemany(engine):
     assert execute(engine, "PRAGMA busy_timeout") == [(0,)]
 
 
+def roll_back_in_executemany(engine):
+    execute(engine, "CREATE UNIQUE INDEX u ON t (a)")
+    execute(engine, "BEGIN IMMEDIATE")
+    with pytest.raises(IntegrityError), engine.cursor() as cursor:
+        cursor.executemany("INSERT OR ROLLBACK INTO t VALUES (%s)", [[1], [1]])
+
+
 @pytest.mark.parametrize(
     ("end", "values"),
     [
@@ -220,8 +227,8 @@ def fail_in_executemany(engine):
         (end_in_another_thread, [1, 2]),
         (end_with_the_thread, [2]),
         (fail_in_executemany, [1, 2]),
+        (roll_back_in_executemany, [2]),
     ],
-    ids=["COMMIT", "ROLLBACK", "driver", "autocommit", "other thread", "dies", "executemany fails"],
 )
 def test_transaction_that_ended_leaves_the_writer_queue(engine, end, values):
     end(engine)
@@ -239,6 +246,30 @@ def test_transaction_that_ended_unnoticed_fails_no_other_writer(open_database):
     assert Running(in_transaction, 1).end() is None
     assert Running(many_rows, 2).end() is None
     assert stored(engine) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("name", [None, "file:shared?mode=memory&cache=shared"])
+def test_attempt_without_the_turn_fails_without_waiting_again(open_database, name):
+    engine, timeouts = open_database(name=name, timeout=0.01, journal_mode="DELETE"), []
+    execute(engine, "CREATE TABLE t (a)")
+
+    def write():
+        connections["engine"].ensure_connection()
+        driver = connections["engine"].connection
+
+        def begin():
+            timeouts.extend(driver.execute("PRAGMA busy_timeout"))
+            Database.Cursor(driver).execute("BEGIN IMMEDIATE")
+
+        try:
+            driver.run_as_writer(begin)
+        finally:
+            timeouts.extend(driver.execute("PRAGMA busy_timeout"))
+
+    with transaction.atomic("engine"):
+        error = Running(write).end()
+
+    assert (str(error), timeouts) == ("database is locked", [(0,), (10,)])
 
 
 def test_waiting_writer_does_not_use_the_connection_that_it_waits_for(engine, monkeypatch):

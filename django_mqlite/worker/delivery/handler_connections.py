@@ -106,6 +106,7 @@ def abort_transaction(connection: BaseDatabaseWrapper) -> None:
         if is_libsql(connection):  # the server gives the lock to the next writer
             driver.closed = True
         elif calls := calls_of(connection):
+            connection.needs_rollback = connection.in_atomic_block
             calls.when_idle(partial(_roll_back_sqlite, connection))
         else:  # closing the driver would free memory that the thread may be using
             with socket.socket(fileno=socket.dup(driver.fileno())) as stream:
@@ -113,10 +114,10 @@ def abort_transaction(connection: BaseDatabaseWrapper) -> None:
 
 
 def _roll_back_sqlite(connection: BaseDatabaseWrapper) -> None:
-    connection.needs_rollback = connection.in_atomic_block
     with suppress(Exception):  # the handler may have closed the connection
         # After an interruption, SQLite refuses every statement until all queries have ended.
         for cursor in list(getattr(connection.connection, "cursors", ())):
-            cursor.close()
+            if cursor.description:  # closing one that is inside executemany() can crash the driver
+                cursor.close()
         connection.connection.execute("PRAGMA query_only = ON")
         connection.connection.rollback()

@@ -5,11 +5,14 @@ holds the GIL. In current versions of SQLite, even reading `in_transaction` take
 handler's query then needs the GIL, as Django's SQL functions do, the whole process deadlocks.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from threading import RLock
 from types import TracebackType
+from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
 from django.db.utils import DatabaseErrorWrapper
 
 
@@ -34,24 +37,39 @@ class DriverCalls(DatabaseErrorWrapper):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        self._leave()
+        super().__exit__(error_class, error, traceback)
+
+    def _leave(self) -> None:
         with self._guard:
             self._running -= 1
-            if self._postponed and not self._running:
+            if self._postponed and self._running <= 0:
                 action, self._postponed = self._postponed, None
                 action()
-        super().__exit__(error_class, error, traceback)
+
+    def between_calls(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Yield the parameters of executemany(). SQLite is idle while the project computes them."""
+        while True:
+            self._leave()
+            try:
+                row = next(rows)
+            except StopIteration:
+                return
+            finally:
+                self.__enter__()
+            yield row
 
     def is_in_transaction(self) -> bool:
         """Return whether a transaction is open. During a call, only Django's are known."""
         with self._guard:
-            if self._running:
+            if self._running > 0:
                 return not self.wrapper.autocommit
             return bool(self.wrapper.connection and self.wrapper.connection.in_transaction)
 
     def when_idle(self, action: Callable[[], None]) -> None:
         """Call `action` now, or else in the handler's thread as soon as its call has ended."""
         with self._guard:
-            if self._running:
+            if self._running > 0:
                 self._postponed = action
             else:
                 action()
@@ -65,3 +83,27 @@ def track_calls(connection: BaseDatabaseWrapper) -> None:
 def calls_of(connection: BaseDatabaseWrapper) -> DriverCalls | None:
     calls = connection.wrap_database_errors
     return calls if isinstance(calls, DriverCalls) else None
+
+
+@contextmanager
+def calls_row_by_row() -> Iterator[None]:
+    """Keep the project's code out of the calls, because a handler may get stuck there.
+
+    For Django, a whole loop over a cursor is one call, and so is executemany() with its generator.
+    """
+    iterate, execute_many = CursorWrapper.__iter__, CursorWrapper.executemany
+
+    def iterate_rows(self: CursorWrapper) -> Iterator[Any]:
+        return iter(self.fetchone, None) if calls_of(self.db) else iterate(self)
+
+    def execute_rows(self: CursorWrapper, sql: str, param_list: Any) -> Any:
+        if isinstance(param_list, Iterator) and (calls := calls_of(self.db)):
+            param_list = calls.between_calls(param_list)
+        return execute_many(self, sql, param_list)
+
+    cursor_class: Any = CursorWrapper
+    cursor_class.__iter__, cursor_class.executemany = iterate_rows, execute_rows
+    try:
+        yield
+    finally:
+        cursor_class.__iter__, cursor_class.executemany = iterate, execute_many

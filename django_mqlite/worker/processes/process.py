@@ -29,6 +29,7 @@ from ..delivery.late_transactions import ending_late_transactions
 from ..delivery.lease_renewal import LeaseRenewer
 from ..delivery.main_thread import swap_threads
 from ..delivery.pool import Pool
+from ..delivery.sqlite_calls import calls_row_by_row
 from ..delivery.sqlite_cursors import tracked_cursors
 from ..delivery.timeouts import Timeouts
 from ..options import WorkerOptions
@@ -146,6 +147,7 @@ class WorkerProcess:
             _burst_progress(options) as show_claimed,
             service_connection(options.using),
             tracked_cursors(),
+            calls_row_by_row(),
             ending_late_transactions(self._pool, self._shutdown, options.shutdown_timeout),
         ):
             queues = queue_labels(options.queues, options.queue_threads)

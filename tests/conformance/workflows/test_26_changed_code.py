@@ -9,7 +9,7 @@ from django.contrib.auth.models import Group
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Call, StepFailed, send, workflow
+from django_mqlite.workflows import Call, StepFailed, batch, send, workflow
 from tests.support.runs import (
     ATTEMPTS,
     any_task,
@@ -332,6 +332,28 @@ def test_deleted_instance_fails_only_the_step_that_uses_it(group, source):
 
     assert done == ["charge", "refund"]
     assert failure_of(run).startswith("StepFailed: step 'ship' failed: InstanceDoesNotExist")
+
+
+@pytest.mark.rule("26.36")
+def test_callback_of_a_batch_compensates_for_a_deleted_instance(group):
+    run = batch([], then=Call(with_instance, group, "argument"))
+    drain()
+
+    group.delete()
+    send(run, "go")
+    drain()
+
+    assert done == ["charge", "refund"]
+
+
+@pytest.mark.rule("26.36")
+def test_callback_does_not_start_with_a_deleted_instance(group):
+    run = batch([child(lambda context: None)], then=Call(with_instance, group, "argument"))
+    group.delete()
+
+    drain()
+
+    assert (done, failure_of(run).partition(":")[0]) == ([], "InstanceDoesNotExist")
 
 
 @pytest.mark.rule("26.36")

@@ -1,7 +1,8 @@
 """The connections of handlers beside other writers, and after the handler is stuck."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
+from itertools import chain
 from threading import Event, get_ident
 
 import pytest
@@ -15,6 +16,7 @@ from django_mqlite.worker.delivery.handler_connections import (
     handler_thread,
     has_open_transaction,
 )
+from django_mqlite.worker.delivery.sqlite_calls import calls_row_by_row
 from django_mqlite.worker.delivery.sqlite_cursors import tracked_cursors
 from tests.settings import ENGINE, OWN_ENGINE
 from tests.support.steps import run_handler
@@ -59,7 +61,8 @@ def test_stuck_transaction_frees_its_locks_and_never_commits(queue):
 
 
 @pytest.mark.sqlite_only("runs queries in the process")
-def test_transaction_is_aborted_without_waiting_for_its_running_query(queue):
+@pytest.mark.parametrize("is_direct", [False, True] if ENGINE == OWN_ENGINE else [False])
+def test_transaction_is_aborted_without_waiting_for_its_running_query(queue, is_direct):
     """In current versions of SQLite, that wait would hold the GIL and never end."""
     in_query, was_aborted, goes_on, thread, waits = Event(), Event(), Event(), [], []
 
@@ -72,8 +75,9 @@ def test_transaction_is_aborted_without_waiting_for_its_running_query(queue):
             enqueue("jobs", "stuck")
             thread.append(get_ident())
             connection.connection.create_function("slow", 0, slow_function)
+            execute = connection.execute_directly if is_direct else connection.cursor().execute
             with suppress(Error):
-                connection.cursor().execute("SELECT slow()")
+                execute("SELECT slow()", {})
             goes_on.wait(PATIENCE)
 
     with tracked_cursors(), ThreadPoolExecutor() as threads:
@@ -91,20 +95,40 @@ def test_transaction_is_aborted_without_waiting_for_its_running_query(queue):
     assert [message.data for message in Message.objects.all()] == ["healthy"]
 
 
+def loop_over_a_query_set(get_stuck):
+    for _ in Message.objects.iterator(chunk_size=1):
+        get_stuck()
+
+
+def loop_over_a_cursor(get_stuck):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT id FROM mqlite_messages")
+        for _ in cursor:
+            get_stuck()
+
+
+def generate_parameters(get_stuck):
+    with closing(Message.objects.iterator(chunk_size=1)) as messages, connection.cursor() as cursor:
+        rows = chain([["first"]], ([get_stuck()] for _ in messages))
+        cursor.executemany("DELETE FROM mqlite_dedup WHERE key = %s", rows)
+
+
 @pytest.mark.sqlite_only("has one writer")
-def test_transaction_that_is_stuck_in_a_loop_over_rows_frees_the_write_lock(queue):
-    is_stuck, goes_on, thread, rows = Event(), Event(), [], []
+@pytest.mark.parametrize("loop", [loop_over_a_query_set, loop_over_a_cursor, generate_parameters])
+def test_transaction_that_is_stuck_between_two_rows_frees_the_write_lock(queue, loop):
+    is_stuck, goes_on, thread = Event(), Event(), []
+
+    def get_stuck():
+        thread.append(get_ident())
+        is_stuck.set()
+        goes_on.wait(PATIENCE)
 
     def stuck():
-        with handler_thread("default"), suppress(Error), transaction.atomic():
+        with handler_thread("default"), pytest.raises(Error), transaction.atomic():
             Message.objects.enqueue_many("jobs", range(5))
-            thread.append(get_ident())
-            for message in Message.objects.iterator(chunk_size=1):
-                rows.append(message.data)
-                is_stuck.set()
-                goes_on.wait(PATIENCE)
+            loop(get_stuck)
 
-    with tracked_cursors(), ThreadPoolExecutor() as threads:
+    with tracked_cursors(), calls_row_by_row(), ThreadPoolExecutor() as threads:
         ended = in_thread(threads, stuck)
         is_stuck.wait(PATIENCE)
 
@@ -115,7 +139,21 @@ def test_transaction_that_is_stuck_in_a_loop_over_rows_frees_the_write_lock(queu
             goes_on.set()
         ended.result()
 
-    assert ([message.data for message in Message.objects.all()], rows) == (["healthy"], [0])
+    assert ([message.data for message in Message.objects.all()], len(thread)) == (["healthy"], 1)
+
+
+@pytest.mark.sqlite_only("has one writer")
+def test_handler_reads_and_writes_every_row_of_a_loop(queue):
+    def copy_rows():
+        with handler_thread("default"), connection.cursor() as read, connection.cursor() as write:
+            write.execute("CREATE TEMPORARY TABLE numbers (number)")
+            read.execute("VALUES (1), (NULL), (3)")
+            write.executemany("INSERT INTO numbers VALUES (%s)", iter(read))
+            write.execute("SELECT number FROM numbers")
+            return list(write), has_open_transaction()
+
+    with calls_row_by_row(), ThreadPoolExecutor() as threads:
+        assert in_thread(threads, copy_rows).result() == ([(1,), (None,), (3,)], False)
 
 
 @pytest.mark.sqlite_only("has one writer")
