@@ -42,6 +42,17 @@ def start_on_machine(site, skew):
     return site.start("--threads=4", module="tests.libsql.machine", **machine).wait_ready()
 
 
+def restart_on_machine(site, skew):
+    """Act as a service manager: a worker exits if a fault hits its first transaction."""
+    for _ in range(5):
+        try:
+            return start_on_machine(site, skew)
+        except AssertionError as error:
+            if "cannot be used: The libSQL server may or may not" not in str(error):
+                raise
+    return start_on_machine(site, skew)
+
+
 def disturb_every(relay, period, fault, *, only=""):
     """Disturb each nth request that ends with the text; return the list of those disturbed."""
     numbers, disturbed, earlier = count(1), [], relay.choose_fault
@@ -91,7 +102,7 @@ def test_atomic_writes_happen_once_through_kills_and_lost_replies(site, relay):
         site.server.start()
         site.wait_for("end", "job", len(site.ledger.entries("end")) + 15)
         workers[skew].kill()
-        workers[skew] = start_on_machine(site, skew)
+        workers[skew] = restart_on_machine(site, skew)
     site.database.wait_empty(seconds=300)
 
     rows = Counter(name for (name,) in site.database.rows("SELECT name FROM project_row"))
