@@ -86,7 +86,12 @@ class TurnTaker:
             charged = {key: bucket.take(used[key]) for key, bucket in buckets.items()}
             turns.write_buckets(self._queue, charged)
         by_id = {row.id: row for row in rows}
-        self._skipped.update(id for id in chosen if id not in by_id)
+        skipped = set(chosen) - by_id.keys()
+        self._skipped |= skipped
+        if skipped:  # these have not used the slot or the token for which the others would wait
+            their_keys = {c.limit_key for c in candidates if c.id in skipped}
+            of_their_keys = {c.id for c in candidates if c.limit_key in their_keys}
+            refused = {id: at for id, at in refused.items() if id not in of_their_keys}
         return [by_id[id] for id in chosen if id in by_id], refused
 
     def _withdraw(self, times: dict[int, int]) -> None:

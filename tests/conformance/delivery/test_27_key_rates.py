@@ -132,6 +132,19 @@ def test_changed_rate_applies_to_the_message_that_awaits_a_token(spent, clock):
     assert claim_ids("jobs") == [4, 5, 6, 7, 8]
 
 
+@pytest.mark.rule("27.7")
+def test_claim_from_a_paused_queue_postpones_no_message(clock, make_queue):
+    make_queue("jobs", max_in_flight_per_key=3)
+    enqueue_many("jobs", range(3), limit_key="a")
+    turns.admit_noted("default", limit=10)
+    Queue.objects.configure("jobs", rate_per_key="1/20s")
+    Queue.objects.get(name="jobs").pause()
+
+    assert Message.objects.claim("jobs", limit=3) == []
+
+    assert not Message.objects.filter(state="scheduled").exists()
+
+
 @pytest.mark.rule("27.6")
 @pytest.mark.parametrize("verb", ["claim", "claim_and_delete"])
 def test_claim_passes_over_many_keys_without_tokens(clock, make_queue, monkeypatch, verb):
