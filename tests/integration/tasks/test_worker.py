@@ -1,6 +1,7 @@
 """Tasks in real `runworker` processes, including killed ones."""
 
 import signal
+from pathlib import Path
 
 import pytest
 from django.test import override_settings
@@ -8,7 +9,7 @@ from django.test import override_settings
 from django_mqlite.task_backend.compat import TaskResultStatus
 from django_mqlite.worker.delivery.timeouts import CANCEL_GRACE_MS
 from tests.support.waiting import HOUR, wait_until
-from tests.support.worker_app.tasks import double, double_async
+from tests.support.worker_app.tasks import double, double_async, hang
 from tests.support.workers import WorkerRouter
 
 
@@ -86,10 +87,9 @@ def test_task_that_kills_every_worker_fails_with_the_reason(database):
 
 @pytest.mark.rule("14.3")
 def test_process_of_a_task_beyond_its_timeout_is_replaced(database, shared_clock):
-    task = double.using(timeout=0.5, max_attempts=1)
-    result = task.enqueue(21, started=database.file("started"), wait=database.file("never"))
+    result = hang.using(timeout=0.5).enqueue("wait", started := database.file("started"))
     worker = database.start("--processes=2")
-    database.wait_started()
+    wait_until(Path(started).exists, "the start of the task")
 
     shared_clock.advance(1 + CANCEL_GRACE_MS / 1_000)
 
