@@ -36,10 +36,10 @@ def test_each_tick_is_enqueued_once_beside_kills_and_changes(database):
                 name, every=60, queue="jobs", catch_up="all"
             )
 
-        for _ in range(ROUNDS):
-            simulation.move(MINUTE, kill=0.5)
+        for number in range(ROUNDS):
+            simulation.move(MINUTE, kill=number % 2)
         simulation.move(MINUTE / 2, kill=0)  # for ticks that a change has postponed
 
     expected = [epoch_ms(START + MINUTE * number) for number in range(1, ROUNDS + 1)]
     assert {name: simulation.enqueued(name) for name in NAMES} == dict.fromkeys(NAMES, expected)
-    assert simulation.kills > 0
+    assert simulation.kills == ROUNDS // 2
