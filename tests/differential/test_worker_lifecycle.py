@@ -115,6 +115,9 @@ def test_cold_shutdown_ends_the_running_task(site):
     worker = site.start_worker("-c 1")
     task_id = site.send("hold", "held")
     (event,) = site.wait_for("held")
+    # Celery 5.5 waits forever for a task whose start its main process has not noticed yet.
+    is_active = f"{task_id!r} in repr(app.control.inspect().active())"
+    wait_until(lambda: site.evaluate(is_active), "the worker to list the task")
 
     worker.signal(signal.SIGQUIT)
 
