@@ -56,11 +56,11 @@ def checkout(revision: str) -> Iterator[Path]:
     with TemporaryDirectory(prefix="mqlite-benchmark-") as name:
         directory = Path(name)
         archive = directory / "package.zip"
-        command = ["git", "archive", f"--output={archive}", revision, "django_mqlite"]
+        packages = ("django_mqlite", "example_project")  # the example uses private names
+        command = ["git", "archive", f"--output={archive}", revision, *packages]
         subprocess.run(command, cwd=ROOT, check=True)
         shutil.unpack_archive(archive, directory)
-        for package in ("benchmarks", "example_project"):
-            shutil.copytree(ROOT / package, directory / package)
+        shutil.copytree(ROOT / "benchmarks", directory / "benchmarks")
         yield directory
 
 

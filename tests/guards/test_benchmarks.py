@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import runpy
 import subprocess
 import sys
 from contextlib import nullcontext
@@ -27,6 +28,7 @@ from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_k
 from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
 from benchmarks.peers.postgresql_peers import RATIOS, ratio_rows
 from benchmarks.peers.postgresql_workflows import DECIMALS
+from django_mqlite.conf import get_settings
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
@@ -272,6 +274,18 @@ def test_unknown_contender_is_refused(monkeypatch):
         select(CONTENDERS)
 
 
+@pytest.mark.parametrize("limit", [0, 1])
+def test_postgresql_contenders_have_valid_settings(settings, monkeypatch, limit):
+    environment = {"APP": "django_mqlite", "BACKEND": "", "CONCURRENCY": 8, "LIMIT": limit}
+    for name, value in environment.items():
+        monkeypatch.setenv(f"PEER_{name}", str(value))
+    monkeypatch.setenv("PGDATABASE", "peer")
+
+    settings.MQLITE = runpy.run_path(SCRIPTS / "postgresql/peer_app/settings.py")["MQLITE"]
+
+    assert get_settings().queues["default"].max_in_flight_per_key == limit
+
+
 @pytest.mark.exhaustive
 def test_postgresql_floor_enqueues_and_drains(subprocesses, monkeypatch):
     module = "benchmarks.peers.postgresql_contenders"
@@ -357,7 +371,7 @@ def test_revisions_compare_worker_enqueue_and_loop(subprocesses, name):
     table = subprocess.check_output(
         [sys.executable, "-m", "benchmarks", "run", name],
         cwd=ROOT,
-        env={**os.environ, **smallest, "MQLITE_BENCHMARK_BEFORE": "HEAD"},
+        env={**os.environ, **smallest, "MQLITE_BENCHMARK_BEFORE": "330f1b5"},  # 0.2.0
         text=True,
     )
 

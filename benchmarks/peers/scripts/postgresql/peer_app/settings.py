@@ -15,7 +15,7 @@ DATABASES = {
 INSTALLED_APPS = [APP, "peer_app"] if APP else ["peer_app"]
 SECRET_KEY = "not a secret"
 TASKS = {"default": {"BACKEND": os.environ["PEER_BACKEND"], "QUEUES": []}}
-MQLITE = {"QUEUES": {"default": {"max_in_flight_per_key": LIMIT}, "noop": {}}}
+MQLITE = {"QUEUES": {"default": {"max_in_flight_per_key": LIMIT or None}, "noop": {}}}
 if APP == "dj_queue":
     DATABASE_ROUTERS = ["dj_queue.routers.DjQueueRouter"]
     WORKER = {"threads": int(os.environ["PEER_CONCURRENCY"]), "polling_interval": 0.01}
