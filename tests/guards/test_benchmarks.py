@@ -29,6 +29,7 @@ from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, 
 from benchmarks.peers.postgresql_peers import RATIOS, ratio_rows
 from benchmarks.peers.postgresql_workflows import DECIMALS
 from django_mqlite.conf import get_settings
+from tests.releases.releases import FORMAT_3
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
@@ -371,7 +372,7 @@ def test_revisions_compare_worker_enqueue_and_loop(subprocesses, name):
     table = subprocess.check_output(
         [sys.executable, "-m", "benchmarks", "run", name],
         cwd=ROOT,
-        env={**os.environ, **smallest, "MQLITE_BENCHMARK_BEFORE": "330f1b5"},  # 0.2.0
+        env={**os.environ, **smallest, "MQLITE_BENCHMARK_BEFORE": FORMAT_3},
         text=True,
     )
 
