@@ -51,7 +51,9 @@ PATHS = (
     "task_backend", "task_backend.compat.ReturnValueRefused", "task_backend.compat.UnknownTask",
     "task_backend.results", "task_facts.NotATask", "testing", "timing",
     "transactions.TransactionConflict", "transactions.conflicts.TransactionConflict", "types",
-    "verbs.keys.NewKey",
+    "verbs.keys.NewKey", "celery.plugin", "libsql.OutcomeUnknown", "libsql.base.DatabaseWrapper",
+    "progress.urls.urlpatterns", "templatetags.mqlite.mqlite_progress",
+    "templatetags.mqlite.mqlite_progress_script",
 )  # fmt: skip
 """Paths that projects have in their settings or imports, or that are stored with errors."""
 

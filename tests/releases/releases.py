@@ -16,7 +16,7 @@ from tests.support.source import ROOT
 from tests.support.workers import ALIAS, IS_POSTGRESQL, Worker, WorkerDatabase, at_alias
 
 DIRECTORY = Path(__file__).parent
-FORMAT_1, FORMAT_2, FORMAT_3 = "9288367", "51480c5", "330f1b5"
+FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "9288367", "51480c5", "330f1b5", "e4270e0"
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
 
 RELEASES = sorted(path.parent.name for path in DIRECTORY.glob(f"*/{DUMP}"))
@@ -39,6 +39,13 @@ def optional_apps(commit: str | None) -> dict[str, str]:
     return {"MQLITE_TEST_WORKFLOWS": "1", "MQLITE_TEST_CELERY": "1"}
 
 
+def features(commit: str | None) -> dict[str, str]:
+    """Return the variables that turn on every part of the project that the release can run."""
+    if commit in (None, FORMAT_1, FORMAT_2, FORMAT_3):
+        return optional_apps(commit)
+    return optional_apps(commit) | {"MQLITE_TEST_FORMAT_4": "1"}
+
+
 def project_environment(database: dict[str, str], code: Path = ROOT) -> dict[str, str]:
     """Return the variables for a process of the project that imports the package in `code`."""
     return {
@@ -53,7 +60,7 @@ def environment_for(code: Path = ROOT) -> dict[str, str]:
     """Return project_environment() for the database at the alias `worker`."""
     settings = connections.settings[ALIAS]
     entry = {name: settings[name] for name in ("ENGINE", "NAME", "HOST", "USER", "OPTIONS")}
-    return project_environment(entry, code) | optional_apps(settings.get("RELEASE"))
+    return project_environment(entry, code) | features(settings.get("RELEASE"))
 
 
 def manage(database: WorkerDatabase, *command: str, code: Path = ROOT) -> Worker:

@@ -12,12 +12,15 @@ from django_mqlite.task_backend import ReturnValueRefused, UnknownTask
 from django_mqlite.utils.error_text import stored_failures
 from django_mqlite.workflows import send
 from tests.releases.project import tasks
-from tests.releases.releases import FORMAT_1, FORMAT_2, contents, manage, optional_apps
+from tests.releases.releases import FORMAT_1, FORMAT_2, contents, features, manage, optional_apps
 from tests.support.schema import golden, schema_of
 from tests.support.verbs import claim_one
 from tests.support.workers import ALIAS
 
 pytestmark = pytest.mark.rule("11.4")
+
+WITHOUT_HANDLERS = ("default", "flows", "celery", "later", "mqlite-mail")
+"""The queues of tasks, runs and mail."""
 
 
 @pytest.fixture
@@ -68,9 +71,11 @@ def test_real_worker_drains_the_migrated_database(subprocesses, release, stored)
     assert Message.objects.activate(named("deferred").pk)
     if optional_apps(release):
         assert send("waiting", "packed")
+    if "MQLITE_TEST_FORMAT_4" in features(release):
+        assert all(send("restarted", "paid", month, append=True) for month in (2, 3))
     expired = named("expiring").pk
     waiting = Message.objects.exclude(state__in=["completed", "dead_lettered"]).order_by("pk")
-    plain = list(waiting.exclude(queue__in=["default", "flows", "celery"]).exclude(pk=expired))
+    plain = list(waiting.exclude(queue__in=WITHOUT_HANDLERS).exclude(pk=expired))
 
     worker = manage(stored, "runworker")
     stored.wait_empty()

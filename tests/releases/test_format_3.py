@@ -1,4 +1,4 @@
-"""The workflows, chords and limit keys that 0.2.0 left unfinished continue after `migrate`."""
+"""The workflows, chords and limit keys that 0.2.0 or a later release left unfinished continue."""
 
 import re
 
@@ -7,17 +7,14 @@ import pytest
 from django_mqlite.models import Message
 from django_mqlite.workflows import send
 from tests.releases.project.flows import order
-from tests.releases.releases import FORMAT_3, check_out, manage, restored
+from tests.releases.releases import RELEASES, check_out, manage, optional_apps
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.rule("11.4")
-
-
-@pytest.fixture
-def format_3(routed, tmp_path):
-    with restored(FORMAT_3, tmp_path) as database:
-        yield database
+pytestmark = [
+    pytest.mark.rule("11.4"),
+    pytest.mark.parametrize("release", list(filter(optional_apps, RELEASES))),
+]
 
 
 @pytest.mark.parametrize(
@@ -29,12 +26,14 @@ def format_3(routed, tmp_path):
     ],
     ids=" and ".join,
 )
-def test_runs_and_chord_finish_without_repeating_a_step(subprocesses, format_3, tmp_path, releases):
-    assert manage(format_3, "migrate").ended_well()
-    codes = [ROOT if name == "new" else check_out(FORMAT_3, tmp_path) for name in releases]
+def test_runs_and_chord_finish_without_repeating_a_step(
+    subprocesses, release, stored, tmp_path, releases
+):
+    assert manage(stored, "migrate").ended_well()
+    codes = [ROOT if name == "new" else check_out(release, tmp_path) for name in releases]
     unfinished = Message.objects.filter(queue__in=["flows", "celery"]).exclude(state="completed")
 
-    workers = [manage(format_3, "runworker", "--queues=flows,celery", code=code) for code in codes]
+    workers = [manage(stored, "runworker", "--queues=flows,celery", code=code) for code in codes]
     assert send("waiting", "packed", 42)
     wait_until(lambda: not unfinished.exists(), "the runs and the chord to finish")
     for worker in workers:
@@ -51,7 +50,7 @@ def test_runs_and_chord_finish_without_repeating_a_step(subprocesses, format_3, 
     ]
 
 
-def test_limit_keys_keep_their_slots(format_3, migrate, clock):
+def test_limit_keys_keep_their_slots(stored, migrate, clock):
     migrate()
     (holder,) = Message.objects.claim("customers", attempt_id="slot")
 

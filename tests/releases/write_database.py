@@ -19,7 +19,7 @@ os.environ["DJANGO_SETTINGS_MODULE"] = "tests.settings"
 django.setup()
 
 from example_project.postgresql import running_server  # noqa: E402
-from tests.releases.releases import DIRECTORY, check_out, optional_apps, project_environment  # noqa: E402
+from tests.releases.releases import DIRECTORY, check_out, features, project_environment  # noqa: E402
 from tests.support.postgresql import database_settings  # noqa: E402
 from tests.support.source import ROOT  # noqa: E402
 
@@ -49,7 +49,7 @@ def postgresql_dump(code: Path) -> str:
 
 def main(commit: str) -> None:
     (DIRECTORY / commit).mkdir(exist_ok=True)
-    os.environ.update(optional_apps(commit))
+    os.environ.update(features(commit))
     with TemporaryDirectory() as directory:
         code = check_out(commit, Path(directory))
         dumps = {"sqlite.sql": sqlite_dump(code)}

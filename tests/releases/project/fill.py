@@ -4,16 +4,22 @@ The clock stands at the beginning of 2026. Each message that a test looks for ha
 correlation id.
 """
 
+import os
 import socket
+import sys
 from contextlib import suppress
 from datetime import UTC, datetime
+from pathlib import Path
 
 import django
 from django.apps import apps
+from django.conf import settings
+from django.core.mail import EmailMessage, EmailMultiAlternatives
 from django.core.management import call_command
 from django.db import connection
 
 socket.gethostname = lambda: "example"
+settings.MQLITE.pop("TASK_MODULES", None)  # or the task would have its new name from the start
 django.setup()
 
 from django_mqlite import enqueue, models, publish  # noqa: E402
@@ -132,6 +138,51 @@ def fill_optional_apps():
     call_command("runworker", "--burst", "--threads=1", "--queues=flows,celery")
 
 
+def fill_mail():
+    """Leave a mail that waits for its first attempt, and one that waits for a retry."""
+    from django_mqlite.mail import EmailBackend  # noqa: PLC0415
+
+    retried = EmailMessage("Again", "Second attempt", "shop@example.com", ["eve@example.com"])
+    invoice = EmailMultiAlternatives(
+        "Invoice “é”",
+        "Plain ✓",
+        "Shop <shop@example.com>",
+        ["ann@example.com"],
+        bcc=["bob@example.com"],
+        headers={"X-Order": "7"},
+        alternatives=[("<p>HTML ✓</p>", "text/html")],
+        attachments=[("invoice.pdf", b"%PDF\x00\xff", "application/pdf")],
+    )
+    EmailBackend().send_messages([retried, invoice])
+    (attempt,) = Message.objects.claim("mqlite-mail")
+    attempt.abandon(delay=60, error=ConnectionRefusedError("no server"))
+
+
+def fill_restart_and_chain():
+    """Leave a run that waits in its second round, and a chain with one of three tasks finished."""
+    from django_mqlite.workflows import send  # noqa: PLC0415
+    from tests.releases.project.canvas import double  # noqa: PLC0415
+    from tests.releases.project.flows import bill  # noqa: PLC0415
+
+    bill.using(queue_name="later", message_id="restarted").enqueue(1, [])
+    send("restarted", "paid", "January")
+    first, second, third = (double.s(*args).set(queue="later") for args in ([10], [], []))
+    (first | second.set(countdown=3_600) | third).apply_async()
+    call_command("runworker", "--burst", "--threads=1", "--queues=later")
+
+
+def fill_renamed_task():
+    """Leave a call from before the task was renamed, and one from after."""
+    sys.path.append(str(Path(__file__).parent))  # workers cannot import the module by this name
+    from before_rename import greet  # noqa: PLC0415
+
+    greet.using(message_id="old name").enqueue("Ann")
+
+    from tests.releases.project.renamed import welcome  # noqa: PLC0415
+
+    welcome.using(message_id="new name").enqueue("Bob")
+
+
 with FakeClock():
     call_command("migrate", verbosity=0)
     run_tasks()
@@ -143,5 +194,9 @@ with FakeClock():
     if apps.is_installed("django_mqlite.workflows"):
         fill_limit_keys()
         fill_optional_apps()
+    if "MQLITE_TEST_FORMAT_4" in os.environ:
+        fill_mail()
+        fill_restart_and_chain()
+        fill_renamed_task()
     last = enqueue("jobs", "the highest id, which must not be given out again", delay=60)
     assert Message.objects.cancel(last.pk)

@@ -34,6 +34,15 @@ def add_all(flow, count):
     return [value["sum"] for value in flow.gather("add", [Call(add, n, 1) for n in range(count)])]
 
 
+@workflow
+def bill(flow, month, payments):
+    """Return the payments of three months, and whether each charge's key survived the replays."""
+    key = flow.idempotency_key("charge")
+    charged = flow.step("charge", note, f"bill {month} {key}")
+    payments = [*payments, [flow.receive("payment", "paid").value, charged.endswith(key)]]
+    return payments if month == 3 else flow.restart(month + 1, payments)
+
+
 @task(takes_context=True)
 def report(context):
     note("report")

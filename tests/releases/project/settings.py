@@ -32,3 +32,7 @@ if "MQLITE_TEST_WORKFLOWS" in os.environ:  # before the core, because the order 
     MQLITE["QUEUES"]["flows"] = {"dedup_window": 3_600}
 if "MQLITE_TEST_CELERY" in os.environ:
     INSTALLED_APPS += ["django_mqlite.celery"]
+if "MQLITE_TEST_FORMAT_4" in os.environ:
+    MQLITE["MAIL_BACKEND"] = "tests.releases.project.outbox.PrintingBackend"
+    MQLITE["TASK_MODULES"] = ["tests.releases.project.renamed"]
+    MQLITE["QUEUES"]["later"] = {"dedup_window": 3_600}
