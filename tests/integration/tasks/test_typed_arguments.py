@@ -216,6 +216,23 @@ def test_instance_is_loaded_when_the_task_runs(run_all, task):
     assert (loaded, vars(loaded)["name"], kwargs["lazy"].name) == (group, "after", "after")
 
 
+def test_soft_deleted_instance_is_loaded(run_all, monkeypatch):
+    class ActiveUsers(models.Manager):
+        def get_queryset(self):
+            return super().get_queryset().filter(is_active=True)
+
+    manager = ActiveUsers()
+    manager.model = User
+    monkeypatch.setattr(User._meta, "default_manager", manager)
+    user = User.objects.create(username="ann", is_active=False)
+    assert not User._default_manager.exists()
+    calls.note.enqueue(user)
+
+    run_all()
+
+    assert calls.seen == [((user,), {})]
+
+
 def test_instance_with_a_composite_key_is_loaded(finish):
     row = Dedup.objects.create(
         queue="default", key="k", message=1, expires_at=dt.datetime.now(dt.UTC)
