@@ -22,15 +22,19 @@ TASK = f"""CASE WHEN (m.content_type IN {TASK_TYPES} OR m.content_type = '{MAIL}
                     AND coalesce(m.reply_to, '') NOT IN {CELERY_OWN} THEN m.subject END"""
 
 # No index has both state and task, so GROUPS reads rows, but only each queue's share of `limit`.
-SHARE = """(SELECT 1 + %(limit)s / coalesce(nullif(count(*), 0), 1) FROM mqlite_queues AS used
-                 WHERE (SELECT id FROM mqlite_messages WHERE queue = used.name AND state = '{state}'
-                         ORDER BY {order} LIMIT 1) IS NOT NULL)"""
-FIRST = f"""FROM mqlite_messages WHERE queue = q.name AND state = '{{state}}'
-                 ORDER BY {{order}} LIMIT {SHARE}"""
+# If the share were computed in the LIMIT, PostgreSQL would estimate its cost once for each queue,
+# and spend a second on JIT compilation even with empty tables.
+SHARE_TABLE = """
+    {state}_share (share) AS (
+        SELECT 1 + %(limit)s / coalesce(nullif(count(*), 0), 1) FROM mqlite_queues AS used
+         WHERE (SELECT id FROM mqlite_messages WHERE queue = used.name AND state = '{state}'
+                 ORDER BY {order} LIMIT 1) IS NOT NULL)"""
+SHARE = "(SELECT share FROM {state}_share)"
+IN_ORDER = "FROM mqlite_messages WHERE queue = q.name AND state = '{state}' ORDER BY {order}"
 
 
 def groups_text(join: str) -> str:
-    """Return the text of GROUPS. `join` adds the FIRST messages of the queue `q` as `m`."""
+    """Return the text of GROUPS. `join` adds the first SHARE messages of queue `q` as `m`."""
     part = f"""
         SELECT q.name, '{{state}}', {TASK}, count(*), min(m.id),
                count(*) FILTER (WHERE m.uncounted_retries > 0),
@@ -39,8 +43,9 @@ def groups_text(join: str) -> str:
          WHERE %({{state}})s
          GROUP BY 1, 3
     """
+    shares = (SHARE_TABLE.format(state=state, order=order) for state, order in ORDERS.items())
     parts = (part.format(state=state, order=order) for state, order in ORDERS.items())
-    return "UNION ALL".join(parts)
+    return f"WITH {','.join(shares)}{'UNION ALL'.join(parts)}"
 
 
 class Calls(Subject, Protocol):

@@ -4,9 +4,14 @@ from ..common import calls as common
 from ..statement import Statement
 from .base import PostgreSQL
 
+# The inner LIMIT changes no result. Without it, the planner expects to read a tenth of a large
+# backlog, and that estimate triggers JIT compilation.
 GROUPS_TEXT = common.groups_text(
-    f"""CROSS JOIN LATERAL (SELECT id, subject, content_type, reply_to, uncounted_retries
-                  {common.FIRST}) AS m"""
+    f"""CROSS JOIN LATERAL (
+            SELECT id, subject, content_type, reply_to, uncounted_retries
+              FROM (SELECT id, subject, content_type, reply_to, uncounted_retries
+                      {common.IN_ORDER} LIMIT 1 + %(limit)s) AS bounded
+             LIMIT {common.SHARE}) AS m"""
 )
 
 

@@ -5,7 +5,8 @@ from ..statement import Statement
 from .base import SQLite
 
 GROUPS_TEXT = common.groups_text(
-    f"CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id IN (SELECT id {common.FIRST})"
+    f"""CROSS JOIN mqlite_messages AS m NOT INDEXED
+             ON m.id IN (SELECT id {common.IN_ORDER} LIMIT {common.SHARE})"""
 )
 
 

@@ -8,10 +8,13 @@ from django.db import connection
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store import for_connection
+from django_mqlite.store.common.calls import ORDERS
 from django_mqlite.store.lanes import Lane
+from django_mqlite.store.postgresql.calls import Calls
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
+from django_mqlite.verbs.statistics.unfinished_calls import MAX_COUNTED
 from django_mqlite.verbs.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.reaper import Reaper, run_all
@@ -230,3 +233,20 @@ def test_batch_tells_two_leases_of_one_message_apart(queue, clock):
 
     assert list(completed) == [held.lease]
     assert messages.get().result == "held"
+
+
+@pytest.mark.parametrize("backlog", [1_000, 30_000])
+def test_counting_calls_is_too_cheap_for_jit_compilation(queue, backlog):
+    """Autovacuum never analyzes a table of a few queues, so the planner assumes hundreds."""
+    without_triggers(
+        f"""INSERT INTO mqlite_messages (queue, state, visible_at, enqueued_at, body)
+            SELECT 'jobs', 'active', 1, 1, '' FROM generate_series(1, {backlog})""",
+        "UPDATE pg_class SET reltuples = -1, relpages = 0 WHERE relname = 'mqlite_queues'",
+    )
+    analyze()
+    values = {"limit": MAX_COUNTED, **dict.fromkeys(ORDERS, True)}
+
+    ((plans,),) = execute(connection, f"EXPLAIN (FORMAT JSON) {Calls.GROUPS.sql}", values)
+
+    ((threshold,),) = execute(connection, "SHOW jit_above_cost")
+    assert plans[0]["Plan"]["Total Cost"] < float(threshold)
