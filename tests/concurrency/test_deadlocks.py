@@ -5,12 +5,12 @@ The server counts the deadlocks, because a verb that repeats its transaction wou
 
 import pytest
 
+from tests.support.subsets import short_and_long
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.postgresql_only("SQLite has one writer"), pytest.mark.rule("25.1")]
 
 WORKERS = 4
-REQUESTS = 20
 QUEUES = ("jobs", "more-jobs", "groups")
 
 OPTIONS = {
@@ -26,10 +26,10 @@ OTHER_CONNECTIONS = """
 DEADLOCKS = "SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()"
 
 
-def send_requests(database) -> list[int]:
+def send_requests(database, requests) -> list[int]:
     """Enqueue into every queue at once while the workers are idle, so that all of them wake."""
     ids = []
-    for request in range(REQUESTS):
+    for request in range(requests):
         with database.transaction():
             group = str(request % 3) if request % 2 else None
             ids += [database.enqueue(queue, group_id=group).pk for queue in QUEUES]
@@ -37,7 +37,8 @@ def send_requests(database) -> list[int]:
     return ids
 
 
-def test_four_workers_on_three_queues_never_deadlock(database):
+@pytest.mark.parametrize("requests", short_and_long(8, 20))
+def test_four_workers_on_three_queues_never_deadlock(database, requests):
     workers = [database.start() for _ in range(WORKERS)]
     for worker in workers:
         worker.wait_ready()
@@ -46,7 +47,7 @@ def test_four_workers_on_three_queues_never_deadlock(database):
     for options in OPTIONS.values():
         for queue in QUEUES:
             database.queue(queue, **options)
-        accepted += send_requests(database)
+        accepted += send_requests(database, requests)
     for worker in workers:
         worker.stop()
 

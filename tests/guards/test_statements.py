@@ -3,6 +3,7 @@
 import ast
 import re
 from collections.abc import Iterable
+from functools import cache
 from pathlib import Path
 from typing import get_args
 
@@ -17,12 +18,12 @@ STORES = (PACKAGE / "store", PACKAGE / "workflows" / "store", PACKAGE / "celery"
 each_store = pytest.mark.parametrize("store", [sqlite, postgresql], ids=["sqlite", "postgresql"])
 
 
-def names_read(paths: Iterable[Path]) -> set[str]:
-    """Return the variables and attributes that the code of these files reads."""
-    nodes = (node for path in paths for node in ast.walk(tree_of(path)))
+@cache
+def names_read(path: Path) -> set[str]:
+    """Return the variables and attributes that the code of this file reads."""
     return {
         node.id if isinstance(node, ast.Name) else node.attr
-        for node in nodes
+        for node in ast.walk(tree_of(path))
         if isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load)
     }
 
@@ -37,7 +38,7 @@ def test_statement_is_used(store):
     def is_used(subject: str, name: str) -> bool:
         paths = [Path(*package.__path__, f"{subject}.py") for package in (common, store)]
         paths.append(Path(*common.__path__, "meta.py"))
-        return name in names_read(filter(Path.exists, paths))
+        return any(name in names_read(path) for path in paths if path.exists())
 
     assert [name for name in statements(store) if not is_used(*name.split("."))] == []
 
@@ -94,7 +95,7 @@ def test_no_statement_is_used_outside_the_store():
 
     assert "claim.claim" in attributes
     assert attributes & {*statements(sqlite), *statements(postgresql)} == set()
-    assert "Statement" not in names_read(outside)
+    assert [path for path in outside if "Statement" in names_read(path)] == []
 
 
 @each_store

@@ -14,9 +14,9 @@ from django_mqlite.workflows import cancel, send
 from .shop import basket, fulfill, world
 
 SEEDS = [
-    *range(3),
+    0,
     103,
-    *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(3, 60)),
+    *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 60)),
 ]
 
 ACTIONS = ["charge", "reserve", "ship", "restock", "refund", "close"]

@@ -2,7 +2,8 @@
 
 import io
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
+from itertools import cycle, islice
 
 import pytest
 from django.core.management import call_command, load_command_class
@@ -24,6 +25,7 @@ from django_mqlite.worker.upkeep.reaper import run_all
 from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.integration.admin.pages import confirmation
 from tests.support.engines import execute
+from tests.support.subsets import short_and_long
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("8.6")]
 
@@ -110,34 +112,32 @@ def insert_entry(column, value, number):
     insert("mqlite_meta", **{"key": f"'{key}'", "value": "'{}'", "updated_at": "1", column: value})
 
 
-def insert_messages(column, value, number):
-    for state in [State.ACTIVE] if column == "id" else State:
+def insert_messages(column, value, number, states):
+    """Insert the damage in this many states. The next damage gets the states that follow."""
+    chosen = islice(cycle(State), number, number + states)
+    for state in [State.ACTIVE] if column == "id" else chosen:
         number += 1
         if column in {"line", "unique_key"}:  # which one unfinished message may have
             value = f"{value} || '{state}'"
         insert_message(state, number, **{column: value})
 
 
-INSERT = {
-    Queue: insert_queue,
-    Subscription: insert_subscription,
-    MetaEntry: insert_entry,
-    Message: insert_messages,
-}
+INSERT = {Queue: insert_queue, Subscription: insert_subscription, MetaEntry: insert_entry}
 
 
 any_text = pytest.mark.sqlite_only("PostgreSQL refuses text that is not UTF-8")
 
 
 @pytest.fixture(params=[pytest.param("texts", marks=any_text), "documents", "numbers", "ids"])
-def damaged(clock, request):
-    """Insert rows with one damaged column each, messages in all states, and sound rows."""
+def damaged(clock, request, states):
+    """Insert rows with one damaged column each, messages in several states, and sound rows."""
+    inserts = INSERT | {Message: partial(insert_messages, states=states)}
     Queue.objects.create_queue("jobs")
     Subscription.objects.subscribe("topic", "sound")
     register("default", WORKER)
     for model, damages in DAMAGES[request.param].items():
         for number, (column, value) in enumerate(damages):
-            INSERT[model](column, value, number * len(State))
+            inserts[model](column, value, number * states)
     insert_message(State.ACTIVE, 10_000)
     return request.param
 
@@ -250,6 +250,7 @@ READERS = {
 }
 
 
+@pytest.mark.parametrize("states", short_and_long(2, len(State)))
 def test_foreign_row_breaks_no_reader(damaged, admin_client, subtests):
     """The readers share the rows, because inserting them takes longer than most readers."""
     execute(connection, "SAVEPOINT damaged")  # claims refuse to run inside atomic()

@@ -1,14 +1,15 @@
-"""mqlite with a hundred thousand messages."""
+"""mqlite with up to a hundred thousand messages."""
 
+import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message
 from tests.support.bulk import fill
+from tests.support.subsets import short_and_long
 
 from .calls import answer, mqlite
 
-COUNT = 100_000
 CODES = {
     "active": "no_handler",
     "scheduled": "backing_off",
@@ -23,12 +24,13 @@ LISTS = (
 )  # fmt: skip
 
 
-def test_inspection_of_a_large_queue_sends_few_queries(queue, clock):
-    fill("jobs", COUNT, now=clock.ms)
+@pytest.mark.parametrize("count", short_and_long(10_000, 100_000))
+def test_inspection_of_a_large_queue_sends_few_queries(queue, clock, count):
+    fill("jobs", count, now=clock.ms)
 
     (stats,) = answer("stats")["queues"]
-    assert sum(stats["counts"].values()) == COUNT
-    assert stats["counts"]["locked"] == COUNT // 6
+    assert sum(stats["counts"].values()) == count
+    assert stats["counts"]["locked"] == count // 6
 
     for arguments in LISTS:
         with CaptureQueriesContext(connection) as queries:

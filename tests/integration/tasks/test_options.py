@@ -20,6 +20,7 @@ from django_mqlite.task_backend.compat import (
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.verbs.upkeep import sweeps
 from django_mqlite.worker.delivery.executor import Executor
+from tests.support.subsets import short_and_long
 from tests.support.verbs import overwrite
 
 from . import calls
@@ -356,14 +357,15 @@ def test_task_decorator_takes_options_except_on_django_6_0():
 # Many calls
 
 
-def test_enqueue_many_stores_all_calls_in_one_statement(tasks_queue, run_all):
+@pytest.mark.parametrize("count", short_and_long(50, 500))
+def test_enqueue_many_stores_all_calls_in_one_statement(tasks_queue, run_all, count):
     with CaptureQueriesContext(connection) as queries:
-        results = calls.note.enqueue_many([Draft(number, key="x") for number in range(500)])
+        results = calls.note.enqueue_many([Draft(number, key="x") for number in range(count)])
 
     assert len([query for query in queries if "INSERT" in query["sql"]]) == 1
-    assert len({result.id for result in results}) == 500
-    assert run_all() == 500
-    assert [args for args, _ in calls.seen] == [(number,) for number in range(500)]
+    assert len({result.id for result in results}) == count
+    assert run_all() == count
+    assert [args for args, _ in calls.seen] == [(number,) for number in range(count)]
     assert calls.note.get_result(results[7].id).args == [7]
 
 

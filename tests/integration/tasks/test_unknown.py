@@ -14,6 +14,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import UnknownTask, task_options
 from django_mqlite.task_backend.compat import TaskResultMismatch, signals, task, task_backends
 from django_mqlite.testing import drain
+from tests.support.subsets import short_and_long
 from tests.support.verbs import claim_one
 from tests.support.waiting import PATIENCE, wait_until
 
@@ -24,6 +25,13 @@ pytestmark = pytest.mark.django_db
 HERE = "tests.integration.tasks"
 DUMMY = signals.__name__.replace(".signals", ".backends.dummy.DummyBackend")
 BACKEND = task_backends["default"]
+
+
+@pytest.fixture(params=short_and_long(2, MAX_POSTPONEMENTS))
+def postponements(request, monkeypatch):
+    """The number of times that a call is postponed before its attempts count."""
+    monkeypatch.setattr("django_mqlite.handlers.retries.MAX_POSTPONEMENTS", request.param)
+    return request.param
 
 
 def join_signal_threads():
@@ -58,10 +66,12 @@ def enqueue(path, *, body=None, **options):
         "é\n",
     ],
 )
-def test_unknown_task_is_not_run_but_retried_and_dead_lettered(tasks_queue, run_all, path):
+def test_unknown_task_is_not_run_but_retried_and_dead_lettered(
+    tasks_queue, run_all, postponements, path
+):
     message = enqueue(path, max_delivery_count=3)
 
-    assert run_all() == MAX_POSTPONEMENTS + 3
+    assert run_all() == postponements + 3
 
     dead = DeadLetter.objects.get(pk=message.pk)
     assert dead.dead_letter_reason == "MaxDeliveryCountExceeded"
@@ -232,7 +242,7 @@ def test_result_of_task_that_settings_no_longer_allow_can_be_read(
     ids=["missing backend", "other backend", "invalid option", "missing queue"],
 )
 def test_task_that_settings_no_longer_allow_fails_without_running(
-    tasks_queue, run_all, set_tasks, backend, entries, message
+    tasks_queue, run_all, set_tasks, postponements, backend, entries, message
 ):
     enqueue(f"{HERE}.calls.note", properties={"backend": backend}, max_delivery_count=1)
     set_tasks({"other": {"BACKEND": DUMMY}}, **entries)
@@ -246,10 +256,12 @@ def test_task_that_settings_no_longer_allow_fails_without_running(
 @pytest.mark.parametrize(
     "body", [b"", b"{", b"[]", b"\xff", b'{"args": 1, "kwargs": {}}', b'{"args": []}', b"null"]
 )
-def test_body_that_is_not_a_call_is_retried_and_dead_lettered(tasks_queue, run_all, body):
+def test_body_that_is_not_a_call_is_retried_and_dead_lettered(
+    tasks_queue, run_all, postponements, body
+):
     enqueue(f"{HERE}.calls.note", body=body, max_delivery_count=2)
 
-    assert run_all() == MAX_POSTPONEMENTS + 2
+    assert run_all() == postponements + 2
 
     (error, _) = DeadLetter.objects.get().errors
     assert error["class"] == "django_mqlite.task_facts.NotATask"

@@ -12,6 +12,7 @@ from django_mqlite.verbs.upkeep.retention import STEP, Retention
 from django_mqlite.verbs.upkeep.sweeps import next_event_in, prune_dead_letters
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.engines import execute
+from tests.support.subsets import variations
 
 pytestmark = [
     pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL"),
@@ -73,9 +74,11 @@ def test_claim_does_not_probe_blocked_messages_for_a_head(queue):
     assert rows_read(handle_eight) < 300
 
 
-@pytest.mark.parametrize("analyzed", ["never", "without dead letters", "with them"])
-@pytest.mark.parametrize("option", ["dlq_max_count", "dlq_max_bytes"])
-@pytest.mark.parametrize("bound", [1, 10**9])
+@variations(
+    analyzed=["without dead letters", "never", "with them"],
+    option=["dlq_max_bytes", "dlq_max_count"],
+    bound=[1, 10**9],
+)
 def test_retention_reads_one_step_of_the_dead_letters(make_queue, analyzed, option, bound):
     for name, count in (("empty", 0), ("jobs", BACKLOG), ("mails", BACKLOG)):
         make_queue(name, **{option: bound})
