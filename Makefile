@@ -1,6 +1,9 @@
 PYTHON ?= python3
 # demo, serve, test and rule also take DATABASE=postgresql, and then start a temporary server.
 DATABASE = sqlite
+# test also takes AREA=all or a folder of tests such as AREA=celery, and TIER=processes.
+AREA = core
+TIER = quick
 BIN := .venv/bin
 DEMO := .venv/.demo
 INSTALLED := .venv/.installed
@@ -23,16 +26,16 @@ help: ## Show this list
 demo: $(DEMO) ## Run the shop, kill a worker, and audit every order
 	@$(BIN)/python -m example_project.demo --database $(DATABASE)
 
-test: $(INSTALLED) ## Run the quick tests, which start no processes
+test: $(INSTALLED) ## Test the core and a sample of the rest; or AREA=celery, or AREA=all
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
-	$(PYTEST) -q -n 3 --dist loadgroup --tier quick
-	@echo ".ci/run adds PostgreSQL, real processes, servers and a browser; make test-all adds every version and the long runs."
+	$(PYTEST) -q -n 2 --dist loadgroup --tier $(TIER) --area $(AREA)
+	@$(if $(filter core,$(AREA)),echo "That was the core and a sample of the rest. Try AREA=celery or AREA=all.")
 
 rule: $(INSTALLED) ## Run the tests of a rule of docs/conformance.md, for example RULE=4.2
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
 	$(PYTEST) -v --tier quick --tier processes --rule '$(RULE)'
 
-test-all: $(INSTALLED) ## Run what .ci/run leaves out; needs PostgreSQL, git and micromamba
+test-all: $(INSTALLED) ## Run the checks before a release; needs PostgreSQL, git, micromamba and Wine
 	@$(NOX) --tags all
 
 nox: $(INSTALLED) ## Run nox with ARGS, for example ARGS=--list

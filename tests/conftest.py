@@ -22,7 +22,7 @@ from example_project.postgresql import find_binaries
 TESTS_POSTGRESQL = os.environ.get("MQLITE_TEST_ENGINE") == "postgresql"
 TESTS_LIBSQL = os.environ.get("MQLITE_TEST_ENGINE") == "libsql"
 
-pytest_plugins = ["tests.support.rules", "tests.support.tiers", "tests.support.workers"]
+pytest_plugins = [f"tests.support.{name}" for name in ("areas", "rules", "tiers", "workers")]
 
 if sys.platform == "win32":  # these import modules of POSIX, and have no quick tests
     collect_ignore = [

@@ -8,6 +8,8 @@ from django.db import transaction
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 
+pytestmark = pytest.mark.sample
+
 
 def test_task_runs_and_returns_its_result(add):
     result = add.delay(1, 2)

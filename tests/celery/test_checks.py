@@ -16,6 +16,8 @@ from django_mqlite.celery.settings import EFFECTIVE, NAMES, ineffective_settings
 from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.extensions.tasks import queues_of_backends, required_queues
 
+pytestmark = pytest.mark.any_database
+
 
 def messages(databases=()):
     """Return the text and the hint of each message by id, without those about the database file."""

@@ -16,6 +16,8 @@ from django_mqlite.celery import NotSupported
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 
+pytestmark = pytest.mark.any_database
+
 HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "after_return")
 SIGNALS = ("received", "prerun", "postrun", "success", "failure", "retry")
 START = ["received", "prerun", "before_start"]

@@ -61,6 +61,7 @@ def test_verb_leaves_no_open_transaction(busy, verb):
     assert another_writer_gets_in()
 
 
+@pytest.mark.sample
 def test_failed_verb_leaves_no_open_transaction(busy):
     for fail in (
         lambda: enqueue("nowhere", None),
@@ -74,6 +75,7 @@ def test_failed_verb_leaves_no_open_transaction(busy):
         assert another_writer_gets_in()
 
 
+@pytest.mark.sample
 def test_claimed_batch_holds_no_write_lock(busy):
     batch = Message.objects.claim("jobs", limit=5)
 

@@ -159,6 +159,7 @@ CHANGES = {
 }  # fmt: skip
 
 
+@pytest.mark.any_database
 @pytest.mark.rule("12.1")
 @pytest.mark.rule("12.2")
 @pytest.mark.parametrize(

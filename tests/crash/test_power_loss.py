@@ -94,6 +94,7 @@ def losses(request, recorded, tmp_path):
     return losses
 
 
+@pytest.mark.sample
 def test_synchronous_full_keeps_every_acknowledged_commit(losses):
     recording, states = losses("FULL")
 

@@ -39,6 +39,7 @@ class Order:
     objects = SimpleNamespace(create=_create)
 
 
+@pytest.mark.sample
 @pytest.mark.django_db(transaction=True)
 def test_order_and_message_commit_together(make_queue):
     make_queue("order-events", ordering_mode="group_fifo")

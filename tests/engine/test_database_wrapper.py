@@ -16,6 +16,7 @@ from django_mqlite.sqlite3.driver import Database, compiled_limit
 from tests.support.engines import database, execute
 
 
+@pytest.mark.sample
 def test_engine_is_sqlite_for_django(engine):
     assert (engine.vendor, engine.display_name) == ("sqlite", "SQLite")
     assert engine.ops.__class__.__module__ == "django.db.backends.sqlite3.operations"
@@ -40,6 +41,7 @@ def test_executemany_takes_named_parameters_and_no_rows(engine):
     assert execute(engine, "SELECT count(*) FROM t") == [(3,)]
 
 
+@pytest.mark.sample
 def test_transaction_without_autocommit_lasts_until_commit(engine):
     engine.set_autocommit(False)
     execute(engine, "INSERT INTO t VALUES (1)")

@@ -38,6 +38,7 @@ def test_second_writer_waits_until_its_deadline():
     assert writer_queue.enter(outside, deadline=0)
 
 
+@pytest.mark.sample
 def test_writers_enter_in_order_of_arrival():
     writer_queue, inside = WriterQueue(), Writer()
     writer_queue.enter(inside, deadline=0)

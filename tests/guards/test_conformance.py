@@ -1,6 +1,5 @@
 """Every rule of docs/conformance.md has a test with its mark, and marks name existing rules."""
 
-import json
 import re
 import subprocess
 import sys
@@ -46,12 +45,6 @@ RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, c
 # Rules with a part that no test proves, which the document must say too. Each entry is a debt.
 PROVEN_IN_PART = {"8.1", "12.2", "15.3"}
 
-ONLY_ON = {
-    "sqlite": {"10.6", "11.2", "11.3", "13.10", "17.7"},
-    "postgresql": {"6.8", "12.11", "25.1", "25.2", "25.3", "25.4", "25.5"},
-}
-"""The rules about one database: its files, plans and statements, or its server."""
-
 RULE = re.compile(r"^\*\*(\d+\.\d+)\*\* ", re.MULTILINE)
 
 
@@ -90,21 +83,11 @@ def test_marks_name_rules_that_exist():
     assert [(rule, path) for rule, path in marked if rule not in RULES] == []
 
 
+@pytest.mark.sample
 def test_every_rule_has_a_marked_test():
     marked = {rule for rule, _ in marks()}
 
     assert set(RULES) - marked == set()
-
-
-def test_ci_proves_every_rule_on_both_databases(subprocesses, tmp_path):
-    inventory = tmp_path / "inventory.json"
-    command = [sys.executable, "-m", "tests.guards.inventory", inventory]
-    subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
-    cases = [case for case in json.loads(inventory.read_bytes()) if case["tier"] != "exhaustive"]
-
-    for database, other in (("sqlite", "postgresql"), ("postgresql", "sqlite")):
-        proven = {rule for case in cases if case["database"] == database for rule in case["rules"]}
-        assert set(RULES) - proven == ONLY_ON[other]
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,7 @@ def client_of(client, file):
 DENIED = (403, "permission_denied")
 
 
+@pytest.mark.sample
 @pytest.mark.every_server
 def test_key_may_do_what_its_rights_say_on_its_queues(client, client_of):
     mine, other = client.queue(), client.queue()
@@ -99,6 +100,7 @@ def test_status_and_metrics_need_the_right_to_manage_every_queue(client, client_
     assert [response.status_code for response in responses] == [403, 200]
 
 
+@pytest.mark.sample
 @pytest.mark.every_server
 def test_unknown_expired_and_revoked_keys_are_refused(client, client_of, file):
     keys = AccessKey.objects.db_manager(ALIAS)

@@ -180,6 +180,7 @@ def work():
 # 23.1
 
 
+@pytest.mark.sample
 @pytest.mark.rule("23.1")
 def test_message_is_sent_received_and_settled(server, http, connect):
     queue = Wire(url=server.url, http=http).queue(lock_duration_ms=3_600_000)

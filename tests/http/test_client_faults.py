@@ -30,7 +30,7 @@ from tests.http.serving import Client as Wire
 from tests.http.test_client import Working
 from tests.support.waiting import PATIENCE, wait_until
 
-pytestmark = pytest.mark.rule("23.2")
+pytestmark = [pytest.mark.rule("23.2"), pytest.mark.any_database]
 
 HOUR_MS = 3_600_000
 

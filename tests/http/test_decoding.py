@@ -7,7 +7,7 @@ from django_mqlite.http.rpcs.queues import CreateQueueRequest
 from django_mqlite.http.rpcs.send import SendRequest
 from django_mqlite.http.rpcs.topics import SubscribeRequest
 
-pytestmark = pytest.mark.rule("19.2")
+pytestmark = [pytest.mark.rule("19.2"), pytest.mark.any_database]
 
 ACCEPTED = [
     # keys in any case

@@ -343,6 +343,7 @@ MISSING = {
     ("module", "command"),
     [(module, command) for module, (_, commands) in MISSING.items() for command in commands],
 )
+@pytest.mark.any_database
 def test_command_without_its_extra_names_it(database, module, command):
     options = [] if command == "runbroker" else ["--metrics-port=9108"]
     code = (

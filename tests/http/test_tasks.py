@@ -116,6 +116,7 @@ def wait_for_waiters(monkeypatch):
 # Calls and results
 
 
+@pytest.mark.sample
 def test_result_follows_the_task_from_ready_to_successful(call, get, clock):
     ready = call(task=ADD, args=[2], kwargs={"b": 3})
     drain("default")

@@ -9,7 +9,7 @@ import pytest
 from tests.http.serving import TOKEN, b64
 from tests.support.waiting import PATIENCE
 
-pytestmark = [pytest.mark.rule("19.2"), pytest.mark.every_server]
+pytestmark = [pytest.mark.rule("19.2"), pytest.mark.every_server, pytest.mark.any_database]
 
 RPCS = [
     *(

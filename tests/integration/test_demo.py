@@ -131,6 +131,7 @@ def evidence() -> Evidence:
     )
 
 
+@pytest.mark.sample
 def test_audit_of_a_good_run_reports_no_faults(evidence):
     account = audit(evidence)
 

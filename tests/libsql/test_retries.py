@@ -107,6 +107,7 @@ def test_commit_of_an_ended_transaction_is_known_to_have_failed(remote, stub, fa
     assert (stub.count(OTHER), stub.count(WRITE)) == (1, 2)
 
 
+@pytest.mark.sample
 def test_refused_commit_is_repeated_on_the_same_stream(remote, stub):
     stub.fail("COMMIT", BUSY)
 

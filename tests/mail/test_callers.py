@@ -39,6 +39,7 @@ def broken_transaction():
         yield
 
 
+@pytest.mark.sample
 def test_only_committed_mail_is_sent(server):
     with transaction.atomic():
         send(BOB)
@@ -51,6 +52,7 @@ def test_only_committed_mail_is_sent(server):
     assert server.recipients == [[ANN]]
 
 
+@pytest.mark.sample
 def test_queue_limits_the_rate_and_retains_no_mail(server, settings):
     settings.MQLITE = {"QUEUES": {MAIL_QUEUE: {"rate": "1/min", "retain_completed": "1d"}}}
     Queue.objects.sync()
@@ -77,6 +79,7 @@ def test_fail_silently_hides_only_the_errors_of_the_caller(server):
     assert server.recipients == [[ANN]]
 
 
+@pytest.mark.sample
 def test_mail_to_admins_survives_a_broken_transaction(server):
     with broken_transaction():
         mail.mail_admins("Failure", "Traceback")

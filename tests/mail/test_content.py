@@ -80,6 +80,7 @@ def subclass():
     return email
 
 
+@pytest.mark.sample
 @uses_deprecated_api
 @pytest.mark.parametrize(
     "build", [new, inline_image, attachments, legacy_parts, latin_html, subclass]

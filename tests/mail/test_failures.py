@@ -15,7 +15,7 @@ from django_mqlite.testing import drain
 
 from .conftest import ANN, BOB, EVE, HANG, SECRET, SMTP_BACKEND, parsed, send
 
-pytestmark = pytest.mark.usefixtures("queued")
+pytestmark = [pytest.mark.usefixtures("queued"), pytest.mark.any_database]
 
 
 def test_retry_has_the_same_message_id_and_the_date_of_the_call(server):
@@ -48,6 +48,7 @@ def test_5xx_makes_a_dead_letter_and_logs_no_personal_data(server, caplog, step)
     assert SECRET not in logged
 
 
+@pytest.mark.sample
 def test_partly_refused_mail_reaches_each_recipient_once(server):
     server.replies = {BOB: ["450 Later"] * 2, EVE: ["550 Unknown"] * 9}
     send(ANN, f"{'Böb ' * 30}<{BOB}>", EVE)

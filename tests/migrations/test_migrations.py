@@ -52,6 +52,7 @@ def migrated_again(transactional_db):
     call_command("migrate", verbosity=0)
 
 
+@pytest.mark.sample
 @pytest.mark.django_db
 def test_models_need_no_further_migration(capsys):
     call_command("makemigrations", "--check", "--dry-run", verbosity=1)

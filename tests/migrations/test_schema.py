@@ -38,6 +38,7 @@ def columns_of(table):
         return {name: (kind, notnull) for _, name, kind, notnull, *_ in cursor.fetchall()}
 
 
+@pytest.mark.sample
 @pytest.mark.rule("11.1")
 def test_schema_equals_the_golden_schema():
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
@@ -87,6 +88,7 @@ def test_fields_have_name_type_and_nullability_of_their_columns(model):
         assert field.primary_key or field.null != bool(not_null), field
 
 
+@pytest.mark.sample
 @pytest.mark.sqlite_only("reads the catalog of SQLite")
 def test_message_row_has_the_columns_of_the_table():
     """The columns after those of MessageRow are not read by a claim."""

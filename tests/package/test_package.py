@@ -120,6 +120,7 @@ def test_versions_of_the_classifiers_are_in_the_docs():
         assert f"| {row} | {', '.join(versions)} |" in text
 
 
+@pytest.mark.sample
 def test_extras_are_in_the_docs():
     text = (ROOT / "docs" / "installation.md").read_text(encoding="utf-8")
 

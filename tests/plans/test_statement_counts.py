@@ -37,6 +37,7 @@ def _known(queue):
     assert Message.objects.claimable() == {"jobs"}
 
 
+@pytest.mark.sample
 @pytest.mark.rule("13.10")
 @pytest.mark.rule("17.7")
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ def test_only_one_package_checks_the_system():
     assert {path.parent.name for path in paths} == {"platforms"}
 
 
+@pytest.mark.sample
 def test_windows_has_every_name_of_posix():
     def names(module):
         body = tree_of(PACKAGE / "platforms" / module).body

@@ -16,6 +16,8 @@ from django.test import RequestFactory
 from django_mqlite.admin.messages.bulk_actions import SELECT_ACROSS
 from django_mqlite.models import AccessKey
 
+pytestmark = pytest.mark.sample
+
 
 @pytest.fixture
 def get(db):

@@ -13,6 +13,8 @@ from django_mqlite.checks.sqlite import transaction_mode_of
 from django_mqlite.fields import ComputedTextField, DocumentField
 from django_mqlite.models import Message
 
+pytestmark = pytest.mark.sample
+
 
 def sqlite_connection(**options) -> DatabaseWrapper:
     return DatabaseWrapper({**connection.settings_dict, "NAME": ":memory:", "OPTIONS": options})

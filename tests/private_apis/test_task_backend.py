@@ -19,6 +19,8 @@ from django_mqlite.task_backend.compat import (
     task_backends,
 )
 
+pytestmark = pytest.mark.sample
+
 
 @task
 def answer():

@@ -23,6 +23,8 @@ from django_mqlite.transactions.own_connections import without_tracing
 from django_mqlite.verbs.support.orm_guards import GuardedQuerySet
 from tests.support.waiting import PATIENCE
 
+pytestmark = pytest.mark.sample
+
 
 def test_from_testcase_marks_only_the_atomic_blocks_of_a_test_case(db):
     assert connection.atomic_blocks

@@ -114,6 +114,7 @@ def test_body_and_options_are_read_as_they_were_enqueued(upgraded):
     assert named("bytes").data == b"\x00\xff"
 
 
+@pytest.mark.sample
 def test_lines_keep_their_heads(upgraded):
     (head,) = Message.objects.claim("groups", attempt_id="locked head")
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 from django.core.management import call_command
-from django.db import connection
 
 from django_mqlite import Reject
 from django_mqlite.handlers import get_handlers
@@ -23,16 +22,8 @@ from tests.support.verbs import overwrite
 
 ATTEMPTS = 3
 
-_EXHAUSTIVE = [pytest.mark.exhaustive] if connection.vendor == "postgresql" else []
-
-rare = partial(pytest.param, marks=_EXHAUSTIVE)
-"""A case that adds no SQL to the others, so it is exhaustive on PostgreSQL, where it is slower."""
-
-
-def rare_test(test: Callable[..., None]) -> Callable[..., None]:
-    """Mark all cases of the test as rare."""
-    return _EXHAUSTIVE[0](test) if _EXHAUSTIVE else test
-
+rare = partial(pytest.param, marks=pytest.mark.any_database)
+"""A case that adds no SQL to the others."""
 
 _code: list[Callable[..., Any]] = []
 

@@ -1,11 +1,11 @@
 """A pytest plugin that sorts the tests into three tiers by their cost.
 
-- quick: everything that runs inside the test process. `make test` runs this tier.
+- quick: everything that runs inside the test process. `make test` runs an area of this tier.
 - processes: tests that use the fixture `subprocesses`, directly or through another fixture.
-- exhaustive: tests and cases with the mark of that name. Only `make test-all` runs them.
+- exhaustive: tests and cases with the mark of that name. CI leaves them out.
 
-Tests with processes run once in CI, on SQLite. On PostgreSQL they are exhaustive, unless they prove
-a rule or are about PostgreSQL.
+On PostgreSQL, CI repeats only what depends on the database. Unless they are about PostgreSQL, these
+are exhaustive there: tests with the mark `any_database`, and process tests that prove no rule.
 """
 
 import os
@@ -27,10 +27,11 @@ def tier_of(item: pytest.Item, database: str = DATABASE) -> str:
     marks = {mark.name for mark in item.iter_markers()}
     if "exhaustive" in marks:
         return "exhaustive"
-    if "subprocesses" not in item.fixturenames:
-        return "quick"
-    is_repetition = database == "postgresql" and not marks & {"rule", "postgresql_only"}
-    return "exhaustive" if is_repetition else "processes"
+    tier = "processes" if "subprocesses" in item.fixturenames else "quick"
+    if database != "postgresql" or "postgresql_only" in marks:
+        return tier
+    is_repetition = "any_database" in marks or (tier == "processes" and "rule" not in marks)
+    return "exhaustive" if is_repetition else tier
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

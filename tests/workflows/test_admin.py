@@ -219,6 +219,7 @@ def test_hidden_child_or_parent_is_left_out(viewer, monkeypatch, shown):
     assert ("hunter22" in page) is (own is member)
 
 
+@pytest.mark.sample
 def test_cancel_button_asks_then_cancels_once_and_logs(boss):
     run = started(order.enqueue())
     assert buttons(boss, run) == ["Send an event", "Cancel run", "Discard", "Run now"]

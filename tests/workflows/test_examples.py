@@ -19,6 +19,8 @@ from django_mqlite.workflows import (
     workflow,
 )
 
+pytestmark = pytest.mark.sample
+
 done = []
 broken = set()
 

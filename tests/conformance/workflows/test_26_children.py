@@ -30,7 +30,6 @@ from tests.support.runs import (
     note,
     noted,
     rare,
-    rare_test,
     redrive,
     start,
     steps_of,
@@ -310,7 +309,7 @@ def test_callback_that_is_woken_early_still_waits(clock, kind):
 
 
 @pytest.mark.rule("26.16")
-@rare_test
+@pytest.mark.any_database
 def test_callback_is_retried_and_redriven_without_its_members():
     broken.add("x")
     result = batch([noted("a"), noted("x")], then=child(lambda context: fail()))
@@ -324,7 +323,7 @@ def test_callback_is_retried_and_redriven_without_its_members():
 
 
 @pytest.mark.rule("26.16")
-@rare_test
+@pytest.mark.any_database
 def test_batch_without_a_callback_ends_in_a_queue_that_needs_groups(make_queue):
     make_queue("groups", ordering_mode="group_fifo")
     result = batch([noted(name, queue_name="groups", group_id="g") for name in "ab"])
@@ -376,7 +375,7 @@ def test_child_that_is_redriven_too_late_changes_nothing():
 
 
 @pytest.mark.rule("26.17")
-@rare_test
+@pytest.mark.any_database
 def test_member_that_is_redriven_too_late_cannot_add():
     broken.add("split")
     result = batch([adding(noted("added"), then=partial(note, "split"))], then=counting())
@@ -484,7 +483,7 @@ def test_redrive_reopens_a_gather_although_new_code_added_an_earlier_step():
 
 
 @pytest.mark.rule("26.22")
-@rare_test
+@pytest.mark.any_database
 def test_redrive_keeps_the_failure_of_a_child_that_was_purged():
     broken.add(1)
     run = start(lambda flow: flow.call("a", noted(1)))
@@ -558,7 +557,7 @@ def test_sibling_in_the_group_of_the_batch_fails_its_member_at_once():
 
 
 @pytest.mark.rule("26.24")
-@rare_test
+@pytest.mark.any_database
 def test_grandchild_in_the_group_of_the_run_is_refused():
     run = start(outcomes_of(nested(outcomes_of(noted(1, group_id="own")))), group_id="own")
 
@@ -568,7 +567,7 @@ def test_grandchild_in_the_group_of_the_run_is_refused():
 
 
 @pytest.mark.rule("26.24")
-@rare_test
+@pytest.mark.any_database
 def test_run_in_a_strict_queue_needs_children_elsewhere(strict_queue):
     inside = start(outcomes_of(noted(1, queue_name="strict")), queue_name="strict")
     outside = start(outcomes_of(noted(2)), queue_name="strict")

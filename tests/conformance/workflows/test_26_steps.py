@@ -32,7 +32,6 @@ from tests.support.runs import (
     note,
     noted,
     rare,
-    rare_test,
     start,
     steps_of,
     value_of,
@@ -230,7 +229,7 @@ def test_atomic_step_writes_exactly_once(clock, trouble):
 
 
 @pytest.mark.rule("26.6")
-@rare_test
+@pytest.mark.any_database
 @pytest.mark.parametrize("attempt", [1, ATTEMPTS], ids=["first attempt", "last attempt"])
 def test_error_after_the_commit_does_not_fail_an_atomic_step(attempt):
     def write():
@@ -304,7 +303,7 @@ def selective(flow, error):
 @pytest.mark.parametrize(
     ("error", "attempts"), [("OSError", ATTEMPTS), ("FileNotFoundError", 1), ("KeyError", 1)]
 )
-@rare_test
+@pytest.mark.any_database
 def test_error_that_is_not_retried_is_recorded_at_once(error, attempts):
     run = selective.enqueue(error)
 
@@ -315,7 +314,7 @@ def test_error_that_is_not_retried_is_recorded_at_once(error, attempts):
 
 
 @pytest.mark.rule("26.7")
-@rare_test
+@pytest.mark.any_database
 def test_uncounted_retry_is_never_the_last_attempt():
     def poll():
         return note("ready") if len(done) == 5 else fail(Retry(delay=1, counts=False))
@@ -347,7 +346,7 @@ def test_step_fails_once_its_uncounted_retries_begin_to_count(ttl):
 
 @pytest.mark.rule("26.7")
 @pytest.mark.parametrize("reaction", [lambda: "fine", partial(fail, Reject("Replaced"))])
-@rare_test
+@pytest.mark.any_database
 def test_workflow_cannot_hide_the_error_of_a_step(reaction):
     def flow_of(flow):
         with suppress(BaseException):
@@ -381,7 +380,7 @@ def test_database_error_of_the_engine_is_retried_despite_retry_on(statement):
 
 
 @pytest.mark.rule("26.8")
-@rare_test
+@pytest.mark.any_database
 def test_each_step_has_its_own_attempts_and_backoff():
     selective.enqueue("OSError")
     started = timing.now_ms()
@@ -392,7 +391,7 @@ def test_each_step_has_its_own_attempts_and_backoff():
 
 
 @pytest.mark.rule("26.8")
-@rare_test
+@pytest.mark.any_database
 def test_compensation_has_its_own_attempts():
     def flow_of(flow):
         with suppress(StepFailed):
@@ -500,7 +499,7 @@ def test_version_is_1_only_for_runs_that_had_passed_it():
 
 
 @pytest.mark.rule("26.25")
-@rare_test
+@pytest.mark.any_database
 def test_early_event_does_not_make_a_new_run_an_old_one():
     run = start(lambda flow: [flow.version("tax", 2), flow.wait("go")])
     send(run, "go", "early")
@@ -529,7 +528,7 @@ def test_limit_counts_steps_but_not_children_or_unused_events(monkeypatch):
 
 
 @pytest.mark.rule("26.26")
-@rare_test
+@pytest.mark.any_database
 def test_limit_ends_a_run_whose_names_change_in_every_delivery(monkeypatch):
     monkeypatch.setattr(replay, "MAX_STEPS", 5)
     numbers = count()

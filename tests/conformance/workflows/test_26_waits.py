@@ -37,7 +37,6 @@ from tests.support.runs import (
     note,
     noted,
     rare,
-    rare_test,
     redrive,
     start,
     steps_of,
@@ -86,7 +85,7 @@ def test_waiting_run_keeps_its_unique_key_and_its_place():
 
 @pytest.mark.rule("26.10")
 @WAITS
-@rare_test
+@pytest.mark.any_database
 def test_suspension_passes_except_exception_and_runs_no_later_step(wait):
     def flow_of(flow):
         try:
@@ -134,7 +133,7 @@ def test_returning_after_catching_a_suspension_is_an_error():
 @pytest.mark.rule("26.10")
 @WAITS
 @pytest.mark.parametrize("place", ["step", rare("atomic_step"), "transaction"])
-@rare_test
+@pytest.mark.any_database
 def test_wait_inside_a_step_or_a_transaction_is_an_error(wait, place):
     def swallowing(flow):
         with suppress(BaseException):
@@ -270,7 +269,7 @@ def test_deadline_is_fixed_when_first_reached(clock, method, state, form):
 
 
 @pytest.mark.rule("26.19")
-@rare_test
+@pytest.mark.any_database
 def test_sleep_until_the_past_ends_at_once():
     run = start(lambda flow: flow.sleep("a", datetime(1960, 1, 1)))  # noqa: DTZ001
 
@@ -393,7 +392,7 @@ def test_cancel_keeps_an_outcome_that_came_first(first):
 
 
 @pytest.mark.rule("26.20")
-@rare_test
+@pytest.mark.any_database
 def test_cancelled_gather_shows_which_children_have_succeeded():
     def flow_of(flow):
         try:
@@ -419,7 +418,7 @@ def test_event_after_a_cancel_is_refused():
 
 
 @pytest.mark.rule("26.20")
-@rare_test
+@pytest.mark.any_database
 def test_cancelled_run_without_another_step_succeeds():
     run = start(lambda flow: flow.step("last", cancel, flow.id))
 

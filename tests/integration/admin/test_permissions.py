@@ -71,6 +71,7 @@ def change(request, queue):
     return Change(action=action, place=place, message=message)
 
 
+@pytest.mark.sample
 def test_permission_of_an_action_allows_the_change(make_staff, change):
     before = tables()
 
@@ -80,6 +81,7 @@ def test_permission_of_an_action_allows_the_change(make_staff, change):
     assert tables() != before
 
 
+@pytest.mark.sample
 def test_other_permissions_do_not_allow_the_change(make_staff, change, caplog):
     others = set(PERMISSIONS.values()) - {PERMISSIONS[change.action]}
     before = tables()
@@ -140,6 +142,7 @@ def test_pages_are_read_without_a_write(operator, queue):
     assert tables() == before
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize("url", LISTS)
 def test_list_requires_the_view_permission(make_staff, url, caplog):
     assert make_staff(*PERMISSIONS.values()).get(url).status_code == 403

@@ -56,6 +56,7 @@ def set_handler(monkeypatch):
     return set_handler
 
 
+@pytest.mark.sample
 def test_correct_project_passes_every_check():
     assert messages(databases=["default"]) == {}
 
@@ -63,6 +64,7 @@ def test_correct_project_passes_every_check():
 # Settings
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     ("setting", "id", "text"),
     [

@@ -167,6 +167,7 @@ def test_error_of_a_schedule_leaves_the_other_metrics(queue, settings, caplog):
 # 21.2
 
 
+@pytest.mark.sample
 @pytest.mark.rule("21.2")
 def test_deliveries_are_counted_by_outcome_with_their_times(queue, clock):
     worker("a", clock, ("completed", 0, 5), ("completed", 3, 70), ("active", 2_000, 20))

@@ -87,6 +87,7 @@ def test_ids_of_other_messages_change_nothing(letters, command):
     assert state_of(letters["first"]) == "dead_lettered"
 
 
+@pytest.mark.sample
 def test_redrive_moves_messages_into_another_queue_at_a_rate(letters):
     answer("redrive", "jobs", "--limit", 2, "--into", "others", "--rate", 2)
 

@@ -28,6 +28,7 @@ about_the_file = pytest.mark.sqlite_only("a database of PostgreSQL is not a file
 pytestmark = pytest.mark.usefixtures("healthy_machine")
 
 
+@pytest.mark.sample
 @about_the_file
 def test_doctor_of_a_healthy_project_has_facts_and_no_findings(db):
     document = answer("doctor")

@@ -47,6 +47,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
     assert mqlite("health").startswith("healthy\n")
 
 
+@pytest.mark.sample
 def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
     Message.objects.enqueue("jobs", None)
     clock.advance(16)

@@ -14,6 +14,8 @@ from tests.support.workers import ALIAS
 
 from .calls import Terminal, mqlite
 
+pytestmark = pytest.mark.any_database
+
 LETTERS = "Grüße 🐘"
 ESCAPES = "\x1b[2J\x1b]0;title\x07 [red]markup[/red]\nsecond line"
 

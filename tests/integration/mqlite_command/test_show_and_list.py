@@ -121,6 +121,7 @@ def test_why_is_a_sentence_or_a_code_with_facts(queue):
     }  # fmt: skip
 
 
+@pytest.mark.sample
 def test_show_has_everything_but_the_lock_token(queue):
     Message.objects.enqueue(
         "jobs", {"order": 1}, subject="s", properties={"k": "v"}, max_delivery_count=5

@@ -13,6 +13,8 @@ from tests.support.bulk import restart_ids
 from .busy_shop import LONG, QUEUES, fill, worker
 from .calls import Terminal, mqlite
 
+pytestmark = pytest.mark.any_database
+
 TABLES = {
     "stats": "emails",
     "queues": "emails",

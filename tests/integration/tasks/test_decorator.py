@@ -15,7 +15,7 @@ from django_mqlite.workflows import workflow
 
 from .calls import seen
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.any_database]
 
 
 @task
@@ -44,6 +44,7 @@ def test_bare_decorator_returns_a_django_task(tasks_queue, finish):
     assert finish(echo, 7).return_value == 7
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(("error", "attempts"), [("value", [1, 2, 3]), ("key", [1])])
 def test_options_of_both_decorators_apply(tasks_queue, finish, message_of, error, attempts):
     result = finish(fail, error)

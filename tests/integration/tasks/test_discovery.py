@@ -20,7 +20,7 @@ from django_mqlite.verbs.schedules.records import stored_schedules
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
 from tests.support.extensions import without_tasks
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 
 FRAMEWORK = task.__module__.removesuffix(".base")
 IMPORTS = f"from django_mqlite import handler, periodic\nfrom {FRAMEWORK} import task\n"

@@ -11,7 +11,7 @@ from django_mqlite.task_backend import compat
 
 from . import calls
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.sample]
 
 
 @django_tasks.task()

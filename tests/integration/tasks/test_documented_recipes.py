@@ -20,7 +20,7 @@ from django_mqlite.workflows import cancel, send
 from tests.support.pages import python_block
 from tests.support.verbs import dead_letter
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 
 
 @pytest.fixture

@@ -80,6 +80,7 @@ def test_backend_and_async_code_can_enqueue_tasks(tasks_queue, run_all, enqueue)
     assert async_to_sync(calls.note.aget_result)(result.id) == result
 
 
+@pytest.mark.sample
 @either_kind
 def test_completed_task_is_successful(tasks_queue, finish, clock, task):
     result = finish(task, 1, two=3)
@@ -138,6 +139,7 @@ def raising(error):
     return raise_error
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     ("task", "error", "text"),
     [
@@ -243,6 +245,7 @@ def test_error_of_an_abandoned_task_has_an_existing_class(tasks_queue):
     assert error.traceback == "the worker was stopped"
 
 
+@pytest.mark.sample
 def test_context_has_attempt_and_result_and_comes_first(tasks_queue, finish):
     result = finish(calls.attempt, "x")
 
@@ -253,6 +256,7 @@ def test_context_has_attempt_and_result_and_comes_first(tasks_queue, finish):
 # Transactions
 
 
+@pytest.mark.sample
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(
     "enqueue", [calls.note.enqueue, async_to_sync(calls.note.aenqueue)], ids=["sync", "async"]

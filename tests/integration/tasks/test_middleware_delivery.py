@@ -21,7 +21,7 @@ from tests.support.waiting import PATIENCE
 
 from . import calls
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 
 tenant = ContextVar("tenant", default=None)
 

@@ -48,6 +48,7 @@ def poll(url, *names):
     return tuple(report[name] for name in ("status", *names)) if names else report["status"]
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     "given", [lambda r: r, lambda r: r.id, lambda r: UUID(r.id)], ids=["result", "id", "UUID"]
 )

@@ -164,6 +164,7 @@ def committed_groups():
         return other.execute("SELECT count(*) FROM auth_group").fetchone()[0]
 
 
+@pytest.mark.sample
 @pytest.mark.rule("3.10")
 @each_runner
 def test_rows_and_result_of_an_atomic_task_commit_together(tasks_queue, run, monkeypatch):
@@ -184,6 +185,7 @@ def test_rows_and_result_of_an_atomic_task_commit_together(tasks_queue, run, mon
     assert (result.status, result.return_value) == (TaskResultStatus.SUCCESSFUL, "a")
 
 
+@pytest.mark.sample
 @pytest.mark.rule("3.10")
 @each_runner
 @pytest.mark.parametrize("error", [ConnectionResetError(), ValueError()], ids=["retried", "not"])

@@ -24,7 +24,7 @@ from django_mqlite.worker.claiming.startup import NotReady, served_queues
 
 from . import calls
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.any_database]
 
 BACKEND = "django_mqlite.task_backend.MqliteBackend"
 

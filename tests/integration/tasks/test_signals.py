@@ -60,6 +60,7 @@ def test_task_enqueued_is_sent_after_commit_and_not_after_rollback(tasks_queue, 
     assert [(name, id) for name, _, _, id in sent] == [("task_enqueued", committed.id)]
 
 
+@pytest.mark.sample
 def test_task_started_is_sent_for_each_attempt_and_task_finished_once(tasks_queue, finish, sent):
     result = finish(calls.fail.using(max_attempts=2))
 

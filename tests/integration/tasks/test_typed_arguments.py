@@ -204,6 +204,7 @@ def test_option_in_the_wrong_setting_is_reported_with_the_right_one(settings):
 # Model instances
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize("task", [calls.note, calls.note_async], ids=["thread", "coroutine"])
 def test_instance_is_loaded_when_the_task_runs(run_all, task):
     group = Group.objects.create(name="before")

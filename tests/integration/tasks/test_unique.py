@@ -18,6 +18,7 @@ TASKS = [calls.report, calls.report_async, calls.report_with_context]
 each_task = pytest.mark.parametrize("task", TASKS, ids=lambda task: task.name)
 
 
+@pytest.mark.sample
 @pytest.mark.rule("13.9")
 @each_task
 def test_unique_call_returns_the_unfinished_result(tasks_queue, task, run_all):

@@ -19,7 +19,7 @@ from django_mqlite.verbs.delivery.settle import Settlement
 
 from . import calls
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 
 LOGGERS = list(dict.fromkeys([signals.logger, package_signals.logger]))
 CALL_HANDLERS = logging.Logger.callHandlers  # Sentry, which another test starts, replaces it

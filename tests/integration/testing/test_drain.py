@@ -60,6 +60,7 @@ def test_due_messages_are_handled_in_order(queue, transactional):
 class DrainInTestCase(TestCase):
     """The same in Django's own class, which rolls its transaction back at the end."""
 
+    @pytest.mark.sample
     def test_message_is_handled_on_the_connection_of_the_test(self):
         Queue.objects.create_queue("jobs")
         handler("jobs")(make_group)
@@ -71,6 +72,7 @@ class DrainInTestCase(TestCase):
         assert group_names() == ["a"]
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     ("function", "options", "states"),
     [

@@ -65,6 +65,7 @@ def test_update_of_a_guarded_column_is_refused_with_the_verb_to_use(queue, chang
         model.objects.update(**values)
 
 
+@pytest.mark.sample
 def test_bulk_update_and_save_of_a_guarded_column_are_refused(queue):
     message = enqueue("jobs", 1)
     before = row_of(message)

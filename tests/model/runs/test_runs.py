@@ -255,6 +255,7 @@ class RunMachine(RuleBasedStateMachine):
             getattr(self.model, verb)(self.model.nodes[label])
 
 
+@pytest.mark.sample
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("examples", sizes(SHORT, LONG))
 def test_runs_behave_like_the_model(clock, caplog, examples):

@@ -78,6 +78,7 @@ def test_expired_lease_is_shown_as_waiting_for_the_reaper(viewer, queue, clock):
     assert "unnamed worker, expired at 18:00:30 (5 s ago), waiting for the reaper" in page
 
 
+@pytest.mark.sample
 def test_failed_deliveries_are_shown_with_tracebacks(viewer, queue):
     message = Message.objects.enqueue("jobs", 1)
     for text in ("first trouble", "second trouble"):
@@ -131,6 +132,7 @@ def test_body_is_downloaded_as_inert_bytes(viewer, queue, data):
     assert response["X-Content-Type-Options"] == "nosniff"
 
 
+@pytest.mark.sample
 def test_body_download_requires_the_view_permission(make_staff, queue, caplog):
     message = Message.objects.enqueue("jobs", 1)
     url = reverse("admin:django_mqlite_message_body", args=[message.pk])

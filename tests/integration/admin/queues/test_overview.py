@@ -65,6 +65,7 @@ def facts(page: str) -> list[str]:
     return [" ".join(filter(None, part)) for part in parts]
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize("url", [QUEUES, PART])
 def test_queue_is_shown_with_counts_by_state(viewer, queue, url):
     Message.objects.enqueue_many("jobs", [b"x"] * 1_234, delay=60)

@@ -49,6 +49,7 @@ def test_page_shows_runs_and_outcome(operator, clock):
     assert "runs next at 18:02:00 (in 1 min)" in page
 
 
+@pytest.mark.sample
 @pytest.mark.rule("12.7")
 def test_schedule_is_paused_resumed_and_run(operator):
     assert "Schedule s paused." in text_of(act(operator, "pause"))
@@ -70,6 +71,7 @@ def test_schedule_is_paused_resumed_and_run(operator):
     ]
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     ("permissions", "action"),
     [([], "pause"), (["run_schedule"], "pause"), (["pause_schedule"], "run")],

@@ -66,6 +66,7 @@ def errors_of(client, name, **values):
     return {field: " ".join(texts) for field, texts in response.context["form"].errors.items()}
 
 
+@pytest.mark.sample
 def test_type_hints_convert_the_values(runner):
     assert call_of(runner, "plain", order="7") == (7, None, 0.5, True, None, (1,), "kept")
     assert call_of(
