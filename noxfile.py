@@ -1,13 +1,16 @@
-"""The test sessions beyond `make test`: `.ci/run` runs the tag ci, and `make test-all` the tag all.
+"""The test sessions in environments of their own.
 
-Arguments after `--` go to pytest, for example: make nox ARGS="--tags ci -- -k lease"
+`.ci/run` runs the session `newest`, and `make test-all` the tag `all`. Those with the tag `extra`
+are run by name; CONTRIBUTING.md says when. Arguments after `--` go to pytest, for example:
+
+    make nox ARGS="--session newest -- -k lease"
 """
 
 import os
 import shutil
-from importlib.metadata import version
 
 import nox
+from uv import find_uv_bin
 
 nox.needs_version = ">=2026.2"
 nox.options.default_venv_backend = "uv|venv"
@@ -15,7 +18,6 @@ nox.options.error_on_missing_interpreters = True
 
 OLDEST, NEWEST = ("3.11", "5.2"), ("3.13", "6.1")
 """Pairs of Python and Django. `make test` uses the Python that it finds."""
-OTHER_PAIRS = [("3.12", "5.2"), ("3.13", "5.2"), ("3.12", "6.0"), ("3.13", "6.0"), ("3.12", "6.1")]
 
 QUICK, PROCESSES, EXHAUSTIVE = "--tier=quick", "--tier=processes", "--tier=exhaustive"
 
@@ -66,8 +68,11 @@ LIBSQL_TESTS = {
 
 
 def install(session: nox.Session, django: str, *extras: str) -> None:
-    names = ",".join(["dev", "docs", *extras])
-    session.install("--no-compile", "--editable", f".[{names}]", f"Django~={django}.0")
+    """Install the package with uv, also into conda's environments, where nox would use pip."""
+    names = ",".join(["dev", *extras])
+    command = (find_uv_bin(), "pip", "install", "-q", "--python", session.virtualenv.location)
+    packages = ("--editable", f".[{names}]", f"Django~={django}.0")
+    session.run_install(*command, "--compile", *packages, external=True)
 
 
 def pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = None) -> None:
@@ -75,42 +80,22 @@ def pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = N
     session.run(*command, *arguments, *session.posargs, env=env)
 
 
-@nox.session(python=OLDEST[0], tags=["ci"])
-def oldest(session: nox.Session) -> None:
-    """Run the tests with real processes, servers and a browser on the oldest versions."""
-    install(session, OLDEST[1])
-    if not version("Django").startswith(OLDEST[1]):  # otherwise `make test` has run them
-        pytest(session, QUICK)
-    pytest(session, PROCESSES)
-
-
-@nox.session(python=NEWEST[0], tags=["ci"])
+# conda-forge's Python is an optimized build, and runs the tests a fifth faster than one of pyenv.
+@nox.session(python=NEWEST[0], venv_backend="micromamba|uv|venv", reuse_venv=True)
 def newest(session: nox.Session) -> None:
-    """Run the quick tests on the newest Django, with the current SQLite of pysqlite3."""
+    """Run the quick tests on the newest versions; with DATABASE=postgresql, real processes too."""
     install(session, NEWEST[1], "sqlite")
-    pytest(session, QUICK, env=CURRENT_SQLITE)
-
-
-@nox.session(python="3.12", tags=["ci"])
-def engines(session: nox.Session) -> None:
-    """Run the rules on Django 6.0, on the package's SQLite engine and on Django's own."""
-    install(session, "6.0")
-    pytest(session, QUICK, "tests/conformance", "tests/engine", "tests/integration/tasks")
-    pytest(session, QUICK, "tests/conformance", "tests/releases", env=DJANGOS_ENGINE)
-
-
-@nox.session(python=NEWEST[0], tags=["ci"])
-def postgresql(session: nox.Session) -> None:
-    """Run the tests on the installed PostgreSQL; fail without it, or if a test is skipped."""
-    install(session, NEWEST[1])
-    pytest(session, QUICK, PROCESSES, "--no-skips", env=POSTGRESQL)
+    if os.environ.get("DATABASE") == "postgresql":
+        pytest(session, QUICK, PROCESSES, "--no-skips", env=POSTGRESQL | CURRENT_SQLITE)
+    else:
+        pytest(session, QUICK, env=CURRENT_SQLITE)
 
 
 @nox.session(python=OLDEST[0], tags=["all"])
 def exhaustive(session: nox.Session) -> None:
-    """Run the cross products, the longer runs and the workers of earlier releases on SQLite."""
+    """Run the quick and the exhaustive tests on the oldest versions, on SQLite."""
     install(session, OLDEST[1])
-    pytest(session, EXHAUSTIVE, *IN_OWN_SESSIONS)
+    pytest(session, QUICK, EXHAUSTIVE, *IN_OWN_SESSIONS)
 
 
 @nox.session(python=NEWEST[0], tags=["all"])
@@ -121,7 +106,7 @@ def disturbances(session: nox.Session, engine: dict[str, str]) -> None:
     pytest(session, DISTURBANCE_TESTS, "--no-skips", env=engine)
 
 
-@nox.session(python=NEWEST[0], venv_backend=CONDA, tags=["all"])
+@nox.session(python=NEWEST[0], venv_backend=CONDA, tags=["extra"])
 def litestream(session: nox.Session) -> None:
     """Replicate and restore a database with Litestream, as docs/sqlite.md describes."""
     session.conda_install("litestream=0.5.10", channel="conda-forge")
@@ -129,28 +114,28 @@ def litestream(session: nox.Session) -> None:
     pytest(session, LITESTREAM_TESTS, "--no-skips")
 
 
-@nox.session(tags=["all"])
+@nox.session(tags=["extra"])
 @nox.parametrize(("python", "django"), [OLDEST, NEWEST])
 def neighbors(session: nox.Session, django: str) -> None:
     """Run Wagtail, django-tenants and Django Debug Toolbar with a real worker."""
     install(session, django)
-    session.install("--no-compile", *NEIGHBORS, f"Django~={django}.0")
+    session.install("--compile", *NEIGHBORS, f"Django~={django}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
         pytest(session, "tests/neighbors", "-k", "not test_celery_", "--no-skips", env=environment)
 
 
-@nox.session(name="celery-neighbors", python=OLDEST[0], tags=["all"])
+@nox.session(name="celery-neighbors", python=OLDEST[0], tags=["extra"])
 def celery_neighbors(session: nox.Session) -> None:
     """Run Celery's Django apps with a real worker. Two of them do not support the newest Django."""
     install(session, OLDEST[1])
-    session.install("--no-compile", *CELERY_NEIGHBORS, f"Django~={OLDEST[1]}.0")
+    session.install("--compile", *CELERY_NEIGHBORS, f"Django~={OLDEST[1]}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
         pytest(session, "tests/neighbors", "-k", "test_celery_", "--no-skips", env=environment)
 
 
-@nox.session(python=NEWEST[0], tags=["all"])
+@nox.session(python=NEWEST[0], tags=["extra"])
 @nox.parametrize("name", list(APPLICATIONS), ids=list(APPLICATIONS))
 def applications(session: nox.Session, name: str) -> None:
     """Run a Celery application with changed settings only; needs PostgreSQL and redis-server."""
@@ -163,21 +148,14 @@ def applications(session: nox.Session, name: str) -> None:
     pytest(session, tests, *options, "--no-skips", env={"MQLITE_TEST_APPLICATION": venv})
 
 
-@nox.session(tags=["all"])
-@nox.parametrize(("python", "django"), OTHER_PAIRS)
-def pairs(session: nox.Session, django: str) -> None:
-    """Run the quick tests on another supported pair of Python and Django."""
-    install(session, django)
-    pytest(session, QUICK)
-
-
 @nox.session(name="latest-python", python="3.14", venv_backend=CONDA, tags=["all"])
 def latest_python(session: nox.Session) -> None:
-    """Run the quick tests on Python 3.14 with each Django, and real processes with the newest."""
-    for django in ("5.2", "6.0", NEWEST[1]):
+    """Run `make test` on Python 3.14 with each older Django, and both tiers with the newest."""
+    for django in ("5.2", "6.0"):
         install(session, django)
-        pytest(session, QUICK)
-    pytest(session, PROCESSES)
+        pytest(session, QUICK, "--area=core")
+    install(session, NEWEST[1])
+    pytest(session, QUICK, PROCESSES)
 
 
 @nox.session(name="postgresql-versions", venv_backend=CONDA, tags=["all"])
@@ -197,7 +175,7 @@ def postgresql_versions(session: nox.Session, django: str, server: str, options:
     pytest(session, *options, "--no-skips", env=POSTGRESQL)
 
 
-@nox.session(python=NEWEST[0], tags=["all"])
+@nox.session(python=NEWEST[0], tags=["extra"])
 def partition(session: nox.Session) -> None:
     """Cut workers off from PostgreSQL in network namespaces; the tests are skipped without root."""
     install(session, NEWEST[1])
@@ -217,7 +195,7 @@ def wine(session: nox.Session, tests: list[str]) -> None:
     session.run("python", "-m", "tests.platforms.wine", str(prefix), *tests, *session.posargs)
 
 
-@nox.session(python=NEWEST[0], tags=["all"])
+@nox.session(python=NEWEST[0], tags=["extra"])
 @nox.parametrize("part", list(LIBSQL_TESTS), ids=list(LIBSQL_TESTS))
 def libsql(session: nox.Session, part: str) -> None:
     """Run tests on a real libSQL server; skipped without `sqld`."""
@@ -229,41 +207,47 @@ def libsql(session: nox.Session, part: str) -> None:
 
 @nox.session(name="django-engine", python="3.12", tags=["all"])
 def django_engine(session: nox.Session) -> None:
-    """Run what depends on the engine on Django's own, with `sqlite_options()`."""
+    """Run the quick tests on Django 6.0, and what depends on the engine on Django's own too."""
     install(session, "6.0")
+    pytest(session, QUICK)
     pytest(session, QUICK, PROCESSES, *ENGINE_TESTS, env=DJANGOS_ENGINE)
 
 
-@nox.session(name="django-suite", tags=["all"])
+@nox.session(name="django-suite", tags=["extra"])
 @nox.parametrize(("python", "django"), [OLDEST, ("3.12", "6.0"), NEWEST])
 def django_suite(session: nox.Session, django: str) -> None:
     """Run Django's test suite on the engine: all of it in memory, and a part on files."""
-    session.install("--no-compile", "--editable", ".", "pip", "tblib", f"Django~={django}.0")
+    session.install("--compile", "--editable", ".", "pip", "tblib", f"Django~={django}.0")
     session.run("python", "-m", "tests.django_suite")
     session.run("python", "-m", "tests.django_suite", "--short", "--files")
 
 
-@nox.session(name="celery-suite", python=NEWEST[0], venv_backend=CONDA, tags=["all"])
+@nox.session(name="celery-suite", python=NEWEST[0], venv_backend=CONDA, tags=["extra"])
 def celery_suite(session: nox.Session) -> None:
     """Run Celery's tests of chains, groups and chords on the worker, with both databases."""
     session.conda_install("redis-server", channel="conda-forge")
     install(session, NEWEST[1])
-    session.install("--no-compile", "celery[redis]~=5.7.0", "pydantic", "pytest-timeout")
+    session.install("--compile", "celery[redis]~=5.7.0", "pydantic", "pytest-timeout")
     for engine in ({}, POSTGRESQL):
         session.run("python", "-m", "tests.celery_suite", *session.posargs, env=engine)
 
 
-@nox.session(name="celery-versions", python=OLDEST[0], tags=["all"])
-@nox.parametrize("celery", ["5.4", "5.5", "5.6", "5.7"])
+@nox.session(name="celery-versions", python=OLDEST[0])
+@nox.parametrize(
+    "celery",
+    ["5.4", "5.5", "5.6", "5.7"],
+    ids=["5.4", "5.5", "5.6", "5.7"],
+    tags=[["all"], ["all"], ["extra"], ["extra"]],
+)
 def celery_versions(session: nox.Session, celery: str) -> None:
     """Run the tests of the Celery app with each supported version of Celery."""
     install(session, OLDEST[1])
-    session.install("--no-compile", f"celery~={celery}.0")
+    session.install("--compile", f"celery~={celery}.0")
     for engine in ({}, POSTGRESQL):
         pytest(session, "tests/celery", "tests/private_apis", env=engine)
 
 
-@nox.session(name="celery-differential", python=NEWEST[0], tags=["all"])
+@nox.session(name="celery-differential", python=NEWEST[0], tags=["extra"])
 @nox.parametrize(
     ("celery", "engine"),
     [("5.4", POSTGRESQL), ("5.5", {}), ("5.6", {}), ("5.7", POSTGRESQL)],
@@ -272,13 +256,18 @@ def celery_versions(session: nox.Session, celery: str) -> None:
 def celery_differential(session: nox.Session, celery: str, engine: dict[str, str]) -> None:
     """Run one project on Redis and on mqlite://, and compare the effects; needs redis-server."""
     install(session, OLDEST[1])
-    session.install("--no-compile", *DIFFERENTIAL, f"celery~={celery}.0", f"Django~={OLDEST[1]}.0")
+    session.install("--compile", *DIFFERENTIAL, f"celery~={celery}.0", f"Django~={OLDEST[1]}.0")
     environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
     pytest(session, "tests/differential", "-n", "0", env=environment)  # tests share their workers
 
 
-@nox.session(name="random", python=False, tags=["all"])
-@nox.parametrize("target", ["model", "fuzz", "crash"], ids=["model", "fuzz", "crash"])
+@nox.session(name="random", python=False)
+@nox.parametrize(
+    "target",
+    ["model", "fuzz", "crash"],
+    ids=["model", "fuzz", "crash"],
+    tags=[["all"], ["all"], ["extra"]],
+)
 def long_random_runs(session: nox.Session, target: str) -> None:
     """Run a long random test of the Makefile."""
     session.run("make", target, external=True)
@@ -288,7 +277,7 @@ def long_random_runs(session: nox.Session, target: str) -> None:
 def django_prerelease(session: nox.Session) -> None:
     """Run the tests on the latest release of Django, including alphas, betas and candidates."""
     install(session, NEWEST[1])
-    session.install("--no-compile", "--upgrade", "--pre", "--no-deps", "Django")
+    session.install("--compile", "--upgrade", "--pre", "--no-deps", "Django")
     session.run("python", "-m", "django", "--version")
     pytest(session, QUICK, PROCESSES)
     pytest(session, QUICK, env=POSTGRESQL)

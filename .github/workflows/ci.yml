@@ -1,4 +1,4 @@
-# The three tiers of CONTRIBUTING.md. None of them needs a hosting service.
+# The checks that CONTRIBUTING.md describes. None of them needs a hosting service.
 name: CI
 
 on:
@@ -57,7 +57,7 @@ jobs:
       - uses: actions/checkout@v4
       - id: list
         run: |
-          sessions=$(pipx run nox --list --json --tags all | jq -c 'map(.session)')
+          sessions=$(pipx run --spec 'nox[uv]' nox --list --json --tags all extra | jq -c 'map(.session)')
           echo "sessions=$sessions" >> "$GITHUB_OUTPUT"
 
   test-all: # one job for each part, because together they exceed the time limit of a job
