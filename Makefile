@@ -28,7 +28,7 @@ demo: $(DEMO) ## Run the shop, kill a worker, and audit every order
 
 test: $(INSTALLED) ## Test the core and a sample of the rest; or AREA=celery, or AREA=all
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
-	$(PYTEST) -q -n 2 --dist loadgroup --tier $(TIER) --area $(AREA)
+	$(PYTEST) -q -n 2 --dist loadgroup --tier=$(TIER) --area=$(AREA)
 	@$(if $(filter core,$(AREA)),echo "That was the core and a sample of the rest. Try AREA=celery or AREA=all.")
 
 rule: $(INSTALLED) ## Run the tests of a rule of docs/conformance.md, for example RULE=4.2

@@ -13,7 +13,7 @@ import nox
 from uv import find_uv_bin
 
 nox.needs_version = ">=2026.2"
-nox.options.default_venv_backend = "uv|venv"
+nox.options.default_venv_backend = "uv"
 nox.options.error_on_missing_interpreters = True
 
 OLDEST, NEWEST = ("3.11", "5.2"), ("3.13", "6.1")
@@ -72,7 +72,7 @@ def install(session: nox.Session, django: str, *extras: str) -> None:
     names = ",".join(["dev", *extras])
     command = (find_uv_bin(), "pip", "install", "-q", "--python", session.virtualenv.location)
     packages = ("--editable", f".[{names}]", f"Django~={django}.0")
-    session.run_install(*command, "--compile", *packages, external=True)
+    session.run_install(*command, "--upgrade", "--compile", *packages, external=True)
 
 
 def pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = None) -> None:
@@ -81,7 +81,7 @@ def pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = N
 
 
 # conda-forge's Python is an optimized build, and runs the tests a fifth faster than one of pyenv.
-@nox.session(python=NEWEST[0], venv_backend="micromamba|uv|venv", reuse_venv=True)
+@nox.session(python=NEWEST[0], venv_backend="micromamba|uv", reuse_venv=True)
 def newest(session: nox.Session) -> None:
     """Run the quick tests on the newest versions; with DATABASE=postgresql, real processes too."""
     install(session, NEWEST[1], "sqlite")
@@ -150,7 +150,7 @@ def applications(session: nox.Session, name: str) -> None:
 
 @nox.session(name="latest-python", python="3.14", venv_backend=CONDA, tags=["all"])
 def latest_python(session: nox.Session) -> None:
-    """Run `make test` on Python 3.14 with each older Django, and both tiers with the newest."""
+    """Run `make test` on Python 3.14 with each older Django, and CI's tests with the newest."""
     for django in ("5.2", "6.0"):
         install(session, django)
         pytest(session, QUICK, "--area=core")

@@ -18,8 +18,6 @@ from django_mqlite.testing import drain
 from django_mqlite.worker.delivery.cancellation import track_subprocesses
 from tests.support.waiting import PATIENCE, wait_until
 
-pytestmark = pytest.mark.any_database
-
 SHORT = 0.02
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n) SELECT count(*) FROM n"

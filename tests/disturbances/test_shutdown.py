@@ -14,7 +14,6 @@ FINISHED = ("task", "celery", "step")
 
 
 @pytest.mark.rule("10.7")
-@pytest.mark.any_database
 @cross_product(pool=list(POOLS), kind=["atomic task", "task", "atomic step", "async handler"])
 def test_work_that_finishes_beside_a_long_transaction_runs_once(site, pool, kind):
     site.busy_timeout = HOUR

@@ -82,3 +82,10 @@ def test_unknown_area_is_refused_with_the_known_ones(subprocesses):
 
     assert process.returncode == pytest.ExitCode.USAGE_ERROR
     assert "celery" in process.stderr
+
+
+def test_area_without_quick_tests_suggests_another_tier(subprocesses):
+    process = collect("--area=disturbances", "--tier=quick")
+
+    assert process.returncode == pytest.ExitCode.NO_TESTS_COLLECTED
+    assert "Try TIER=processes" in process.stdout

@@ -29,7 +29,7 @@ CUTS = 1 if IS_LONG else 16
 
 LOCK_MS = 600_000
 
-pytestmark = [pytest.mark.rule("24.7"), pytest.mark.any_database]
+pytestmark = pytest.mark.rule("24.7")
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -60,3 +60,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     area = config.getoption("--area")
     config.hook.pytest_deselected(items=[item for item in items if not is_in_area(item, area)])
     items[:] = [item for item in items if is_in_area(item, area)]
+
+
+def pytest_terminal_summary(
+    terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config
+) -> None:
+    area = config.getoption("--area")
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and area not in ("core", "all"):
+        terminalreporter.write_line(
+            f"The area {area} has no tests of this tier. "
+            "Try TIER=processes, or its nox session in CONTRIBUTING.md."
+        )

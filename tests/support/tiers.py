@@ -20,7 +20,7 @@ DATABASE = "postgresql" if os.environ.get("MQLITE_TEST_ENGINE") == "postgresql" 
 
 @pytest.fixture(scope="session")
 def subprocesses() -> None:
-    """Allow the test to start processes, which takes it out of `make test`."""
+    """Allow the test to start processes, which takes it out of the quick tier."""
 
 
 def tier_of(item: pytest.Item, database: str = DATABASE) -> str:

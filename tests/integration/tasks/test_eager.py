@@ -22,8 +22,6 @@ from tests.support.waiting import PATIENCE
 
 from . import calls
 
-pytestmark = pytest.mark.any_database
-
 
 @pytest.fixture(autouse=True)
 def eager_backend(make_queue, set_tasks):
