@@ -52,6 +52,13 @@ logger = get_logger("django_mqlite")
 
 
 def send_after_commit(
+    using: str, signal: Signal, message: "Message | Released", **facts: Any
+) -> None:
+    """Call send_now() once the transaction is committed, and not if it is rolled back."""
+    after_commit(using, partial(send_now, using, signal, message, **facts))
+
+
+def send_now(
     using: str,
     signal: Signal,
     message: "Message | Released",
@@ -60,22 +67,10 @@ def send_after_commit(
     worker: str | None = None,
     **facts: Any,
 ) -> None:
-    """Send `signal` about `message` once the transaction is committed.
+    """Send `signal` about `message`. Errors of receivers are logged.
 
-    `message` is an instance, or a row with the same attributes if `sender` is given. Errors of
-    receivers are logged. Nothing is sent if the transaction is rolled back.
+    `message` is an instance, or a row with the same attributes if `sender` is given.
     """
-    after_commit(using, partial(_send, using, signal, message, sender, worker, facts))
-
-
-def _send(
-    using: str,
-    signal: Signal,
-    message: "Message | Released",
-    sender: type[Any] | None,
-    worker: str | None,
-    facts: Mapping[str, Any],
-) -> None:
     signal.send_robust(
         sender or type(message),
         using=using,

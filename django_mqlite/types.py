@@ -265,7 +265,7 @@ class WorkerRecord:
 
     `process_started_at`: seconds, as the system counts them; with the pid, it identifies a process.
     `reaps`: it also runs the reaper. A worker without queues runs nothing else.
-    `supervisor_pid`: the process that supervises it under `--processes`; otherwise 0.
+    `supervisor_pid`: 0, except for a child of `--processes` in version 0.3 or earlier.
     `queue_slots`: how many of the `slots` belong to single queues; the other queues share the rest.
     `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
     """

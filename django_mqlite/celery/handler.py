@@ -1,6 +1,7 @@
 """The handler of Celery's messages: decide whether a task may start, then run it."""
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import Any
 
 from celery import states
@@ -146,10 +147,10 @@ def _lost(cause: str) -> Rejection:
 
 def _run_task(run: TaskRun) -> HandlerResult:
     run.has_state = bool(run.request.get("retries")) or run.message.errors is not None
-    if node := this_node():
-        node.count(run.task.name)
+    node = this_node()
     try:
-        _trace(run)
+        with node.running(run.task.name, run.message.pk) if node else nullcontext():
+            _trace(run)
         return run.result()
     except BaseException as raised:
         error = raised.reason if isinstance(raised, CommitFailed) else raised

@@ -37,15 +37,22 @@ class Worker:
 def serving(name: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
     """Send the signals of a process's start before the block, and those of its end after it."""
     if (node := this_node()) and (worker := celery_worker()):
-        return nullcontext() if node.pid == os.getpid() else _in_prefork_child(worker, shutdown)
+        if node.pid == os.getpid():
+            return nullcontext()
+        node.add_child(_place())
+        return _in_prefork_child(worker, shutdown)
     app = celery_app()
     return _in_runworker(app, name, shutdown) if is_broker_of(app) else nullcontext()
+
+
+def _place() -> int:
+    return int(vars(multiprocessing.current_process())["index"])
 
 
 @contextmanager
 def _in_prefork_child(worker: Any, shutdown: ShutdownEvents) -> Iterator[None]:
     process = multiprocessing.current_process()
-    index = billiard.current_process().index = vars(process)["index"]
+    index = billiard.current_process().index = _place()
     process.name = billiard.current_process().name = f"ForkPoolWorker-{index + 1}"
     worker.app.loader.init_worker_process()
     if "%i" in str(worker.logfile).lower():
@@ -79,8 +86,12 @@ def _in_runworker(app: Any, name: str, shutdown: ShutdownEvents) -> Iterator[Non
                 unsent.pop().send(name, sig=None, how="Warm", exitcode=int(shutdown.failed))
 
     shutdown.on_request(announce_shutdown)
+    node = Node(default_nodename(None), worker)
+    if "index" in vars(multiprocessing.current_process()):
+        node.set_worker(name)
+        node.add_child(0)
     try:
-        with Node(default_nodename(None), worker) as node, node.announced():
+        with node, node.announced():
             yield
     finally:
         announce_shutdown()

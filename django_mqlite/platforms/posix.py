@@ -108,11 +108,11 @@ def blocking_ctrl_c() -> Iterator[None]:
 CAN_FORK: bool = True
 """True if the system has fork() and exec()."""
 
+FORKS_SAFELY: bool = sys.platform != "darwin"
+"""True if a fork can go on without exec(). On macOS, system libraries may crash in it."""
+
 DETACHED: Mapping[str, Any] = {"start_new_session": True}
 """The arguments of Popen for a process that Ctrl-C does not reach."""
-
-MAX_WAIT_OBJECTS: int = sys.maxsize
-"""The limit of `multiprocessing.connection.wait()`."""
 
 
 def register_at_fork(**hooks: Callable[[], object]) -> None:

@@ -188,8 +188,8 @@ def blocking_ctrl_c() -> AbstractContextManager[None]:
 # Starting and watching processes
 
 CAN_FORK: bool = False
+FORKS_SAFELY: bool = False
 DETACHED: Mapping[str, Any] = {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
-MAX_WAIT_OBJECTS: int = 60
 
 LAUNCHER = "MQLITE_LAUNCHER"
 """The environment variable with the pid of the process that restarts this one."""

@@ -13,14 +13,9 @@ MAX_THREADS = 1_000
 MAX_PROCESSES = 256
 
 
-def worker_name(*, pid: int | None = None, unique: str | None = None) -> str:
+def worker_name() -> str:
     """Return the name of a worker: host, pid, and a random part in case the pid is reused."""
-    return f"{socket.gethostname()}:{pid or os.getpid()}:{unique or unique_part()}"
-
-
-def unique_part() -> str:
-    """Return the random last part of a worker name."""
-    return secrets.token_hex(2)
+    return f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(2)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,9 +36,9 @@ class QueueSelection:
 class WorkerOptions:
     """The options of `runworker`; times are in seconds.
 
-    Queues are served strictly in order or, if `round_robin` is true, in rotation. If
-    `supervised` is true, the process is a supervisor's child; with `in_main_thread`, it runs one
-    handler at a time, in its main thread.
+    Queues are served strictly in order or, if `round_robin` is true, in rotation.
+    Handlers run in `children` processes, or if that is 0, in the worker's own. The threads and the
+    limits apply to each such process; with `in_main_thread`, it runs one handler at a time there.
     `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
     `dormant_queues` are served too, once a task is next in them, and so are the queues in
     `selection` that an extension creates later.
@@ -56,6 +51,7 @@ class WorkerOptions:
     dormant_queues: tuple[str, ...] = ()
     selection: QueueSelection | None = None
     round_robin: bool = False
+    children: int = 0
     threads: int = DEFAULT_THREADS
     queue_threads: Mapping[str, int] = field(default_factory=dict)
     burst: bool = False
@@ -65,6 +61,10 @@ class WorkerOptions:
     reaper: bool = True
     schedules: bool = True
     embedded: bool = False
-    supervised: bool = False
     in_main_thread: bool = False
     name: str = field(default_factory=worker_name)
+
+    @property
+    def processes(self) -> int:
+        """The number of processes that run handlers."""
+        return self.children or 1

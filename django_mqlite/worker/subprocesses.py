@@ -1,14 +1,14 @@
 """End the processes that handlers have started, so that none runs beside the next delivery.
 
 A process in a session of its own (`start_new_session=True`, `setsid`) is meant to outlive its
-parent, and is left alone. After a crash, the supervisor or the next worker on the machine finds the
-processes by MARK. It misses programs that were started without that variable, and the forks of a
-worker without a supervisor.
+parent, and is left alone. After a crash, the main process or the next worker on the machine finds
+the processes by MARK. It misses programs that were started without that variable, and the forks of
+a worker without children.
 """
 
 import os
 import signal
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 import psutil
@@ -21,20 +21,36 @@ MARK = "MQLITE_WORKER"
 
 def mark_subprocesses(worker: str) -> None:
     """Mark the programs that this process starts, so that they can be found after its death."""
-    os.environ[MARK] = _mark(worker, os.getpid())
+    os.environ[MARK] = f"{worker} {system.session_of(os.getpid())}"
+
+
+def mark_of_child(worker: str, child: str) -> str:
+    """Return the mark of a child's programs, which marked_by() also finds for its worker."""
+    return f"{worker}/{child}"
 
 
 def marked_by(worker: str) -> list[psutil.Process]:
-    """Return the programs that the worker has started on this machine."""
-    return [
-        process
-        for process in psutil.process_iter()
-        if process.pid != os.getpid() and _mark_of(process) == _mark(worker, process.pid)
-    ]
+    """Return the programs that the worker, or a child with this mark, has started here."""
+    return [process for process in psutil.process_iter() if _is_marked(process, worker)]
 
 
-def _mark(worker: str, pid: int) -> str:
-    return f"{worker} {system.session_of(pid)}"
+def _is_marked(process: psutil.Process, worker: str) -> bool:
+    name, _, session = (_mark_of(process) or "").rpartition(" ")
+    is_of_worker = name == worker or name.startswith(mark_of_child(worker, ""))
+    is_other = process.pid != os.getpid()
+    return is_of_worker and is_other and session == str(system.session_of(process.pid))
+
+
+def watch_subprocesses(worker: str) -> Callable[[], None]:
+    """Return a function that kills the processes that are started from now on."""
+    mark_subprocesses(worker)
+    earlier = set(children_of(os.getpid()))
+
+    def end_subprocesses() -> None:
+        kill(with_descendants(set(children_of(os.getpid())) - earlier))
+        kill(marked_by(worker))
+
+    return end_subprocesses
 
 
 def _mark_of(process: psutil.Process) -> str | None:

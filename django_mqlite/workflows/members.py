@@ -12,7 +12,6 @@ from ..handlers import Handler
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..task_backend import Call
-from ..task_backend.runner import send_succeeded
 from ..types import Completion, HandlerResult, State
 from ..verbs.delivery.settle import Settlement
 from ..verbs.delivery.under_lease import commit, settle_in_transaction
@@ -74,7 +73,7 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
     outcome = result.outcome
     if not isinstance(outcome, Completion) or message.state != State.LOCKED:
         return result
-    message.delivery.on_completed = _after_commit
+    message.delivery.follow_up = _wake_parents
     if not outcome.retain_ms:  # the trigger would not see the value of a message that is deleted
         outcome = replace(outcome, retain_ms=1)
     if siblings:
@@ -110,6 +109,5 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
         children.announce()
 
 
-def _after_commit(messages: Sequence[Message]) -> None:
-    send_succeeded(messages)
+def _wake_parents(messages: Sequence[Message]) -> None:
     wake_parents(str(messages[0]._state.db), [message.pk for message in messages])

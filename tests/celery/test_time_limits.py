@@ -12,10 +12,10 @@ import pytest
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from django.db import connection, transaction
 
-from django_mqlite.celery.time_limits import Alarm
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from django_mqlite.worker.delivery.cancellation import track_subprocesses
+from django_mqlite.worker.delivery.watcher import Watcher
 from tests.support.waiting import PATIENCE, wait_until
 
 SHORT = 0.02
@@ -27,17 +27,17 @@ repeating = threading.Event()
 
 
 @pytest.fixture
-def patient_alarm(monkeypatch):
-    """Hold the alarm back until the task is in repeat(), however slow the machine is."""
-    watch = Alarm._watch
+def patient_watcher(monkeypatch):
+    """Hold the watcher back until the task is in repeat(), however slow the machine is."""
+    run = Watcher._run
 
-    def watch_later(alarm, *times):
+    def run_later(watcher):
         repeating.wait(PATIENCE)
         repeating.clear()
-        watch(alarm, *times)
+        run(watcher)
 
     repeating.clear()
-    monkeypatch.setattr(Alarm, "_watch", watch_later)
+    monkeypatch.setattr(Watcher, "_run", run_later)
 
 
 def repeat(step=lambda: None):
@@ -90,7 +90,7 @@ def test_limit_ends_a_busy_task_once(app, task, source, option, error):
         lambda: time.sleep(0.001),
     ],
 )
-def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step, patient_alarm):
+def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step, patient_watcher):
     @task(soft_time_limit=SHORT)
     def careful():
         try:
@@ -104,7 +104,7 @@ def test_task_can_catch_its_soft_limit_and_use_the_database(task, add, step, pat
     assert add.AsyncResult(result.get()).get() == 3
 
 
-def test_soft_limit_leaves_no_transaction_of_delay_open(task, add, patient_alarm):
+def test_soft_limit_leaves_no_transaction_of_delay_open(task, add, patient_watcher):
     @task
     def send():
         with suppress(SoftTimeLimitExceeded):
@@ -163,7 +163,7 @@ def test_limit_waits_until_a_context_manager_has_been_entered(task):
     assert steps != ["begun"]
 
 
-def test_hard_limit_ends_a_task_that_catches_every_error(task, patient_alarm):
+def test_hard_limit_ends_a_task_that_catches_every_error(task, patient_watcher):
     caught = []
 
     @task(time_limit=SHORT, autoretry_for=(Exception,))
@@ -233,7 +233,7 @@ def test_limit_kills_a_subprocess_that_was_still_starting(task, monkeypatch):
 
 
 @pytest.mark.parametrize("place", ["the end of atomic()", "a finalizer"])
-def test_limit_waits_for_the_calls_of_fragile_code(task, patient_alarm, monkeypatch, place):
+def test_limit_waits_for_the_calls_of_fragile_code(task, patient_watcher, monkeypatch, place):
     def linger():
         repeating.set()
         deadline = time.monotonic() + 3 * SHORT

@@ -197,7 +197,7 @@ def test_discards_and_activations_are_one_statement_whatever_their_number():
 @pytest.mark.rule("15.3")
 def test_check_for_ended_leases_is_one_read_after_a_commit_and_none_without():
     claimed = Message.objects.claim("jobs", limit=8)
-    pool = SimpleNamespace(running=claimed, cancel=lambda *_: False)
+    pool = SimpleNamespace(running=claimed)
     renewer = LeaseRenewer("default", pool)
 
     with counted(1):

@@ -66,12 +66,12 @@ def test_wait_for_the_settle_is_not_run_time(clock):
     enqueue_call("shop.mail")
     (message,) = Message.objects.claim("jobs")
     clock.advance(2)
-    entry, finished = new_entry(), [DeliveryResult(message, None)]
+    entry, finished = new_entry(), [DeliveryResult(message, None).settlement()]
     pool, options = (
         SimpleNamespace(take_finished=lambda: finished),
         WorkerOptions(using="default", queues=("jobs",)),
     )
-    settles = PendingSettles(options, pool, entry=entry, on_retry=lambda: None)
+    settles = PendingSettles(options, pool, handlers={}, entry=entry, on_retry=lambda: None)
 
     clock.advance(5)
     settles.collect()

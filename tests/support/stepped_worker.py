@@ -12,7 +12,7 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.doorbell import postgresql
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
 from django_mqlite.worker.delivery.executor import Executor
-from django_mqlite.worker.delivery.pool import Pool
+from django_mqlite.worker.delivery.thread_pool import ThreadPool
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.shutdown import Shutdown
 
@@ -22,11 +22,12 @@ class SteppedWorker:
 
     def __init__(self, *queues, threads=8):
         executor = Executor(handlers={}, using="default")
-        self.pool = Pool(
+        self.pool = ThreadPool(
             executor.run, threads=threads, on_finished=lambda: None, in_main_thread=True
         )
         self.consumer = consumer.Consumer(
             WorkerOptions(using="default", queues=queues, threads=threads),
+            {},
             pool=self.pool,
             wakeup=SimpleNamespace(poll_interval=1),
             shutdown=Shutdown(),
@@ -37,10 +38,12 @@ class SteppedWorker:
         return [message.subject for message in self.pool.running]
 
     def poll(self) -> None:
-        self.consumer._queues.may_have_work = True  # SQLite reports only the commits of others
+        self.consumer._queues.expect_messages()  # SQLite reports only the commits of others
         self.consumer.poll()
 
     def run_handlers(self) -> None:
+        for message in self.pool.running:
+            message.delivery.commit_in_batch = None  # no loop runs meanwhile
         self.pool._run_waiting()
 
     def step(self) -> None:

@@ -6,6 +6,7 @@ descriptor would drop the locks that its connections hold.
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -63,12 +64,11 @@ class Worker:
 
     @property
     def children(self) -> list[psutil.Process]:
-        """The processes that work, without the one in which multiprocessing tracks resources."""
+        """The living children that have been ready to run handlers."""
         working = []
-        for child in psutil.Process(self.pid).children():
-            with suppress(psutil.NoSuchProcess):  # it has just ended
-                if "resource_tracker" not in " ".join(child.cmdline()):
-                    working.append(child)
+        for pid in re.findall(r" serves .* in process (\d+)", self.output):
+            with suppress(psutil.NoSuchProcess):  # it has ended
+                working.append(psutil.Process(int(pid)))
         return working
 
     def wait_ready(self, starts: int = 1) -> "Worker":

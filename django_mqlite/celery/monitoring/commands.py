@@ -154,11 +154,11 @@ class Inspection:
 
     def stats(self, **_: Any) -> Any:
         first = min(self.parts, key=lambda part: part["started_at"])
-        slots = sum(
-            part["pool"].get("max-concurrency") or sum(worker.slots for worker in part["workers"])
-            for part in self.parts
-        )
-        pids = sorted(worker.pid for worker in self._workers.values())
+        pools = [part for part in self.parts if part["pool"]]
+        pooled = {worker.worker for part in pools for worker in part["workers"]}
+        slots = sum(part["pool"]["max-concurrency"] for part in pools)
+        slots += sum(worker.slots for name, worker in self._workers.items() if name not in pooled)
+        pids = sorted({pid for part in self.parts for pid, _ in _slots_of(part)})
         return {
             "broker": {"transport": "mqlite"},
             "pid": first["process"]["pid"],
@@ -199,8 +199,21 @@ class Inspection:
                 "priority": stored.get("properties", {}).get("priority"),
                 "redelivered": message.errors is not None,
             },
-            "worker_pid": worker and worker.pid,
+            "worker_pid": worker and self._pid_of(message, worker),
         }
+
+    def _pid_of(self, message: Message, worker: WorkerRecord) -> int | None:
+        """Return the process that runs the task, or None if a child has not yet recorded it."""
+        parts = [part for part in self.parts if worker in part["workers"]]
+        slots = [slot for part in parts for slot in _slots_of(part)]
+        return next((pid for pid, id in slots if id == message.pk or pid == worker.pid), None)
+
+
+def _slots_of(part: Description) -> list[tuple[int, int]]:
+    """Return the pid and the message of each slot of the children, or else the workers' pids."""
+    if "worker" in part:
+        return [(pid, id) for pid, id in part["slots"]]
+    return [(worker.pid, 0) for worker in part["workers"]]
 
 
 def _attributes(task: str, stored: dict[str, str], names: Any) -> list[tuple[str, Any]]:

@@ -1,9 +1,9 @@
-"""Celery's nodes. Each `celery worker`, and each process of `runworker`, describes itself in a row.
+"""Celery's nodes. Each `celery worker`, and each process with handlers of `runworker`, has a row.
 
-The registrations of worker processes are not enough: they do not list the tasks, and a node that
-is replacing its only child has none.
+The registrations of workers are not enough: they list neither the tasks nor the children.
 """
 
+import itertools
 import json
 import os
 import time
@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from hashlib import sha256
 from multiprocessing.sharedctypes import RawArray
-from threading import Event, Thread
+from threading import Event, Thread, local
 from typing import Any, Self
 
 import psutil
@@ -28,6 +28,7 @@ from ...models import Message
 from ...transactions import service_connection
 from ...utils.foreign_code import get_logger
 from ...verbs.statistics.workers import LIVE_WITHIN_MS
+from ...worker.options import MAX_THREADS
 from ...worker.upkeep.identity import ProcessIdentity, this_process
 from ...worker.upkeep.registry import WRITE_INTERVAL, running_workers
 from ..models import Record
@@ -85,6 +86,9 @@ class Node:
         }
         self._indexes = {name: index for index, name in enumerate(self._description["tasks"])}
         self._counts: Any = RawArray("q", len(self._indexes))
+        self._slots: Any = RawArray("q", 2 * MAX_THREADS)
+        """For each child or thread that runs tasks, its pid and the id of its message."""
+        self._of_thread, self._unused_slots = local(), itertools.cycle(range(MAX_THREADS))
         self._is_written, self._is_ending = Event(), Event()
 
     def __enter__(self) -> Self:
@@ -94,10 +98,27 @@ class Node:
     def __exit__(self, *_: object) -> None:
         _in_process.remove(self)
 
-    def count(self, task: str) -> None:
+    def set_worker(self, name: str) -> None:
+        """Record that the tasks run in children of this worker."""
+        self._description["worker"] = name
+
+    def add_child(self, place: int) -> None:
+        """Record that this process is the child that runs tasks in this place."""
+        self._slots[2 * place] = os.getpid()
+        self._unused_slots = itertools.cycle(range(place, MAX_THREADS))
+
+    @contextmanager
+    def running(self, task: str, id: int) -> Iterator[None]:
         """Count a start, without a lock: a child that is killed would never release it."""
         if task in self._indexes:
             self._counts[self._indexes[task]] += 1
+        if (slot := getattr(self._of_thread, "slot", None)) is None:
+            slot = self._of_thread.slot = 2 * next(self._unused_slots)
+        self._slots[slot], self._slots[slot + 1] = os.getpid(), id
+        try:
+            yield
+        finally:
+            self._slots[slot + 1] = 0
 
     @contextmanager
     def announced(self) -> Iterator[None]:
@@ -114,11 +135,11 @@ class Node:
     def _announce(self) -> None:
         written, due_at = None, 0.0
         while not self._is_ending.is_set():
-            counts = list(self._counts)
-            if counts != written or time.monotonic() >= due_at:
+            facts = self._counts[:], self._slots[:]
+            if facts != written or time.monotonic() >= due_at:
                 with _brief_connection():
-                    self._write(counts)
-                    written, due_at = counts, time.monotonic() + WRITE_INTERVAL
+                    self._write(*facts)
+                    written, due_at = facts, time.monotonic() + WRITE_INTERVAL
             self._is_written.set()
             if custom_commands():
                 self._run_commands()
@@ -126,10 +147,11 @@ class Node:
         with _brief_connection(), transaction() as rows:
             rows.delete("node", self._key)
 
-    def _write(self, counts: list[int]) -> None:
+    def _write(self, counts: list[int], slots: list[int]) -> None:
         total = {name: count for name, count in zip(self._indexes, counts, strict=True) if count}
+        used = [(pid, id) for pid, id in zip(slots[::2], slots[1::2], strict=True) if pid]
         with transaction() as rows:
-            description = {**self._description, "total": total, "seen_at": rows.now}
+            description = {**self._description, "total": total, "slots": used, "seen_at": rows.now}
             rows.put("node", self._key, json.dumps(description, default=str), KEEP_MS)
 
     def _run_commands(self) -> None:
@@ -181,7 +203,10 @@ def live_nodes() -> dict[str, list[Description]]:
                 for worker in workers
                 if (worker.boot_id, worker.pid_namespace)
                 == (process.boot_id, process.pid_namespace)
-                and process.pid in (worker.pid, worker.supervisor_pid)
+                and (
+                    process.pid in (worker.pid, worker.supervisor_pid)
+                    or worker.worker == description.get("worker")
+                )
             ]
             nodes[description["name"]].append({**description, "key": key, "workers": own})
     return dict(sorted(nodes.items()))

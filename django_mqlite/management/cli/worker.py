@@ -148,11 +148,13 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         worker = resolve()
         if not options["ignore_other_machines"]:
             launch.wait_for_other_machine(using, shutdown)
-        serve_metrics(using, options)
-        if options["reload"]:
-            code = launch.run_reloading(worker, handlers, shutdown, restore_signals=signals.close)
-        else:
-            code = launch.run_worker(worker, handlers, shutdown, processes=options["processes"])
+        with launch.fork_server_for(worker) as forks:  # before there are threads and sockets
+            serve_metrics(using, options)
+            if options["reload"]:
+                restore = signals.close
+                code = launch.run_reloading(worker, handlers, shutdown, restore_signals=restore)
+            else:
+                code = launch.run_worker(worker, handlers, shutdown, forks)
     if code:
         sys.exit(code)
 
@@ -172,6 +174,7 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
     selection = QueueSelection(tuple(included or ["*"]), tuple(excluded))
     dormant = dormant_queues(using, handlers, selection)
     own = threads_by_queue((*queues, *dormant), given)
+    in_main_thread = options["pool"] == "processes"
     return WorkerOptions(
         using=using,
         queues=queues,
@@ -180,7 +183,8 @@ def _worker_options(using: str, handlers: Mapping[str, Handler], options: Option
         round_robin=not given,
         threads=total_threads((*queues, *dormant), own, options["threads"]),
         queue_threads=own,
-        in_main_thread=options["pool"] == "processes",
+        children=options["processes"] if in_main_thread or options["processes"] > 1 else 0,
+        in_main_thread=in_main_thread,
         **{name: options[name] for name in OPTIONS},
     )
 

@@ -115,10 +115,10 @@ class Workers(MetaRows, Protocol):
 
     def held_leases(
         self, workers: Sequence[str], *, now: int
-    ) -> list[tuple[str, str, int, str, int, int, int]]:
+    ) -> list[tuple[str, str, int, str, int]]:
         """Return the live leases of these workers.
 
-        A row is: worker, queue, id, lock token, locked at, locked until, the queue's lock duration.
+        A row is: worker, queue, id, lock token, locked at.
         """
         return self.HELD_LEASES.all(self.connection, workers=self.array(workers), now=now)
 

@@ -24,8 +24,7 @@ class Workers(PostgreSQL, common.Workers):
         return bool((self.LOCK_TASKS if wait else self.TRY_LOCK_TASKS).all(self.connection))
 
     HELD_LEASES = Statement(f"""
-        SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
-               q.lock_duration_ms
+        SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at
           FROM mqlite_queues AS q
           JOIN mqlite_messages AS m ON m.queue = q.name
          WHERE m.state = 'locked' AND {IS_HELD}

@@ -9,8 +9,7 @@ from .base import SQLite
 class Workers(SQLite, common.Workers):
     # Few messages are locked at the same time, so the worker's name needs no index.
     HELD_LEASES = Statement(f"""
-        SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at, m.locked_until,
-               q.lock_duration_ms
+        SELECT m.locked_by, m.queue, m.id, m.lock_token, m.locked_at
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_locked ON m.queue = q.name
          WHERE m.state = 'locked' AND {IS_HELD}

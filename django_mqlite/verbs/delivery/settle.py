@@ -48,6 +48,12 @@ class Settlement:
     """True once a wait for a lock was in vain. The check would cost every settle a statement."""
     ended_ms: int | None = None
     """The time at which the handler ended, if a worker ran one."""
+    on_written: Callable[[bool], None] | None = None
+    """A callback for a worker's last attempt to write it, which receives whether that succeeded."""
+    is_awaited: bool = False
+    """True if the handler waits for this completion. Unless it succeeds, the handler repeats it."""
+    on_dead_lettered: Callable[[str | None, str], None] | None = None
+    """A callback that receives the reason and the description, and sends the signal itself."""
 
     @property
     def counts(self) -> bool:
@@ -220,11 +226,13 @@ def report_completed(
                 sender=_sender(message),
                 worker=message.locked_by,
             )
-        if message.delivery.on_completed is not None:
+        for callback in (message.delivery.on_completed, message.delivery.follow_up):
+            if callback is None:
+                continue
             if has_listeners:  # the signals of one message stay together
-                after_commit(using, partial(message.delivery.on_completed, [message]))
+                after_commit(using, partial(callback, [message]))
             else:
-                by_callback.setdefault(message.delivery.on_completed, []).append(message)
+                by_callback.setdefault(callback, []).append(message)
     for callback, completed in by_callback.items():
         after_commit(using, partial(callback, completed))
 
@@ -248,29 +256,43 @@ def _settle_one(
     if result.state == State.DEFERRED:
         send(signal=signals.message_deferred)
     elif result.state == State.DEAD_LETTERED:
-        send(
-            signal=signals.message_dead_lettered,
-            content_type=message.content_type,
-            reason=result.dead_letter_reason,
-            description=_description(settlement),
-            exception=settlement.error if is_error(settlement.error) else None,
-        )
+        using = connection.alias
+        report = settlement.on_dead_lettered or partial(send_dead_lettered, using, settlement)
+        after_commit(using, partial(report, result.dead_letter_reason, _description(settlement)))
     else:
         send(
             signal=signals.message_abandoned,
             visible_at=moment(result.visible_at),
             error=_description(settlement),
-            requested=_is_requested(settlement.error),
+            requested=is_requested(settlement.error),
         )
         ring_after_commit(connection)
     return True
+
+
+def send_dead_lettered(
+    using: str, settlement: Settlement, reason: str | None, description: str
+) -> None:
+    """Send the signal about a committed settle that has made its message a dead letter."""
+    message = settlement.message
+    signals.send_now(
+        using,
+        signals.message_dead_lettered,
+        message,
+        sender=_sender(message),
+        worker=message.locked_by,
+        content_type=message.content_type,
+        reason=reason,
+        description=description,
+        exception=settlement.error if is_error(settlement.error) else None,
+    )
 
 
 def _sender(message: object) -> type[Any]:
     return get_model("Message") if isinstance(message, LeasedMessage) else type(message)
 
 
-def _is_requested(error: object) -> bool:
+def is_requested(error: object) -> bool:
     """Return whether the handler asked for the retry, instead of failing."""
     return error is None or issubclass(type(error), Retry)
 

@@ -215,18 +215,11 @@ def counted_deliveries(using: str) -> Tallies:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeldLease:
-    """A live lease, the worker that holds it, and its times relative to now."""
+    """A live lease, the worker that holds it, and the time since its claim."""
 
     worker: str
     lease: Lease
     ran_ms: int
-    left_ms: int
-    lock_duration_ms: int
-
-    @property
-    def is_late(self) -> bool:
-        """True if less than a third is left: its worker should have renewed it twice by now."""
-        return self.left_ms < self.lock_duration_ms / 3
 
 
 def held_leases(using: str, workers: Sequence[str]) -> list[HeldLease]:
@@ -238,10 +231,8 @@ def held_leases(using: str, workers: Sequence[str]) -> list[HeldLease]:
             worker=worker,
             lease=Lease(queue=queue, id=id, lock_token=token),
             ran_ms=now - locked_at,
-            left_ms=locked_until - now,
-            lock_duration_ms=duration,
         )
-        for worker, queue, id, token, locked_at, locked_until, duration in rows
+        for worker, queue, id, token, locked_at in rows
     ]
 
 

@@ -101,7 +101,7 @@ def _instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> li
     """
     if _runs_foreign_code(model):
         return [_from_db(model, using, values) for values in rows]
-    return _plain_instances(model, using, rows)
+    return plain_instances(model, using, rows)
 
 
 def _from_db(model: type[M], using: str, values: dict[str, Any]) -> M:
@@ -110,7 +110,8 @@ def _from_db(model: type[M], using: str, values: dict[str, Any]) -> M:
     return model.from_db(using, names, [values[name] for name in names])
 
 
-def _plain_instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> list[M]:
+def plain_instances(model: type[M], using: str, rows: Iterable[dict[str, Any]]) -> list[M]:
+    """Return instances with these attributes, without running code of the project."""
     instances = []
     for values in rows:
         instance = model.__new__(model)
@@ -179,7 +180,7 @@ def from_worker_rows(
 def _with_read_error(
     model: type[MessageT], using: str, row: MessageRow, error: BaseException
 ) -> MessageT:
-    (message,) = _plain_instances(model, using, [_values_of_row(row)])
+    (message,) = plain_instances(model, using, [_values_of_row(row)])
     message.claimed_token = row.lock_token
     message.delivery.read_error = error
     return message

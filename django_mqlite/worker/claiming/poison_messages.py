@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from ...models import Message
 from ...types import Abandonment
-from ...utils.error_text import is_interruption, stored_failures
+from ...utils.error_text import ErrorDetails, is_interruption, stored_failures
 from ...verbs.delivery.settle import Settlement
 
 DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
@@ -17,10 +17,21 @@ MAX_WAIT = 60.0
 
 def is_suspect(message: Message) -> bool:
     """Return True if the worker died during each of the message's last two deliveries."""
-    if message.delivery_count < 3 or message.delivery.read_error is not None:
+    return message.delivery_count >= 3 and _has_died(message, times=2)
+
+
+def _has_died(message: Message, *, times: int) -> bool:
+    if message.delivery.read_error is not None:
         return False
     failures = [error for error in stored_failures(message.errors) if not is_interruption(error)]
-    return [error.get("class") in DEATHS for error in failures[-2:]] == [True, True]
+    return [error.get("class") in DEATHS for error in failures[-times:]] == [True] * times
+
+
+def crashed(message: Message, reason: str) -> Settlement:
+    """Return the settlement after a child's death. The second in a row gets the queue's backoff."""
+    retry = Abandonment(delay_ms=None if _has_died(message, times=1) else 0)
+    details = ErrorDetails(kind=DEATHS[0], message=reason, traceback="", short=reason)
+    return Settlement(message, retry, reason, details)
 
 
 def give_back(suspect: Message) -> Settlement:
@@ -31,7 +42,7 @@ def give_back(suspect: Message) -> Settlement:
 
 
 class PoisonMessages:
-    """Decide which claimed messages start, and hold back claims for a suspect.
+    """Decide which claimed messages start in a worker without children, and hold back claims.
 
     A suspect that cannot start is given back for MAX_WAIT, so that it stops no other worker, and
     recalled when this one is empty. If it waited under its lease, it would use up its timeout, and
@@ -43,6 +54,10 @@ class PoisonMessages:
         self._until = 0.0
         self._runs_alone = False
         self._waited_in_vain: set[int] = set()
+
+    @property
+    def are_waiting(self) -> bool:
+        return bool(self._waiting)
 
     def holds_back(self, *, is_busy: bool) -> bool:
         """Return True if the worker must claim nothing but a suspect."""

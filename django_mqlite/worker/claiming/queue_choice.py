@@ -3,6 +3,7 @@
 import math
 import time
 from collections.abc import Container, Iterable, Sequence
+from dataclasses import dataclass
 
 from django.db import connections
 
@@ -10,11 +11,18 @@ from ... import timing
 from ...limits import UNLIMITED, QueueLimits
 from ...models import Message
 from ...store import for_connection
+from ...store.hand_overs import successors_of
+from ...types import Completion
+from ...verbs.delivery.claim import Shares
+from ...verbs.delivery.claim_rows import most_per_statement
 from ...verbs.delivery.scan_positions import ScanPositions
+from ...verbs.delivery.settle import Settlement
 from ...verbs.delivery.turns import queues_waiting_for_keys
 from ..options import WorkerOptions
 from ..upkeep.reaper import MAX_POLL_INTERVAL
+from ..upkeep.sweep_timer import SweepTimer
 from .dormant_queues import DormantQueues
+from .queue_threads import full_queues
 
 EMPTY_CLAIM_PAUSE = 0.005
 MAX_EMPTY_CLAIM_PAUSE = 0.1
@@ -27,19 +35,33 @@ GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
 
-class QueueChoice:
-    """Choose the queues for the next claim, and query only when the answer may have changed."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """The claim of one poll: its queues in order, and the free slots, in all and by queue."""
 
-    def __init__(self, options: WorkerOptions) -> None:
-        self.may_have_work = True
-        self.limits_open_at = math.inf
-        """The monotonic time at which queues that have reached a limit are checked again."""
-        self.key_period = math.inf
-        """The shortest period of a rate per key among the claimable queues, in seconds."""
+    queues: Sequence[str] = ()
+    limit: int = 0
+    shares: Shares | None = None
+    is_guess: bool = False
+    """True if no query has shown that the queues have messages."""
+
+
+class QueueChoice:
+    """Plan the next claim, and query the queues only when the answer may have changed."""
+
+    def __init__(self, options: WorkerOptions, sweeps: SweepTimer) -> None:
         self.dormant = DormantQueues(options)
         self.positions = ScanPositions()
         self._options = options
+        self._sweeps = sweeps
         self._has_round_trip = for_connection(connections[options.using]).round_trip is not None
+        self._may_have_work = True
+        self._limits_open_at = math.inf
+        """The monotonic time at which queues that have reached a limit are checked again."""
+        self._key_period = math.inf
+        """The shortest period of a rate per key among the claimable queues, in seconds."""
+        self._skipped: set[str] = set()
+        """The queues that the last query left out, because their threads were busy."""
         self._guess_until = 0.0
         self._version = -1
         self._rotation = 0
@@ -47,45 +69,104 @@ class QueueChoice:
         self._has_backlog = False
         self._messages = Message.objects.db_manager(options.using)
 
+    def plan(
+        self,
+        *,
+        free: int,
+        shares: Shares | None,
+        settlements: Sequence[Settlement],
+        was_woken: bool,
+    ) -> Plan:
+        """Return the claim that goes with these settlements, with as few queries as possible."""
+        has_backlog, self._has_backlog = self._has_backlog, False
+        full = full_queues((*self.dormant.served, *self.dormant.waiting), shares)
+        if not self._skipped <= full:
+            self.expect_messages()
+        # Outcomes other than completions need a transaction with statements for each queue.
+        is_one_statement = all(isinstance(s.outcome, Completion) for s in settlements)
+        is_likely = free and (was_woken or settlements)
+        if is_likely and is_one_statement and self._can_guess and (queues := self._guess(full)):
+            limit = min(free, most_per_statement())
+            return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
+        if settlements and (has_backlog or not free):
+            self._sweeps.run_soon()
+            return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
+        self._notice_commit()
+        expected = {new.queue for new in successors_of(s.outcome for s in settlements)}
+        if not (free and (expected or self._is_due)):
+            return Plan()
+        return Plan(queues=self._claimable(full, expected), limit=free, shares=shares)
+
+    def record(self, plan: Plan, *, claimed: int, has_settles: bool) -> None:
+        """Draw the conclusions from a transaction."""
+        if not plan.is_guess:
+            self._empty_claims = 0 if claimed or has_settles else self._empty_claims + 1
+            self.expect_messages()  # settling the head of a group makes the next one claimable
+            if plan.queues and self._key_period < math.inf:  # it may have scheduled a message
+                self._sweeps.run_soon(within=self._key_period / 2)
+            return
+        self._sweeps.run_soon(has_backlog=claimed == plan.limit > 1)
+        # Only a query shows whether a dormant queue has a task, or a burst is over.
+        if not claimed and (self.dormant.waiting or self._options.burst):
+            self._guess_until = 0.0
+        self._may_have_work = claimed == plan.limit or not self._can_guess
+        self._empty_claims = 0
+
+    def record_full_claim(self, last_queue: str) -> None:
+        """Record a claim that filled every slot. If the first queue alone did, it is next again."""
+        first, *others = self.dormant.served
+        takes_turns = others and (self._options.round_robin or self._options.queue_threads)
+        self._has_backlog = last_queue == first and not takes_turns
+
+    def expect_messages(self) -> None:
+        """Query the queues in the next plan, because a message may have become claimable."""
+        self._may_have_work = True
+
+    def discover(self, *, at_once: bool = False) -> None:
+        """Search for the queues that extensions have created, if it is time."""
+        if self.dormant.discover(at_once=at_once):
+            self.expect_messages()
+
     @property
-    def is_due(self) -> bool:
-        """True if claimable() may return a queue."""
-        if self.may_have_work or self.positions.are_outdated:
-            return True
-        return time.monotonic() >= self.limits_open_at
+    def seconds_to_wait(self) -> float:
+        """The time until the next claim.
+
+        Claims find nothing while another transaction holds the messages or their queue.
+        """
+        if self._may_have_work:
+            return min(max(0, self._empty_claims - 1) * EMPTY_CLAIM_PAUSE, MAX_EMPTY_CLAIM_PAUSE)
+        return self._limits_open_at - time.monotonic()
 
     @property
     def is_exhausted(self) -> bool:
         """True if no message is claimable or waits for a limit."""
-        return not self.may_have_work and self.limits_open_at == math.inf
+        return not self._may_have_work and self._limits_open_at == math.inf
 
     def waits_for_keys(self) -> bool:
         """Query whether a message of a served queue waits for a slot or a token of its key."""
         return any(q in self.dormant.served for q in queues_waiting_for_keys(self._options.using))
 
     @property
-    def pause(self) -> float:
-        """The seconds until the next claim.
+    def _is_due(self) -> bool:
+        """True if _claimable() may return a queue."""
+        if self._may_have_work or self.positions.are_outdated:
+            return True
+        return time.monotonic() >= self._limits_open_at
 
-        Claims find nothing while another transaction holds the messages or their queue.
-        """
-        return min(max(0, self._empty_claims - 1) * EMPTY_CLAIM_PAUSE, MAX_EMPTY_CLAIM_PAUSE)
-
-    def notice_commit(self) -> bool:
-        """Return True if another connection has committed since the last call."""
+    def _notice_commit(self) -> None:
+        """Query whether another connection has committed since the last call."""
         self._guess_until = time.monotonic() + GUESS_FOR
-        version = self._messages.data_version()
-        if version == self._version:
-            if any(map(self.positions.covers, self.dormant.served)):
-                self.may_have_work = True  # a message may wait behind a position
-            return False
+        version, known = self._messages.data_version(), self._version
         self._version = version
-        self.dormant.notice_commit()
-        self.may_have_work = True
-        return True
+        if version != known:
+            self.dormant.notice_commit()
+            self._sweeps.run_soon()
+        # Even without a commit, a message may wait behind a position.
+        if version != known or any(map(self.positions.covers, self.dormant.served)):
+            self.expect_messages()
 
     @property
-    def can_guess(self) -> bool:
+    def _can_guess(self) -> bool:
         """True if a claim may replace the query.
 
         On a server, a claim from queues without limits is one statement, which writes nothing if
@@ -98,22 +179,12 @@ class QueueChoice:
             and self.positions.declined.isdisjoint(self.dormant.served)
         )
 
-    def guess(self, full: Container[str]) -> list[str]:
+    def _guess(self, full: Container[str]) -> list[str]:
         """Return the served queues in order, except the `full` ones, without a query."""
         waiting = self.dormant.waiting
         return [q for q in self._queues_in_order() if q not in full and q not in waiting]
 
-    def record_guess(self, *, claimed: int, limit: int) -> None:
-        """Record a guessed claim. If it fell short of its limit, the queues are empty.
-
-        After an empty claim, query if a dormant queue may have a task or a burst may be over.
-        """
-        if not claimed and (self.dormant.waiting or self._options.burst):
-            self._guess_until = 0.0
-        self.may_have_work = claimed == limit or not self.can_guess
-        self._empty_claims = 0
-
-    def claimable(self, full: Container[str] = (), expected: Iterable[str] = ()) -> list[str]:
+    def _claimable(self, full: set[str], expected: Iterable[str]) -> list[str]:
         """Return the served queues with claimable messages, in order, except the `full` ones.
 
         A queue that has reached a limit is not among them. It is checked again after a commit, such
@@ -121,7 +192,7 @@ class QueueChoice:
         Without this read, every idle worker would take the write lock for other queues' messages.
         The `expected` queues will get a message in the transaction of the claim.
         """
-        limits = self._claimable_limits()
+        self._skipped, limits = full, self._claimable_limits()
         self.dormant.add_those_with_tasks(limits)
         limits = dict.fromkeys(expected, UNLIMITED) | limits  # the claim enforces any limit
         waits = {
@@ -130,9 +201,9 @@ class QueueChoice:
             if queue in limits and queue not in full and queue not in self.dormant.waiting
         }
         queues = [queue for queue, wait in waits.items() if wait <= 0]
-        self.may_have_work = bool(queues)
+        self._may_have_work = bool(queues)
         rates = [keys.rate for queue in queues if (keys := limits[queue].keys) and keys.rate]
-        self.key_period = min((rate.period_ms / 1_000 for rate in rates), default=math.inf)
+        self._key_period = min((rate.period_ms / 1_000 for rate in rates), default=math.inf)
         self._empty_claims = self._empty_claims if queues else 0
         self._wait_for_limits([wait for wait in waits.values() if wait > 0])
         return queues
@@ -157,7 +228,7 @@ class QueueChoice:
     def _wait_for_limits(self, waits_ms: list[int]) -> None:
         """Check limited queues again after the shortest wait, and each second for clock changes."""
         seconds = min(min(waits_ms) / 1_000, MAX_POLL_INTERVAL) if waits_ms else math.inf
-        self.limits_open_at = time.monotonic() + seconds
+        self._limits_open_at = time.monotonic() + seconds
 
     def _queues_in_order(self) -> Sequence[str]:
         queues = self.dormant.served
@@ -165,19 +236,3 @@ class QueueChoice:
             return queues
         self._rotation = (self._rotation + 1) % len(queues)
         return (*queues[self._rotation :], *queues[: self._rotation])
-
-    def record_claim(self, *, is_empty: bool) -> None:
-        """Record a transaction; it is empty if it neither settled nor claimed a message."""
-        self._empty_claims = self._empty_claims + 1 if is_empty else 0
-        self.may_have_work = True  # settling the head of a group makes the next message claimable
-
-    def record_full_claim(self, last_queue: str) -> None:
-        """Record a claim that filled every thread, and the queue of its last message."""
-        first, *others = self.dormant.served
-        takes_turns = others and (self._options.round_robin or self._options.queue_threads)
-        self._has_backlog = last_queue == first and not takes_turns
-
-    def take_backlog(self) -> bool:
-        """Return True, once, if the first queue alone filled the last claim and is next again."""
-        has_backlog, self._has_backlog = self._has_backlog, False
-        return has_backlog

@@ -1,9 +1,11 @@
 """Threads per queue: the numbers in `--queues mail:2,default:6`, and which threads are free."""
 
 import fnmatch
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from ...models import Message
+from ...verbs.delivery.claim import Shares
 from ..options import DEFAULT_THREADS, MAX_THREADS, WorkerOptions
 from .startup import NotReady
 
@@ -50,11 +52,22 @@ def total_threads(queues: Sequence[str], own: Mapping[str, int], threads: int | 
     return threads
 
 
-def free_threads(options: WorkerOptions, running: Iterable[Message]) -> dict[str | None, int]:
-    """Return the free threads of each queue that has its own; None stands for the other queues."""
+def free_threads(options: WorkerOptions, processes: Iterable[Iterable[Message]]) -> Shares:
+    """Return the free threads of each queue that has its own; None stands for the other queues.
+
+    `processes` has the running messages of each process.
+    """
     own = options.queue_threads
-    free: dict[str | None, int] = {None: options.threads - sum(own.values())}
-    free.update(own.items())
-    for message in running:
-        free[message.queue if message.queue in own else None] -= 1
-    return {queue: max(0, threads) for queue, threads in free.items()}
+    threads: dict[str | None, int] = {None: options.threads - sum(own.values())}
+    threads.update(own.items())
+    free = dict.fromkeys(threads, 0)
+    for running in processes:
+        busy = Counter(message.queue if message.queue in own else None for message in running)
+        for queue, count in threads.items():
+            free[queue] += max(0, count - busy[queue])
+    return free
+
+
+def full_queues(queues: Iterable[str], free: Shares | None) -> set[str]:
+    """Return the queues that have no free thread because of the numbers in --queues."""
+    return {queue for queue in queues if free.get(queue, free[None]) == 0} if free else set()

@@ -3,17 +3,17 @@
 import asyncio
 import subprocess
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
 from multiprocessing.process import BaseProcess
 from threading import Lock, Thread
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 import psutil
-from django.db import connections
+from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...delivery import Delivery
@@ -38,6 +38,41 @@ class Activity:
         """For each synchronous call in progress, the database connections of its thread."""
         self._processes: list[psutil.Process] = []
         self._futures: set[asyncio.Future[Any] | Future[Any]] = set()
+        self.querying: BaseDatabaseWrapper | None = None
+        """The connection on which the thread waits for a query, inside raising_at_queries()."""
+
+    @contextmanager
+    def as_current(self) -> Iterator[Self]:
+        """Record the work that the block starts."""
+        earlier, self.delivery.activity = self.delivery.activity, self
+        token = current_activity.set(self)
+        try:
+            yield self
+        finally:
+            current_activity.reset(token)
+            self.delivery.activity = earlier
+
+    @contextmanager
+    def raising_at_queries(self) -> Iterator[None]:
+        """Raise a due exception instead of a query, or instead of the error of a cancelled one."""
+        with ExitStack() as wrappers:
+            for connection in connections.all():
+                wrappers.enter_context(connection.execute_wrapper(self._execute))
+            yield
+
+    def _execute(self, execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
+        if "SAVEPOINT" in str(sql):  # atomic() must be able to roll back
+            return execute(sql, params, many, context)
+        self.delivery.raise_interruption()
+        self.querying = context["connection"]
+        try:
+            return execute(sql, params, many, context)
+        except Error:
+            self.delivery.raise_interruption()
+            raise
+        finally:
+            with self.delivery.guard:  # so that a late cancellation cannot hit the next query
+                self.querying = None
 
     def call(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
         """Call the function; interrupt() can cancel its queries."""

@@ -64,6 +64,9 @@ class EventLoop:
         """Run the message's handler as a task; `on_finished` is called in the loop's thread."""
         loop = self._running_loop()
         loop.call_soon_threadsafe(self._begin, message, on_finished)
+        with message.delivery.guard:
+            if not message.delivery.has_ended:
+                message.delivery.cancel = partial(self._cancel_soon, message)
         if not self._has_thread:
             self._run_while(lambda: not message.delivery.has_ended)
 
@@ -74,9 +77,9 @@ class EventLoop:
             self._running_loop().call_soon_threadsafe(setattr, self, "_pinged_at", math.inf)
         return time.monotonic() - self._pinged_at >= BLOCKED_AFTER
 
-    def cancel(self, message: Message, reason: BaseException) -> None:
-        """Cancel the message's task; `reason` becomes the error of its delivery."""
-        self._running_loop().call_soon_threadsafe(self._cancel, message, reason)
+    def _cancel_soon(self, message: Message, reason: BaseException) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop has been closed
+            self._running_loop().call_soon_threadsafe(self._cancel, message, reason)
 
     def close(self) -> None:
         """Close the loop and cancel the remaining tasks, whose messages have been released."""

@@ -4,9 +4,7 @@ An exception fails only the delivery that raised it, even if its attributes or `
 """
 
 import asyncio
-import contextlib
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
@@ -14,20 +12,16 @@ from threading import Thread, get_ident
 
 from django.db import connections
 
-from ...delivery import Delivery
 from ...extensions.tasks import extension_for, handler_of
 from ...handlers import Handler
 from ...message import TASK, timeout_ms_of
 from ...models import Message
 from ...tracing import delivery_span
-from .cancellation import REPEAT_AFTER, Activity, current_activity
+from .cancellation import Activity
 from .cleanup import clean_up_delivery, clear_frame_locals, close_old_connections
 from .context import DeliveryContexts, DeliveryThread
 from .handler_calls import handle, handle_async, is_overdue
-from .handler_connections import abort_transactions
-from .interrupts import interrupt
 from .result import DeliveryResult, failed
-from .timeouts import timeout_of
 
 POLICY_TIMEOUT = 2.0
 """Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""
@@ -42,10 +36,6 @@ class Executor:
     contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
     in_main_thread: bool = False
     """True if handlers run in the main thread, where each of them can be interrupted."""
-    on_deadline: Callable[[int, Delivery], None] = lambda id, delivery: None
-    """A callback for changes of a deadline; it also receives the id of the message."""
-    _activities: dict[int, Activity] = field(default_factory=dict)
-    """The running deliveries that can be interrupted, by the id() of their message."""
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
@@ -64,10 +54,8 @@ class Executor:
 
     def _start(self, message: Message, timeout_ms: int | None) -> bool:
         """Start the delivery's timeout; return whether the delivery can be interrupted."""
-        if is_watched := timeout_ms is not None or self.in_main_thread:
-            message.delivery.on_deadline = partial(self.on_deadline, message.pk)
         message.delivery.start(timeout_ms)
-        return is_watched
+        return timeout_ms is not None or self.in_main_thread
 
     def run(self, message: Message) -> DeliveryResult:
         """Run the message's handler and return the result; exceptions are not propagated."""
@@ -90,60 +78,11 @@ class Executor:
         return result
 
     def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
-        with self._activity(message) as activity:
+        with Activity(message.delivery).as_current() as activity:
             result = activity.call(handle, handler, message, self.using)
         if is_overdue(message) or message.delivery.is_interrupted:
             activity.kill_processes()
         return result
-
-    @contextlib.contextmanager
-    def _activity(self, message: Message) -> Iterator[Activity]:
-        activity = self._activities[id(message)] = Activity(message.delivery)
-        token = current_activity.set(activity)
-        try:
-            yield activity
-        finally:
-            current_activity.reset(token)
-            del self._activities[id(message)]
-
-    def interrupt(self, message: Message) -> None:
-        """End the handler's queries and subprocesses, and in the main thread the handler itself."""
-        if self.in_main_thread:
-            interrupt(message.delivery)
-        if (activity := self._activities.get(id(message))) is not None:
-            activity.interrupt()
-
-    def isolate(self, message: Message) -> None:
-        """Keep a stuck handler from doing harm until its process ends, which may take long."""
-        delivery = message.delivery
-
-        def release_locks() -> None:
-            while not delivery.has_ended:
-                with delivery.guard:
-                    abort_transactions(delivery.thread)
-                    abort_transactions(delivery.sync_thread)
-                time.sleep(REPEAT_AFTER)
-
-        interrupt(delivery)
-        Thread(target=release_locks, name="mqlite-isolate", daemon=True).start()
-
-    def timed_out(self, message: Message) -> DeliveryResult:
-        """Return the result of an unfinished delivery that has exceeded its timeout.
-
-        The retry policy is read in another thread: the handler may be stuck in the import of its
-        task, and a backoff function is foreign code.
-        """
-        error = message.delivery.timeout_error()
-        results = [DeliveryResult(message, error)]
-
-        def apply_policy() -> None:
-            results.append(failed(handler_of(message, self.handlers), message, error))
-            connections.close_all()
-
-        thread = Thread(target=apply_policy, name="mqlite-policy", daemon=True)
-        thread.start()
-        thread.join(POLICY_TIMEOUT)
-        return results[-1]
 
     async def run_async(self, message: Message) -> DeliveryResult:
         """Run a coroutine handler, in a context from `contexts.new_context()`; return the result.
@@ -170,13 +109,38 @@ class Executor:
         return result
 
     async def _handle_async_within(self, handler: Handler, message: Message) -> DeliveryResult:
-        with self._activity(message) as activity:
+        with Activity(message.delivery).as_current() as activity:
             result = await handle_async(handler, message)
             if is_overdue(message):
                 if not _handles_cancel(message):
                     result = failed(handler, message, message.delivery.timeout_error())
                 await activity.end()
         return result
+
+
+def timeout_of(handler: Handler, handlers: Mapping[str, Handler]) -> int | None:
+    """Return the timeout of a task's handler, or else that of its queue's handler."""
+    of_queue = handlers.get(handler.queue)
+    return handler.timeout_ms or (None if of_queue is None else of_queue.timeout_ms)
+
+
+def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResult:
+    """Return the result of an unfinished delivery that has exceeded its timeout.
+
+    The retry policy is read in another thread: the handler may be stuck in the import of its task,
+    and a backoff function is foreign code.
+    """
+    error = message.delivery.timeout_error()
+    results = [DeliveryResult(message, error)]
+
+    def apply_policy() -> None:
+        results.append(failed(handler_of(message, handlers), message, error))
+        connections.close_all()
+
+    thread = Thread(target=apply_policy, name="mqlite-policy", daemon=True)
+    thread.start()
+    thread.join(POLICY_TIMEOUT)
+    return results[-1]
 
 
 def _handles_cancel(message: Message) -> bool:

@@ -15,7 +15,13 @@ from ...models import Message
 from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
 from ...verbs.delivery.settle import Settlement
-from ...verbs.delivery.under_lease import find_settled, run_atomically, settle_in_transaction
+from ...verbs.delivery.under_lease import (
+    confirm_lease,
+    find_settled,
+    may_be_released,
+    run_atomically,
+    settle_in_transaction,
+)
 from .forks import ForkGuard, end_forked_children
 from .interrupts import Interruption
 from .middleware import await_in_middleware, call_in_middleware
@@ -36,6 +42,8 @@ def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
 async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     """Await a coroutine handler; an exception becomes the error of the result."""
     try:
+        if may_be_released(message):
+            await sync_to_async(confirm_lease)(message)
         if (check := _precondition_of(message)) and not await sync_to_async(check)():
             returned = None
         elif get_settings().middleware:
@@ -67,6 +75,8 @@ async def _call_async(handler: Handler, message: Message) -> object:
 def run_handler(handler: Handler, message: Message, using: str) -> object:
     """Run the handler in this thread, in a transaction if it is atomic, and return its result."""
     try:
+        if may_be_released(message):
+            confirm_lease(message)
         if (check := _precondition_of(message)) and not check():
             return None
         run = partial(_run_atomic, using=using) if handler.atomic else call

@@ -9,22 +9,24 @@ import ctypes
 import signal
 import sys
 import time
+from itertools import accumulate
 from threading import Thread, main_thread
 from traceback import walk_stack
 from types import FrameType
 
 from ...delivery import Delivery, Phase
 from ...platforms import system
+from .cancellation import Activity, cancel_query
 
-FRAGILE_MODULES = (
-    "django_mqlite.", "django.db.backends.", "django.db.transaction", "django.db.utils", "psycopg",
-    "contextlib", "weakref", "_weakrefset",
-)  # fmt: skip
-FRAGILE_FUNCTIONS = ("acquire", "release", "__enter__", "__exit__")
+FRAGILE_MODULES = frozenset({
+    "django_mqlite", "django.db.backends", "django.db.transaction", "django.db.utils", "psycopg",
+    "psycopg_binary", "psycopg_c", "psycopg_pool", "psycopg2", "contextlib", "weakref",
+    "_weakrefset",
+})  # fmt: skip
 """An exception in this code could leave a lock held, a transaction open or a connection busy."""
 
-UNINTERRUPTED = ("__del__", "start_tracked")
-"""A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
+LOCK_METHODS = ("acquire", "release", "__enter__", "__exit__")
+"""The same applies to these methods of the standard library. A task may have such a name too."""
 
 SERIALIZER = "kombu.serialization"
 """It turns any exception into an EncodeError, which a task would not recognize as its limit."""
@@ -33,6 +35,9 @@ LIBSQL = "django_mqlite.libsql.connection"
 """Its requests share a pool of sockets with the worker's own threads."""
 
 RETRY_INTERVAL = 0.005
+
+QUERY_GRACE_MS = 100
+"""The time that a query may run past a limit. Cancelling it breaks the task's transaction."""
 
 SIGNAL = system.INTERRUPT_SIGNAL
 """SIGALRM is left to the tasks."""
@@ -56,26 +61,36 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
         _signalled[0].raise_interruption()
 
 
-def interrupt(delivery: Delivery) -> None:
-    """Raise Interruption in the delivery's code as soon as possible, without waiting for that."""
+def interrupt(delivery: Delivery, error: type[BaseException] = Interruption) -> None:
+    """Raise the error in the delivery's code as soon as possible, without waiting for that.
 
-    def keep_trying() -> None:
-        while delivery.interruption and delivery.phase is Phase.RUNNING and delivery.thread:
-            try_to_raise(delivery)
-            time.sleep(RETRY_INTERVAL)
-
-    request(delivery, Interruption)
-    Thread(target=keep_trying, name="mqlite-interrupt", daemon=True).start()
-
-
-def request(delivery: Delivery, error: type[BaseException]) -> None:
-    """Make the exception due. None follows an Interruption, so that `finally` blocks can finish."""
+    None follows an Interruption, so that `finally` blocks can finish.
+    """
     with delivery.guard:
-        if not delivery.is_interrupted:
-            delivery.interruption, delivery.is_interrupted = error, error is Interruption
+        if delivery.is_interrupted:
+            return
+        delivery.interruption, delivery.is_interrupted = error, error is Interruption
+    arguments = (delivery, error)
+    Thread(target=_keep_trying, args=arguments, name="mqlite-interrupt", daemon=True).start()
 
 
-def try_to_raise(delivery: Delivery) -> bool:
+def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
+    """Wait until the thread is outside fragile code, and end the query or subprocess it awaits."""
+    cancel_at = delivery.elapsed_ms + QUERY_GRACE_MS
+    while delivery.interruption is error and delivery.phase is Phase.RUNNING and delivery.thread:
+        with delivery.guard:
+            activity: Activity | None = delivery.activity
+            if activity is None or activity.querying is None:
+                is_waiting = _is_in_subprocess(delivery)
+                if _try_to_raise(delivery) and is_waiting and activity is not None:
+                    activity.kill_processes()
+            elif delivery.is_interruptible and delivery.elapsed_ms >= cancel_at:
+                cancel_query(activity.querying.connection)
+                cancel_at += QUERY_GRACE_MS
+        time.sleep(RETRY_INTERVAL)
+
+
+def _try_to_raise(delivery: Delivery) -> bool:
     """Send the due exception unless the thread is in fragile code; return whether it was sent."""
     with delivery.guard:
         thread, frame = delivery.thread, _frame_of(delivery)
@@ -92,7 +107,7 @@ def try_to_raise(delivery: Delivery) -> bool:
         return True
 
 
-def is_in_subprocess(delivery: Delivery) -> bool:
+def _is_in_subprocess(delivery: Delivery) -> bool:
     """Return whether the delivery's thread is waiting for a subprocess."""
     frame = _frame_of(delivery)
     return frame is not None and any(_module(f) == "subprocess" for f, _ in walk_stack(frame))
@@ -103,15 +118,28 @@ def _frame_of(delivery: Delivery) -> FrameType | None:
 
 
 def _is_safe(frame: FrameType) -> bool:
-    if _module(frame).startswith(FRAGILE_MODULES) or frame.f_code.co_name in FRAGILE_FUNCTIONS:
+    module = _module(frame)
+    is_of_lock = frame.f_code.co_name in LOCK_METHODS and _is_standard(module)
+    if is_of_lock or _is_fragile(module):
         return False
     return not any(_protects_its_calls(outer) for outer, _ in walk_stack(frame))
 
 
 def _protects_its_calls(frame: FrameType) -> bool:
-    name = frame.f_code.co_name
-    is_fragile = name in FRAGILE_FUNCTIONS and _module(frame).startswith(FRAGILE_MODULES)
-    return is_fragile or name in UNINTERRUPTED or _module(frame) in (SERIALIZER, LIBSQL)
+    """A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
+    name, module = frame.f_code.co_name, _module(frame)
+    if name in (*LOCK_METHODS, "start_tracked"):
+        return _is_fragile(module)
+    return name == "__del__" or module in (SERIALIZER, LIBSQL)
+
+
+def _is_fragile(module: str) -> bool:
+    packages = accumulate(module.split("."), "{}.{}".format)
+    return not FRAGILE_MODULES.isdisjoint(packages)
+
+
+def _is_standard(module: str) -> bool:
+    return module.partition(".")[0] in sys.stdlib_module_names
 
 
 def _module(frame: FrameType) -> str:

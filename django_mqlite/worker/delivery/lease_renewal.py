@@ -1,6 +1,5 @@
 """Renewal of running handlers' leases, at a third of their duration, and notice of their end."""
 
-import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,20 +9,17 @@ from threading import Thread
 from django.db import Error, connections
 
 from ... import timing
-from ...exceptions import Discarded, LockLost
 from ...libsql import query_cost
-from ...logs import CurrentMessage, queue_and_task
 from ...models.messages import PROGRESS_INTERVAL_MS, Message
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
-from ...types import State
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.progress import write_newest_progress
 from ...verbs.statistics.workers import ended_leases
 from ..database_errors import advice
 from ..shutdown import Shutdown
 from .pool import Pool
-from .timeouts import CANCEL_GRACE_MS
+from .result import is_settled
 
 logger = get_logger("django_mqlite.worker")
 
@@ -45,26 +41,19 @@ class LeaseRenewer:
         pool: Pool,
         *,
         unsettled: Callable[[], list[Message]] = list,
-        on_discard: Callable[[Message], None] = lambda message: None,
-        on_stuck: Callable[[Message], None] = lambda message: None,
         on_failed: Callable[[], None] = lambda: None,
     ) -> None:
         """Create a renewer for the pool's messages, and the `unsettled` ones that have left it.
 
-        `on_stuck` is called with a message whose handler has not ended CANCEL_GRACE_MS after
-        `on_discard`; `on_failed` is called if renewal fails permanently, so the worker must end.
+        `on_failed` is called if renewal fails permanently, so the worker must end.
         """
         self._using = using
         self._pool = pool
         self._unsettled = unsettled
-        self._on_discard = on_discard
-        self._on_stuck = on_stuck
         self._on_failed = on_failed
         self._shutdown = Shutdown()
         self._lost: set[str | None] = set()
         self._renewed: dict[str | None, datetime] = {}
-        self._discarded: dict[str | None, float] = {}
-        """The monotonic times by which handlers of discarded messages have to end, by token."""
         self._version: int | None = None
         self._notice_at = 0.0
         self._notice_pause = MAX_CHECK_INTERVAL * (query_cost(connections[using]) - 1)
@@ -104,7 +93,6 @@ class LeaseRenewer:
         Leases are renewed once a third of them has passed.
         """
         self._forget_ended()
-        self._report_discarded()
         try:
             self._notice_ended_leases()
             self._renew(
@@ -130,7 +118,6 @@ class LeaseRenewer:
         running = {message.claimed_token for message in self._messages()}
         self._lost &= running
         self._renewed = {token: at for token, at in self._renewed.items() if token in running}
-        self._discarded = {token: at for token, at in self._discarded.items() if token in running}
 
     def _notice_ended_leases(self) -> None:
         """Tell the handlers whose leases an operator or a reaper has ended.
@@ -151,35 +138,17 @@ class LeaseRenewer:
                 self._end_lost(message, discarded=ended[message.claimed_token])
 
     def _end_lost(self, message: Message, *, discarded: bool) -> None:
-        if message.delivery.own_queries and not discarded:  # its own settle may have ended it
-            self._version = None
-        elif not _is_unsettled(message):  # the state is set before a settle is committed
+        if is_settled(message):  # the state is set before a settle is committed
             return
-        elif message.delivery.has_ended:  # the consumer finds out, and logs it
-            self._lost.add(message.claimed_token)
-        elif discarded:
-            grace_ends_at = time.monotonic() + CANCEL_GRACE_MS / 1_000
-            self._discarded[message.claimed_token] = grace_ends_at
-            self._mark_lost(message, "it was discarded")
-            self._pool.cancel(message, Discarded(f"message #{message.pk} was discarded"))
-            self._on_discard(message)
-        else:
-            self._mark_lost(message, "it expired or was released")
-            self._pool.cancel(message, LockLost(message.queue, message.pk, "renew"))
-
-    def _report_discarded(self) -> None:
-        """Report handlers of discarded messages that have not ended in time, each once."""
-        for message in self._pool.running:
-            if self._discarded.get(message.claimed_token, math.inf) <= time.monotonic():
-                self._discarded[message.claimed_token] = math.inf
-                if not message.delivery.has_ended:
-                    self._on_stuck(message)
+        self._lost.add(message.claimed_token)
+        if not message.delivery.has_ended:  # otherwise the consumer finds out, and logs it
+            self._pool.end_lease(message, discarded=discarded)
 
     def _under_lease(self) -> list[Message]:
         return [
             message
             for message in self._messages()
-            if _is_unsettled(message) and message.claimed_token not in self._lost
+            if not is_settled(message) and message.claimed_token not in self._lost
         ]
 
     def _renew_in(self, message: Message) -> float:
@@ -198,7 +167,7 @@ class LeaseRenewer:
         for message, is_renewed in zip(due, renewed, strict=True):
             if is_renewed:
                 self._renewed[message.claimed_token] = now
-            elif message.lease is not None and _is_unsettled(message):
+            elif message.lease is not None and not is_settled(message):
                 ended = ended_leases(self._using, [message.lease])
                 self._end_lost(message, discarded=any(ended.values()))
 
@@ -208,21 +177,6 @@ class LeaseRenewer:
             self._progress_at = timing.now_ms()
             with suppress(Error):  # it is tried again, and renewals report a failing database
                 write_newest_progress(self._using, self._under_lease())
-
-    def _mark_lost(self, message: Message, reason: str) -> None:
-        self._lost.add(message.claimed_token)
-        message.delivery.is_lost = True
-        logger.warning(
-            "the lease of message #%s of %s is lost (%s); its handler's outcome will be ignored",
-            message.pk,
-            queue_and_task(message),
-            reason,
-            extra=CurrentMessage.of(message)._asdict(),
-        )
-
-
-def _is_unsettled(message: Message) -> bool:
-    return message.state == State.LOCKED and not message.delivery.is_settled
 
 
 def _now() -> datetime:

@@ -1,24 +1,30 @@
-"""Lend the main thread to the handlers, for `--pool processes`. The consumer gets a new thread."""
+"""Lend the main thread to the handlers, and run the loop that feeds them in a new one."""
 
 import signal
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from threading import Thread
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from django.db import connections
 
 from ...platforms import system
 from .interrupts import use_signal
 
+if TYPE_CHECKING:
+    from .thread_pool import ThreadPool
+
 T = TypeVar("T")
 
 RESTORED = (signal.SIGTERM, *system.CONSOLE_SIGNALS, *system.TASK_SIGNALS)
 
 
-def swap_threads(consume: Callable[[], T], handle: Callable[[], None]) -> T:
-    """Run `handle` here and `consume` in a new thread; return the result of `consume`."""
+def swap_threads(consume: Callable[[], T], pool: "ThreadPool", exit_now: Callable[[T], None]) -> T:
+    """Run the pool's handlers here and `consume` in a new thread; return its result.
+
+    If a handler is still running then, this thread cannot return, so `exit_now` gets the result.
+    """
     result: Future[T] = Future()
 
     def run() -> None:
@@ -28,12 +34,15 @@ def swap_threads(consume: Callable[[], T], handle: Callable[[], None]) -> T:
             result.set_exception(error)
         finally:
             connections.close_all()
+            pool.close()
+        if pool.is_busy and result.exception() is None:
+            exit_now(result.result())
 
     use_signal()
     connections.close_all()  # those of the startup lack the settings for handlers
     consumer = Thread(target=run, name="mqlite-consumer", daemon=True)
     consumer.start()
-    handle()
+    pool.work()
     consumer.join()
     return result.result()
 

@@ -43,12 +43,17 @@ class DeliveryResult:
     @property
     def settled(self) -> bool:
         """True if the handler settled the message itself, or in its atomic transaction."""
-        return self.message.state != State.LOCKED or self.message.delivery.is_settled
+        return is_settled(self.message)
 
     def settlement(self) -> Settlement:
         return Settlement(
             self.message, self.outcome, self.error, self.details, ended_ms=self.ended_ms
         )
+
+
+def is_settled(message: Message) -> bool:
+    """Return whether this instance knows that its delivery has been settled."""
+    return message.state != State.LOCKED or message.delivery.is_settled
 
 
 def failed(handler: Handler, message: Message, error: BaseException) -> DeliveryResult:

@@ -1,33 +1,44 @@
-"""Handler timeouts of inline deliveries, where no other thread watches the handler."""
+"""The time limits of inline deliveries."""
 
 import asyncio
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from threading import get_ident
 from typing import cast
 
 from ... import timing
+from ...delivery import Delivery
 from ...handlers import Handler
 from ...models import Message
-from ..delivery.handler_calls import is_overdue
-
-CHECK_INTERVAL = 0.01
-"""Seconds between two checks of a coroutine's deadline."""
+from ..delivery.watcher import Watcher
 
 
-def start_timeout(handler: Handler, message: Message, timeout_ms: int | None) -> Handler:
-    """Start the delivery's timeout, and return the handler to call.
+@contextmanager
+def within_timeout(handler: Handler, message: Message, timeout_ms: int | None) -> Iterator[Handler]:
+    """Start the delivery's timeout, and yield the handler to call.
 
-    A coroutine is cancelled. A function is not interrupted, so it fails when it has ended.
+    A coroutine is cancelled, and Celery's limits raise their exceptions. Any other function is not
+    interrupted, so it fails when it has ended.
     """
-    delivery, clock = message.delivery, timing.clock_in_use()
-    delivery.clock, delivery.thread = partial(_real_and_moved_ms, clock), get_ident()
+    delivery, running = message.delivery, [message]
+    watcher = Watcher(running.copy)
+
+    def watch(delivery: Delivery) -> None:
+        if delivery.raises_at_timeout:
+            watcher.watch(delivery)
+
+    delivery.clock = partial(_real_and_moved_ms, timing.clock_in_use())
+    delivery.thread, delivery.on_deadline = get_ident(), watch
     delivery.start(timeout_ms)
-    if timeout_ms is None or not handler.is_async:
-        return handler
-    return replace(handler, function=partial(_run_async, handler))
+    if timeout_ms is not None and handler.is_async:
+        handler = replace(handler, function=partial(_run_async, handler, watcher))
+    try:
+        yield handler
+    finally:
+        running.clear()
 
 
 def _real_and_moved_ms(clock: timing.Clock) -> int:
@@ -36,22 +47,27 @@ def _real_and_moved_ms(clock: timing.Clock) -> int:
     return time.monotonic_ns() // 1_000_000 + moved_ms
 
 
-async def _run_async(handler: Handler, message: Message) -> object:
-    error = message.delivery.timeout_error()
-    watch = asyncio.ensure_future(_cancel_when_overdue(message, asyncio.current_task()))
+async def _run_async(handler: Handler, watcher: Watcher, message: Message) -> object:
+    delivery, loop, task = message.delivery, asyncio.get_running_loop(), asyncio.current_task()
+    timeout: asyncio.Future[BaseException] = loop.create_future()
+
+    def cancel(error: BaseException) -> None:
+        if task is not None and not timeout.done():
+            timeout.set_result(error)
+            delivery.timeout_ms = None  # it may catch the cancellation and return, as in a worker
+            task.cancel()
+
+    def cancel_soon(error: BaseException) -> None:
+        with suppress(RuntimeError):  # the coroutine has just ended, and its loop with it
+            loop.call_soon_threadsafe(cancel, error)
+
+    delivery.cancel = cancel_soon
+    watcher.watch(delivery)
     try:
         return await cast(Awaitable[object], handler.function(message))
     except asyncio.CancelledError as cancelled:
-        if watch.done():
-            raise error from cancelled
+        if timeout.done():
+            raise timeout.result() from cancelled
         raise
     finally:
-        watch.cancel()
-
-
-async def _cancel_when_overdue(message: Message, task: "asyncio.Task[object] | None") -> None:
-    while not is_overdue(message):  # noqa: ASYNC110 - moving a FakeClock sets no event
-        await asyncio.sleep(CHECK_INTERVAL)
-    message.delivery.timeout_ms = None  # it may catch the cancellation and return, as in a worker
-    if task is not None:
-        task.cancel()
+        timeout.cancel()

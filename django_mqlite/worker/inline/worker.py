@@ -17,12 +17,12 @@ from ...timing import SystemClock, clock_in_use
 from ...tracing import delivery_span
 from ...types import UNFINISHED, State
 from ..delivery.cleanup import sync_state_from_database
+from ..delivery.executor import timeout_of
 from ..delivery.handler_calls import run_handler
 from ..delivery.result import DeliveryResult, delivery_result, failed
-from ..delivery.timeouts import timeout_of
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
-from .timeouts import start_timeout
+from .timeouts import within_timeout
 
 LEASE = timedelta(hours=1)
 """The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
@@ -130,8 +130,8 @@ def claim(queue: str, using: str, *, worker: str) -> list[Message]:
 def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
     """Run and settle one message; return the error of a failed delivery."""
     handler = handler_of(message, handlers)
-    handler = start_timeout(handler, message, timeout_of(handler, handlers))
-    with worker_connections() as left_open:
+    timeout = within_timeout(handler, message, timeout_of(handler, handlers))
+    with timeout as handler, worker_connections() as left_open:
         # In a context of its own, so that the next delivery does not see its language, for example.
         result = copy_context().run(_run, message, handler, using)
     if left_open and result.error is None:

@@ -1,39 +1,27 @@
-"""The supervisor of several worker processes: starts, watches, replaces and stops them.
+"""The thread of the main process that starts, reads, kills and replaces the children.
 
-The supervisor never forks itself, because a fork with an open SQLite connection corrupts the file.
-Children are spawned, or come from a ForkServer. Their leases are released as soon as they die.
+It never waits for the database or for a child, because a stuck child may hold the very lock that
+the main loop and the renewer are waiting for.
 """
 
-import multiprocessing
-import os
-import secrets
+import itertools
+import math
+import selectors
 import socket
 import time
-from collections.abc import Mapping
-from dataclasses import replace
-from functools import partial
-from multiprocessing.connection import wait
-from threading import Event
-
-from django.db import Error, reset_queries
+from contextlib import suppress
+from threading import RLock, Thread
+from typing import Any, Protocol
 
 from ... import timing
-from ...handlers import Handler
-from ...platforms import system
-from ...transactions import service_connection
 from ...utils.foreign_code import get_logger
-from ...verbs.statistics.workers import unregister
-from ..child_status import SharedMemory
-from ..database_errors import DatabaseErrors
-from ..delivery.timeouts import CANCEL_GRACE_MS
-from ..options import WorkerOptions, unique_part, worker_name
+from ..delivery.watcher import CANCEL_GRACE_MS
+from ..options import WorkerOptions
 from ..shutdown import Shutdown
-from ..subprocesses import MARK, children_of, kill, mark_subprocesses, marked_by, with_descendants
-from ..upkeep.registry import release_all
-from ..upkeep.watchdogs import watched
-from .child_process import work
+from . import protocol
+from .child import Child
+from .child_process import EXIT_TIMEOUT
 from .fork_server import ForkServer
-from .supervised_leases import SupervisedLeases
 
 logger = get_logger("django_mqlite.worker")
 
@@ -42,7 +30,7 @@ MAX_START_DELAY = 30.0
 """Seconds until the next attempt after a child has failed to start; the delay doubles."""
 
 MAX_FAILED_STARTS = 10
-"""Number of consecutive failed starts after which the supervisor exits."""
+"""Number of consecutive failed starts after which the worker exits."""
 
 KILL_AFTER = 5.0
 """Seconds after the shutdown timeout until children that have not exited are killed."""
@@ -56,231 +44,261 @@ RETIRING_SILENT_AFTER = 300.0
 MAX_GROWTH = 4
 """The limit on all children, including the retiring ones, as a multiple of --processes."""
 
+CHECK_INTERVAL, EXIT_CHECK_INTERVAL = 0.2, 0.005
+"""Seconds between two checks of the children: usually, and while one is exiting."""
 
-class Child:
-    """A worker process, and the worker name that its leases are held under."""
 
-    def __init__(self, options: WorkerOptions, forks: ForkServer | None, index: int) -> None:
-        self.shared = SharedMemory(options.threads)
-        self.status = self.shared.status
-        self.overdue: dict[tuple[int, int], int] = {}
-        """The deliveries that were past their timeout when the process ended."""
-        self.killed = ""
-        unique = unique_part()
-        spawn = multiprocessing.get_context("spawn")
-        reader, self._pipe = spawn.Pipe(duplex=False)
-        arguments = (replace(options, supervised=True), unique, self.shared, reader)
-        context = multiprocessing.get_context("forkserver") if forks else spawn
-        self.process = context.Process(target=work, args=arguments)
-        self.index = vars(self.process)["index"] = index
-        """The child's place in the pool, which its replacement takes over."""
-        self.mark = secrets.token_hex(8)
-        """The mark of the child's forks, which show only the environment that it started with."""
-        mark_subprocesses(self.mark)
-        self.process.start()
-        del os.environ[MARK]
-        reader.close()
-        self.orphan = forks.child(self.process.pid) if forks else []
-        """The process if it is a fork, which seems to have exited once its server has died."""
-        self.name = worker_name(pid=self.process.pid, unique=unique)
-
-    def kill(self, reason: str) -> None:
-        """Kill the process; log the reason the first time, and keep it in `killed`."""
-        if not self.killed:
-            logger.error("killing worker process %s: %s", self.name, reason)
-            self.killed = reason
-        subprocesses = with_descendants(children_of(self.process.pid))
-        self.process.kill()
-        kill(subprocesses)
-
-    def stop(self) -> None:
-        """Request shutdown. A process that is still starting does not read its pipe yet."""
-        self._pipe.close()
-        if self.process.pid and self.process.exitcode is None and not self.status.has_started:
-            system.terminate(self.process.pid)
+class Deliveries(Protocol):
+    """The owner of the children's messages. The supervisor calls it while it holds `guard`."""
 
     @property
-    def is_silent(self) -> bool:
-        limit = RETIRING_SILENT_AFTER if self.status.is_retiring else SILENT_AFTER
-        return bool(time.monotonic() - self.status.alive_at >= limit)
+    def waiting_suspects(self) -> int:
+        """The number of messages that each wait for an extra child."""
+
+    def on_report(self, child: Child, report: Any) -> None: ...
+
+    def on_exit(self, child: Child, code: int) -> None: ...
+
+    def on_change(self) -> None:
+        """React to a child that has become ready, or has retired or exited."""
 
 
 class Supervisor:
-    """Keep `processes` children running until shutdown is requested."""
+    """Keep `options.children` children running, until a shutdown request or close()."""
 
     def __init__(
         self,
         options: WorkerOptions,
-        handlers: Mapping[str, Handler],
         shutdown: Shutdown,
-        *,
-        processes: int,
-        forks: ForkServer | None = None,
+        deliveries: Deliveries,
+        forks: ForkServer | None,
     ) -> None:
-        self._options = options
-        self._shutdown = shutdown
-        self._processes = processes
-        self._forks = forks
-        self._children: list[Child] = []
-        self._exited: list[Child] = []
-        """The children whose leases have not been released yet."""
-        self._failures = 0
-        self._burst_failed = False
-        self._start_at = 0.0
-        self._is_exiting = False
-        queues = (*options.queues, *options.dormant_queues)
-        self._leases = SupervisedLeases(options.using, handlers, queues)
-        self._database_errors = DatabaseErrors(options.using)
-        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
-        shutdown.on_request(partial(self._wakeup_writer.sendall, b"!"))
-        shutdown.on_exit_now(self._prepare_exit)
+        self.children: list[Child] = []
+        self.guard = RLock()
+        self.has_crashes = False
+        self._options, self._shutdown = options, shutdown
+        self._deliveries, self._forks = deliveries, forks
+        self._places = set(range(options.children))
+        self._failures, self._start_at, self._check_at = 0, 0.0, 0.0
+        self._is_closing = self._has_stopped = False
+        self._disconnected: set[Child] = set()
+        self._selector = selectors.DefaultSelector()
+        self._wakeup, self._waker = socket.socketpair()
+        self._waker.setblocking(False)
+        self._selector.register(self._wakeup, selectors.EVENT_READ)
+        self._thread = Thread(target=self._run, name="mqlite-supervisor", daemon=True)
 
-    def run(self) -> int:
-        """Supervise until shutdown is requested or a burst has ended; return the exit code.
+    @property
+    def is_ending(self) -> bool:
+        """True if no further child will start."""
+        return self._shutdown.requested or self._is_closing or not self._places
 
-        If the database does not recover, end the children and raise its error.
-        """
-        using, is_embedded = self._options.using, self._options.embedded
-        with watched(using, self._shutdown, parent_may_end=is_embedded), service_connection(using):
-            return self._run()
+    def start(self) -> None:
+        self._shutdown.on_request(self.wake)
+        self._shutdown.on_exit_now(self._prepare_exit)
+        self._thread.start()
 
-    def _run(self) -> int:
+    def wake(self) -> None:
+        """Check the children now. Any thread may call this."""
+        with suppress(OSError):  # closed, or already full of requests
+            self._waker.send(b"!")
+
+    def retire(self, child: Child) -> None:
+        """Replace the child. In a burst of threads, a child's limits end its work instead."""
+        is_final = self._options.burst and not (self._options.in_main_thread or child.is_stuck)
+        if is_final and not child.is_retiring:
+            self._places.discard(child.place)
+        child.retire()
+        self.wake()
+
+    def close(self) -> None:
+        """Let the children exit, kill those that still run handlers, and wait for all."""
+        with self.guard:
+            self._is_closing = True
+        self.wake()
+        self._thread.join()
+        for resource in (self._selector, self._wakeup, self._waker):
+            resource.close()
+
+    def _run(self) -> None:
         try:
-            while not self._done:
-                reset_queries()  # with DEBUG, Django keeps all queries
-                seconds = self.poll()  # first, because it closes the handles of exited children
-                wait([self._wakeup_reader, *self._sentinels], seconds)
-        finally:
-            self._shut_down()
-        return 1 if self._shutdown.failed or self._cannot_start or self._burst_failed else 0
+            while self.children or not self._is_closing:
+                self._read(self._check_at - time.monotonic())
+                if time.monotonic() >= self._check_at:
+                    self._check_at = time.monotonic() + self.poll()
+        except BaseException:
+            logger.exception("the supervisor has failed; the worker is exiting")
+            self._shutdown.exit_now(1)
 
-    @property
-    def _sentinels(self) -> list[int]:
-        """The handles of the children to wait for. The next poll notices the exit of any other."""
-        return [child.process.sentinel for child in self._children[: system.MAX_WAIT_OBJECTS]]
+    def _read(self, seconds: float) -> None:
+        for key, events in self._selector.select(seconds):
+            if (child := key.data) is None:
+                self._wakeup.recv(4096)
+                self._check_at = 0.0
+                continue
+            if events & selectors.EVENT_WRITE:
+                child.channel.flush()
+                self._select_writes(child)
+            if events & selectors.EVENT_READ:
+                self._receive(child)
 
-    @property
-    def _done(self) -> bool:
-        burst_is_over = not (self._processes or self._children or self._exited)
-        return self._shutdown.requested or burst_is_over or self._cannot_start
+    def _select_writes(self, child: Child) -> None:
+        writes = selectors.EVENT_WRITE if child.channel.has_unsent else 0
+        self._selector.modify(child.channel, selectors.EVENT_READ | writes, child)
 
-    @property
-    def _cannot_start(self) -> bool:
-        return self._failures >= MAX_FAILED_STARTS and not self._is_busy
-
-    @property
-    def _is_busy(self) -> bool:
-        """True if a child holds deliveries, which an exit would interrupt."""
-        return any(child.status.is_busy for child in self._children)
-
-    def poll(self) -> float:
-        """Replace children and look after their leases; return the seconds to wait."""
-        self._remove_exited()
-        if not self._missing and all(child.status.has_started for child in self._children):
-            self._failures = 0
-        wait_for = self._check_leases(may_give_up=not self._is_busy)
-        if self._forks is not None and not self._forks.is_alive:
-            logger.error("the process that forks the worker processes has died")
-            self._shutdown.request(failed=True)
-        elif time.monotonic() >= self._start_at:
-            taken = {child.index for child in self._children if not child.status.is_retiring}
-            for index in sorted(set(range(self._processes)) - taken)[: self._missing]:
-                self._children.append(Child(self._options, self._forks, index))
-        if self._missing:
-            wait_for = max(0.0, min(wait_for, self._start_at - time.monotonic()))
-        return wait_for
-
-    @property
-    def _missing(self) -> int:
-        working = sum(not child.status.is_retiring for child in self._children)
-        room = self._processes * MAX_GROWTH - len(self._children)
-        return max(0, min(self._processes - working, room))
-
-    def _remove_exited(self) -> None:
-        for child in [child for child in self._children if child.process.exitcode is not None]:
-            if self._is_exiting:
-                Event().wait()  # another thread ends the process, with its own exit code
-            self._children.remove(child)
-            self._exited.append(child)
-            child.overdue = child.shared.overdue(timing.monotonic_ms())
-            code = child.process.exitcode
-            expected = code == 0 or self._shutdown.requested
-            log = logger.info if expected else logger.error
-            log("worker process %s exited with code %s", child.name, code)
-            if self._options.burst:
-                self._burst_failed |= not expected
-                is_replaced = child.status.is_retiring or (child.status.is_busy and not expected)
-                self._processes -= not is_replaced
-            if code != 0:
-                kill([*child.orphan, *marked_by(child.name), *marked_by(child.mark)])
-            self._count_start(has_failed=not (expected or child.status.has_started))
-
-    def _count_start(self, *, has_failed: bool) -> None:
-        self._failures = self._failures + 1 if has_failed else 0
-        if has_failed:
-            delay = min(FIRST_START_DELAY * 2 ** min(self._failures - 1, 20), MAX_START_DELAY)
-            self._start_at = time.monotonic() + delay
-
-    def _check_leases(self, *, may_give_up: bool) -> float:
-        """Kill blocked children, and renew and release leases; return the seconds to wait."""
+    def _receive(self, child: Child) -> bool:
+        """Handle the reports that have arrived; return whether there may be more."""
         try:
-            self._kill_blocked()
-            seconds = self._leases.renew([child.name for child in self._children])
-            self._exited = [child for child in self._exited if not self._release(child)]
-        except Error as error:
-            return self._database_errors.failed(error, may_give_up=may_give_up)
-        self._database_errors.cleared()
-        return seconds
-
-    def _kill_blocked(self) -> None:
-        """Kill the children whose stuck handler holds the GIL, so that they cannot retire."""
-        for child in [child for child in self._children if child.is_silent]:
-            running = [slot for slot in child.shared.slots if slot.is_running]
-            if any(0 < slot.deadline < timing.monotonic_ms() - CANCEL_GRACE_MS for slot in running):
-                child.kill("one of its handlers exceeded its timeout")
-            elif self._options.in_main_thread and self._leases.is_any_discarded(
-                [slot.id for slot in running]
-            ):
-                child.kill("its message was discarded")
-
-    def _release(self, child: Child) -> bool:
-        """End the leases of a child that has exited; return False if that has to be repeated."""
-        code, using = child.process.exitcode, self._options.using
-        if child.overdue and not self._leases.fail_overdue(child.name, child.overdue):
+            reports = child.channel.receive()
+        except BlockingIOError:
             return False
-        if child.killed or (self._shutdown.requested and code == 1):
-            self._leases.interrupt(child.name)
-        end = f"was killed: {child.killed}" if child.killed else f"exited with code {code}"
-        release_all(using, child.name, f"its worker process {end}")
-        unregister(using, child.name, died=True)
+        except EOFError:
+            self._disconnect(child)
+            return False
+        child.heard_at = time.monotonic()
+        with self.guard:
+            for report in reports:
+                self._handle(child, report)
         return True
 
-    def _shut_down(self) -> None:
-        """Stop the children; kill those that are still running after the shutdown timeout."""
-        for child in self._children:
-            child.stop()
-        deadline = time.monotonic() + self._options.shutdown_timeout + KILL_AFTER
-        while self._children and time.monotonic() < min(deadline, self._shutdown.deadline):
-            seconds = self._check_leases(may_give_up=False)
-            wait(self._sentinels, seconds)
-            self._remove_exited()
-        self._kill_all("it did not exit in time")
-        for child in self._children:
-            child.process.join()
-        self._remove_exited()
-        self._check_leases(may_give_up=False)
-        for child in self._exited:
-            logger.error("could not release the leases of worker %s; they will expire", child.name)
+    def _handle(self, child: Child, report: Any) -> None:
+        match report:
+            case protocol.Ended() | protocol.Commit() | protocol.Deadline():
+                self._deliveries.on_report(child, report)
+            case protocol.Heartbeat(stacks):
+                child.stacks = stacks
+            case protocol.Forked(pids):
+                child.add_forks(pids)
+            case protocol.Ready():
+                child.is_ready = True
+                if all(other.is_ready for other in self.children) and not self._missing_places():
+                    self._failures = 0
+                self._deliveries.on_change()
+            case protocol.Retiring(is_stuck):
+                child.is_stuck |= is_stuck
+                self.retire(child)
+                self._deliveries.on_change()
+            case protocol.Leaving():
+                child.is_leaving = True
+                child.kill_at = min(child.kill_at, time.monotonic() + EXIT_TIMEOUT + KILL_AFTER)
 
-    @property
-    def _alive(self) -> list[Child]:
-        return [child for child in self._children if child.process.exitcode is None]
+    def _disconnect(self, child: Child) -> None:
+        """Await the exit of a child whose channel is closed. A handler may have closed it."""
+        if child not in self._disconnected:
+            self._selector.unregister(child.channel)
+            self._disconnected.add(child)
+            child.is_retiring, self._check_at = True, 0.0
+            child.kill_at = min(child.kill_at, time.monotonic() + KILL_AFTER)
+
+    def poll(self) -> float:
+        """Remove, stop, kill and start children; return the seconds until the next call."""
+        for child in self.children.copy():
+            if (code := child.process.exitcode) is not None:
+                self._remove(child, code)
+        with self.guard:
+            self._stop_children()
+            for child in self.children:
+                if reason := self._reason_to_kill(child):
+                    child.kill(reason)
+        self._start_children()
+        for child in set(self.children) - self._disconnected:
+            self._select_writes(child)
+        if self._disconnected:
+            return EXIT_CHECK_INTERVAL
+        until_start = self._start_at - time.monotonic()
+        return min(CHECK_INTERVAL, until_start if until_start > 0 else math.inf)
+
+    def _remove(self, child: Child, code: int) -> None:
+        while child not in self._disconnected and self._receive(child):
+            pass  # its last reports
+        self._disconnect(child)
+        self._disconnected.remove(child)
+        is_expected = child.is_leaving or self._shutdown.requested or self._is_closing
+        has_failed = code != 0 or not is_expected
+        log = logger.error if has_failed and not self._shutdown.requested else logger.info
+        log("worker process %s exited with code %s", child.process.pid, code)
+        if has_failed:
+            child.kill_orphans()
+        with self.guard:
+            self.children.remove(child)
+            self.has_crashes |= has_failed and not self._shutdown.requested
+            if not (child.is_ready or is_expected):
+                self._count_failed_start()
+            self._deliveries.on_exit(child, code)
+            self._deliveries.on_change()
+        child.close()
+
+    def _count_failed_start(self) -> None:
+        delay = min(FIRST_START_DELAY * 2 ** min(self._failures, 20), MAX_START_DELAY)
+        self._failures, self._start_at = self._failures + 1, time.monotonic() + delay
+
+    def _stop_children(self) -> None:
+        if self._shutdown.requested and not self._has_stopped:
+            self._has_stopped = True
+            for child in self.children:
+                child.channel.send(protocol.Stop())
+                child.retire()
+            self._deliveries.on_change()
+        if self._is_closing:
+            for child in self.children:
+                child.retire()
+                seconds = 0 if child.unfinished else EXIT_TIMEOUT + KILL_AFTER
+                child.kill_at = min(child.kill_at, time.monotonic() + seconds)
+
+    def _reason_to_kill(self, child: Child) -> str:
+        now, unfinished = time.monotonic(), child.unfinished
+        is_late = self._shutdown.seconds_left(self._options.shutdown_timeout + KILL_AFTER) <= 0
+        if now >= child.kill_at or (unfinished and is_late):
+            return "it did not exit in time"
+        if now - child.heard_at < (RETIRING_SILENT_AFTER if child.is_stuck else SILENT_AFTER):
+            return ""
+        stuck_before = timing.monotonic_ms() - CANCEL_GRACE_MS
+        if any((m.delivery.deadline or math.inf) < stuck_before for m in unfinished):
+            return "one of its handlers exceeded its timeout"
+        if self._options.in_main_thread and any(
+            message.claimed_token in child.discarded for message in unfinished
+        ):
+            return "its message was discarded"
+        return ""
+
+    def _missing_places(self) -> list[int]:
+        if self._shutdown.requested or self._is_closing:
+            return []
+        taken = {child.place for child in self.children if child.holds_place}
+        spare = sum(child.is_extra and not child.is_retiring for child in self.children)
+        extras = (place for place in itertools.count(self._options.children) if place not in taken)
+        wanted = max(0, self._deliveries.waiting_suspects - spare)
+        places = [*itertools.islice(extras, wanted), *sorted(self._places - taken)]
+        return places[: max(0, self._options.children * MAX_GROWTH - len(self.children))]
+
+    def _start_children(self) -> None:
+        with self.guard:
+            if self._failures >= MAX_FAILED_STARTS and not any(c.messages for c in self.children):
+                self._shutdown.request(failed=True)
+            places = self._missing_places() if time.monotonic() >= self._start_at else []
+        for place in places:
+            self._start_child(place)
+
+    def _start_child(self, place: int) -> None:
+        if self._forks is not None and not self._forks.is_alive:
+            logger.error("the process that forks the worker processes has died")
+            self._forks = None
+            if self._options.embedded:  # a spawned child would lack what the program has set up
+                self._shutdown.request(failed=True)
+        if self._shutdown.requested:
+            return
+        try:
+            child = Child(self._options, place, self._forks)
+        except OSError as error:
+            logger.error("a worker process could not be started: %s", error)
+            self._count_failed_start()
+            return
+        with self.guard:
+            self.children.append(child)
+        self._selector.register(child.channel, selectors.EVENT_READ, child)
 
     def _prepare_exit(self) -> None:
         """Kill the children before an immediate exit, which leaves their leases as they are."""
-        self._is_exiting = True
-        self._kill_all("its supervisor exits")
-
-    def _kill_all(self, reason: str) -> None:
-        for child in self._alive:
-            child.kill(reason)
+        self.guard.acquire(timeout=1)  # never released, so that their ends are not recorded
+        for child in self.children.copy():
+            child.kill("its worker exits")

@@ -115,8 +115,8 @@ WORKER_CHECK_INTERVAL = 0.3
 """Minimum seconds between two checks for dead workers."""
 
 SUPERVISOR_GRACE = 30.0
-"""Seconds that a dead worker is left to a running supervisor, which knows which deliveries count
-and which have timed out. It normally needs a moment, so this limit is for one that hangs."""
+"""Seconds that a dead child of version 0.3 is left to its supervisor, which knows which deliveries
+count and which have timed out. It normally needs a moment, so this limit is for one that hangs."""
 
 HOUSEKEEPING_INTERVAL = 10.0
 """Seconds between two rounds of housekeeping()."""

@@ -3,13 +3,11 @@
 Registrations are for monitoring and faster recovery; correctness depends on leases alone.
 """
 
-import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache
-from multiprocessing import parent_process
 
 from ... import timing
 from ...doorbell import database_path
@@ -27,7 +25,6 @@ from ...verbs.upkeep.sweeps import release_worker
 from ..options import WorkerOptions
 from ..subprocesses import kill, marked_by
 from .identity import ProcessIdentity, this_process
-from .stacks import sample_stacks
 
 WRITE_INTERVAL = 15.0
 """Seconds between two writes of a worker's registration."""
@@ -40,6 +37,8 @@ TALLY_BATCH = 128
 TaskMessage = tuple[str | None, int]
 """The subject and the sequence number of a task's message."""
 
+Stacks = Callable[[], dict[str, list[str]]]
+
 _epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their times
 
 
@@ -49,9 +48,6 @@ class WorkerEntry:
     def __init__(self, options: WorkerOptions) -> None:
         self._options = options
         self._process = this_process()
-        # The parent of a process may be a fork server instead of its supervisor.
-        starter = getattr(parent_process(), "pid", os.getppid())
-        self._supervisor_pid = starter if options.supervised else 0
         self._started_at = timing.now_ms()
         self._next_write = 0.0
         self._unknown_tasks: dict[str, int] = {}
@@ -107,16 +103,15 @@ class WorkerEntry:
         self._add_ended()
         return self._tally.recent(now=timing.now_ms())
 
-    def refresh(self, *, in_flight: int, running: Sequence[Message] = ()) -> None:
+    def refresh(self, *, in_flight: int, stacks: Stacks = dict) -> None:
         """Write the registration if WRITE_INTERVAL has passed since the last write."""
         if time.monotonic() < self._next_write:
             return
         self._next_write = time.monotonic() + WRITE_INTERVAL
-        self._write(in_flight, running)
+        self._write(in_flight, stacks)
 
-    def _write(
-        self, in_flight: int, running: Sequence[Message] = (), *, is_last: bool = False
-    ) -> None:
+    def _write(self, in_flight: int, stacks: Stacks = dict, *, is_last: bool = False) -> None:
+        options = self._options
         since = timing.now_ms() - 2 * LONGEST_POSTPONEMENT_MS  # a call would have returned by now
         self._unknown_tasks = {task: at for task, at in self._unknown_tasks.items() if at > since}
         deliveries = self._recent()
@@ -130,18 +125,17 @@ class WorkerEntry:
                 pid=self._process.pid,
                 process_started_at=self._process.started_at,
                 queues=self._options.queues,
-                slots=self._options.threads,
-                queue_slots=self._options.queue_threads,
+                slots=options.threads * options.processes,
+                queue_slots={q: n * options.processes for q, n in options.queue_threads.items()},
                 in_flight=in_flight,
                 started_at=self._started_at,
                 reaps=self._options.reaper,
-                supervisor_pid=self._supervisor_pid,
                 unknown_tasks=tuple(self._unknown_tasks),
             ),
             deliveries,
             previous=self._written,
             tasks=self._tasks,
-            stacks=sample_stacks(running),
+            stacks=stacks(),
             is_last=is_last,
         )
         self._written = deliveries
@@ -159,9 +153,9 @@ def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda work
     A process is identified by boot, pid namespace, pid and start time. A reused pid, a process in
     another container and a machine with the same name are therefore never mistaken for a worker.
     Only a database file proves that a worker of an earlier boot ran on this machine.
-    For workers elsewhere, only stale registrations are deleted; their leases expire. A dead worker
-    whose supervisor is running is left to it unless `is_due` returns True for its name. Monitoring
-    reports the workers that are removed here for an hour.
+    For workers elsewhere, only stale registrations are deleted; their leases expire. Up to version
+    0.3, each child was a worker: it is left to its running supervisor unless `is_due` returns True
+    for its name. Monitoring reports the workers that are removed here for an hour.
     """
     released_count, now, is_file = 0, timing.now_ms(), database_path(using) is not None
     for record in registered_workers(using):

@@ -55,10 +55,10 @@ def watched(using: str, shutdown: Shutdown, *, parent_may_end: bool = False) -> 
 
     It exits immediately in the first case: SQLite keeps using the files it has open, so writes
     after that would be lost although they were acknowledged. It shuts down in the second, because
-    its shell can no longer stop it; the children of a supervisor watch their parent themselves. A
-    separate thread checks, because the others may be waiting for a lock.
+    its shell can no longer stop it. A separate thread checks, because the others may be waiting
+    for a lock.
     """
-    _make_names_absolute()
+    make_names_absolute()
     path = database_path(using)
     files = DatabaseFiles(using, path) if path and system.CAN_REPLACE_OPEN_FILES else None
     is_orphan = (lambda: False) if parent_may_end else system.watch_parent()
@@ -73,7 +73,7 @@ def watched(using: str, shutdown: Shutdown, *, parent_may_end: bool = False) -> 
         thread.join()
 
 
-def _make_names_absolute() -> None:
+def make_names_absolute() -> None:
     """Make database names absolute: a handler may change the directory before a thread connects."""
     for connection in connections.all():
         if connection.vendor == "sqlite":

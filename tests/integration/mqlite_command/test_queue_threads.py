@@ -151,7 +151,7 @@ def start(serve):
                 queue_threads=queue_threads,
                 **options,
             )
-            consumer = Consumer(options, pool=pool, wakeup=wakeup, shutdown=Shutdown())
+            consumer = Consumer(options, {}, pool=pool, wakeup=wakeup, shutdown=Shutdown())
             settle_down(consumer)
             return consumer, pool
 
@@ -208,7 +208,7 @@ def test_full_queue_is_not_polled_and_delays_no_other(start):
 
     enqueue_many("more", range(3))
     with CaptureQueriesContext(connection) as queries:
-        consumer._queues.may_have_work = True  # as after a commit of another connection
+        consumer._queues.expect_messages()  # as after a commit of another connection
         settle_down(consumer)
 
     assert writes_of(queries) == []

@@ -10,7 +10,7 @@ from django.test import override_settings
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker.claiming.poison_messages import MAX_WAIT
-from django_mqlite.worker.delivery.timeouts import CANCEL_GRACE_MS
+from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
 from tests.support.subsets import variations
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import (
@@ -33,7 +33,6 @@ def workers_database(database, set_constants):
     set_constants(
         {
             "worker.processes.supervisor.MAX_START_DELAY": 0.01,
-            "worker.processes.supervised_leases.MAX_CHECK_INTERVAL": 0.1,
             "worker.delivery.executor.POLICY_TIMEOUT": PATIENCE,
         }
     )
@@ -206,7 +205,7 @@ def test_first_process_of_a_container_leaves_no_zombies(database):
         pytest.skip("PID 1 NOT TESTED: this system does not allow new PID namespaces")
     worker = database.start(launcher="container")
     worker.wait_ready()
-    (init,) = worker.children
+    (init,) = psutil.Process(worker.pid).children()
 
     result = leave_an_orphan.enqueue(database.file("orphan"))
     wait_until(Path(database.file("orphan")).exists, "the orphan to end")

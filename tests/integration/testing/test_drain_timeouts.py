@@ -10,7 +10,7 @@ from django.contrib.auth.models import Group
 from django_mqlite import Reject, enqueue, handler
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.timeouts import Timeouts
+from django_mqlite.worker.delivery.watcher import Watcher
 from tests.support.steps import ASYNC_FLAVOURS, FLAVOURS, enqueue_flavour, run_worker
 from tests.support.verbs import state_of
 
@@ -85,8 +85,8 @@ def test_late_handler_fails_at_its_end(run, end_of, clock, flavour, seconds, rai
 def test_late_handler_fails_in_worker_while_its_lease_lasts(
     end_of, clock, monkeypatch, flavour, raised
 ):
-    # The handler ends before the renewer notices that it is late, however slow the machine is.
-    monkeypatch.setattr(Timeouts, "watch", lambda timeouts: None)
+    # The handler ends before the watcher notices that it is late, however slow the machine is.
+    monkeypatch.setattr(Watcher, "poll", lambda watcher: None)
 
     def steps():
         make("a")

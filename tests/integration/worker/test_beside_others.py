@@ -3,7 +3,6 @@
 
 from contextlib import ExitStack, closing, contextmanager
 from datetime import timedelta
-from types import SimpleNamespace
 
 import pytest
 from django.db import connection, transaction
@@ -17,9 +16,9 @@ from django_mqlite.verbs.upkeep.sweeps import interrupt
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.queue_choice import MAX_EMPTY_CLAIM_PAUSE
 from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
-from django_mqlite.worker.processes.supervised_leases import SupervisedLeases
 from django_mqlite.worker.upkeep.reaper import Reaper
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
+    FakePool,
     make_consumer,
     poll_until_idle,
     pool,
@@ -66,7 +65,10 @@ def seen_by_others(message, column):
 
 
 def renewer_of(*messages):
-    return LeaseRenewer("default", SimpleNamespace(running=messages, cancel=lambda *_: False))
+    pool = FakePool(threads=len(messages))
+    for message in messages:
+        pool.start(message)
+    return LeaseRenewer("default", pool)
 
 
 # The handler's own transaction
@@ -179,13 +181,13 @@ def test_row_that_is_held_beyond_its_deadline_loses_only_its_lease(queue, clock)
     assert (held.lease.lost, free.lease.lost) == (True, False)
 
 
-def test_supervisor_renews_beside_a_held_row(queue, clock):
+def test_late_renewal_succeeds_beside_a_held_row(queue, clock):
     Message.objects.enqueue_many("jobs", [1, 2])
     held, free = Message.objects.claim("jobs", limit=2, worker="child")
     clock.advance(LEASE * 0.9)
 
     with holding(held):
-        SupervisedLeases("default", {}, ["jobs"]).renew(["child"])
+        renewer_of(held, free).poll()
 
     assert row_of(free)["locked_until"] == clock.now + LEASE
 

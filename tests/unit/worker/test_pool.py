@@ -6,8 +6,8 @@ from queue import SimpleQueue
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.worker.delivery.pool import Pool
 from django_mqlite.worker.delivery.result import DeliveryResult
+from django_mqlite.worker.delivery.thread_pool import ThreadPool
 from tests.support.waiting import PATIENCE, wait_until
 
 
@@ -48,7 +48,7 @@ def handlers():
 
 @pytest.fixture
 def pool(handlers):
-    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool = ThreadPool(handlers.run, threads=2, on_finished=handlers.on_finished)
     yield pool
     handlers.finish(len(pool.running))
     pool.take_finished()
@@ -96,7 +96,7 @@ def test_redelivered_message_gets_its_own_thread(pool, handlers):
 
 def test_closed_pool_ends_idle_threads(handlers):
     before = set(threading.enumerate())
-    pool = Pool(handlers.run, threads=3, on_finished=handlers.on_finished)
+    pool = ThreadPool(handlers.run, threads=3, on_finished=handlers.on_finished)
     assert len(set(threading.enumerate()) - before) == 3
 
     pool.close()
@@ -106,7 +106,7 @@ def test_closed_pool_ends_idle_threads(handlers):
 
 def test_closed_pool_does_not_wait_for_running_handlers(handlers):
     before = set(threading.enumerate())
-    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool = ThreadPool(handlers.run, threads=2, on_finished=handlers.on_finished)
     pool.start(Message(id=1))
     handlers.started.get(timeout=PATIENCE)
 
@@ -126,13 +126,13 @@ def test_pool_start_does_not_wait_for_the_import_of_a_task(handlers):
         imported.wait(PATIENCE)
         return False
 
-    pool = Pool(
+    pool = ThreadPool(
         handlers.run, threads=1, on_finished=handlers.on_finished, is_async=is_async, loop=NoLoop()
     )
     message = Message(id=1)
 
     pool.start(message)
-    assert pool.cancel(message, TimeoutError()) is False
+    assert message.delivery.cancel is None
     imported.set()
     handlers.finish()
 
@@ -146,7 +146,7 @@ def test_import_that_raises_ends_the_delivery_and_not_the_thread(handlers):
     def is_async(message):
         raise KeyboardInterrupt
 
-    pool = Pool(
+    pool = ThreadPool(
         handlers.run, threads=1, on_finished=handlers.on_finished, is_async=is_async, loop=NoLoop()
     )
 
@@ -160,7 +160,7 @@ def test_import_that_raises_ends_the_delivery_and_not_the_thread(handlers):
 
 @pytest.mark.parametrize(("ending", "seconds"), [(0, 0), (1, 0.01), (2, 600)])
 def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, seconds):
-    pool = Pool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool = ThreadPool(handlers.run, threads=2, on_finished=handlers.on_finished)
     for id in (1, 2):
         pool.start(Message(id=id))
     handlers.finish(min(ending, 1))
@@ -194,7 +194,7 @@ def test_no_message_waits_behind_a_handler_that_blocks():
             together.wait(PATIENCE)
         return DeliveryResult(message=message, error=None)
 
-    pool = Pool(run, threads=8, on_finished=lambda: None)
+    pool = ThreadPool(run, threads=8, on_finished=lambda: None)
 
     for _ in range(200):
         for id in range(8):
@@ -213,7 +213,7 @@ def test_thread_that_dies_is_reported_until_the_pool_is_closed(monkeypatch, is_c
         raise SystemExit
 
     monkeypatch.setattr(threading, "excepthook", ended.put)
-    pool = Pool(die, threads=1, on_finished=lambda: None, on_thread_died=deaths.append)
+    pool = ThreadPool(die, threads=1, on_finished=lambda: None, on_thread_died=deaths.append)
     pool.start(Message(id=1))
     if is_closed:
         pool.close()

@@ -16,9 +16,10 @@ from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker.claiming import consumer as consumer_module
-from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice
+from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
+from django_mqlite.worker.delivery.pool import Pool
 from django_mqlite.worker.delivery.result import DeliveryResult
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.shutdown import Shutdown
@@ -38,13 +39,14 @@ SLOW_POLL = (postgresql if ENGINE == "postgresql" else sqlite).SLOW_POLL
 IDLE_POLL = sqlite.FAST_POLL if IS_WINDOWS else SLOW_POLL
 
 
-class FakePool:
+class FakePool(Pool):
     """A pool whose handlers end when the test says so."""
 
+    is_saving = False
+
     def __init__(self, threads):
+        super().__init__(on_finished=lambda: None)
         self.threads = threads
-        self.running = []
-        self._finished = []
 
     @property
     def free(self):
@@ -54,28 +56,22 @@ class FakePool:
     def running_ids(self):
         return [message.pk for message in self.running]
 
-    @property
-    def is_busy(self):
-        return bool(self.running)
-
-    @property
-    def awaited(self):
-        return self.running
-
-    def start(self, message):
-        self.running.append(message)
-
     def end(self, message, error=None):
-        self._finished.append(DeliveryResult(message=message, error=error))
+        self._report(DeliveryResult(message=message, error=error).settlement())
 
     def wait_for_all(self, seconds):
         return bool(self._finished)
 
-    def take_finished(self):
-        finished, self._finished = self._finished, []
-        for result in finished:
-            self.running.remove(result.message)
-        return finished
+    def end_lease(self, message, *, discarded):
+        message.delivery.is_lost = True
+
+    def stacks(self):
+        return {}
+
+    def _start(self, message):
+        pass
+
+    _free_slot = _start
 
 
 @pytest.fixture
@@ -93,13 +89,14 @@ def make_consumer(pool, shutdown, clock, monkeypatch):
     """Make a consumer of the queue `jobs`, or of what the options say, on the test's clock."""
     start = clock.now_ms()
     time = SimpleNamespace(monotonic=lambda: 1_000 + (clock.now_ms() - start) / 1_000)
-    for module in (consumer_module, pending_settles, queue_choice, sweep_timer):
+    for module in (consumer_module, pending_settles, queue_choice, sweep_timer, waits):
         monkeypatch.setattr(module, "time", time)
     with closing(Wakeup("default")) as wakeup:
 
         def make(*, reaper=False, entry=None, **options):
             return Consumer(
                 WorkerOptions(**{"using": "default", "queues": ("jobs",), **options}),
+                {},
                 pool=pool,
                 wakeup=wakeup,
                 shutdown=shutdown,
@@ -199,7 +196,7 @@ def test_consumer_claims_at_most_max_messages(make_consumer, pool, queue):
 
     poll_until_idle(consumer)
 
-    assert len(pool.running) == consumer.claimed == 3
+    assert len(pool.running) == consumer.allowance.claimed == 3
 
 
 def test_paused_queue_is_claimed_when_resumed(make_consumer, pool, queue):
@@ -531,7 +528,7 @@ def test_claims_delay_a_sweep_that_is_due_for_a_short_time(
     consumer = make_consumer()
     monkeypatch.setattr(pool, "start", lambda message: events.append("started"))
     consumer._sweeps.reaper = SimpleNamespace(poll=lambda: events.append("reaped") or 60)
-    consumer._queues.notice_commit()
+    consumer._waits.was_woken = True
     enqueue(queue, 1)
     consumer._sweeps.due_at = consumer_module.time.monotonic() - late_by
 

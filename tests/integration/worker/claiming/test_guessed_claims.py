@@ -55,7 +55,7 @@ def idle(queue, make_consumer):
 
 def poll_until_idle(consumer) -> float:
     """Poll until the consumer waits, while no event occurs; return for how many seconds."""
-    consumer._was_woken = False
+    consumer._waits.was_woken = False
     for _ in range(5):
         if seconds := consumer.poll():
             return seconds
@@ -64,7 +64,7 @@ def poll_until_idle(consumer) -> float:
 
 def wake(consumer) -> float:
     """End a wait with an event, and poll once."""
-    consumer._wakeup.notify()
+    consumer._waits.wakeup.notify()
     consumer._wait(SLOW_POLL)
     return consumer.poll()
 
@@ -168,7 +168,7 @@ def test_busy_worker_sends_and_causes_no_notifications(idle, pool, clock):
             clock.advance(doorbell.MUTE_AFTER)
 
     assert notifications_of(work) == 0
-    read_answer(consumer._wakeup)
+    read_answer(consumer._waits.wakeup)
     assert not enqueue_rings()
 
 
@@ -179,7 +179,7 @@ def test_worker_with_a_free_thread_keeps_its_notifications(idle, pool, clock):
     for _ in range(3):
         wake(consumer)
         clock.advance(2 * doorbell.MUTE_AFTER)
-    read_answer(consumer._wakeup)
+    read_answer(consumer._waits.wakeup)
 
     assert (pool.free, enqueue_rings()) == (1, True)
 
@@ -195,7 +195,7 @@ def test_stopping_worker_requests_no_notifications(idle, pool, shutdown, monkeyp
         for message in pool.running:
             pool.end(message)
 
-    monkeypatch.setattr(consumer._wakeup, "wait", wait)
+    monkeypatch.setattr(consumer._waits.wakeup, "wait", wait)
     shutdown.request()
     consumer.run()
 

@@ -17,7 +17,7 @@ from django.utils import timezone, translation
 
 from django_mqlite.logs import current_message
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.worker.delivery.pool import Pool
+from django_mqlite.worker.delivery.thread_pool import ThreadPool
 from tests.settings import OWN_ENGINE
 from tests.support.steps import (
     EVERY_FLAVOUR,
@@ -75,13 +75,13 @@ class Events(dict):
 def finished(monkeypatch):
     """An event for each message, set when its delivery has ended and before it is settled."""
     events = Events()
-    original = Pool._finish
+    original = ThreadPool._finish
 
     def finish(pool, result):
         events[result.message.pk].set()
         original(pool, result)
 
-    monkeypatch.setattr(Pool, "_finish", finish)
+    monkeypatch.setattr(ThreadPool, "_finish", finish)
     return events
 
 

@@ -13,24 +13,22 @@ from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.exceptions import Discarded, LockLost
-from django_mqlite.handlers import Handler
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
-from django_mqlite.worker.child_status import SharedMemory, key_of
 from django_mqlite.worker.delivery import lease_renewal
 from django_mqlite.worker.delivery.lease_renewal import (
     MAX_CHECK_INTERVAL,
     MIN_CHECK_INTERVAL,
     LeaseRenewer,
 )
-from django_mqlite.worker.delivery.pool import Pool
 from django_mqlite.worker.delivery.result import DeliveryResult
-from django_mqlite.worker.delivery.timeouts import Timeouts
-from django_mqlite.worker.processes.supervised_leases import SupervisedLeases
+from django_mqlite.worker.delivery.thread_pool import ThreadPool
+from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS, Watcher
 from tests.support.verbs import enqueue_and_claim, reap, row_of, state_of
 from tests.support.waiting import wait_until
 
 LEASE = timedelta(seconds=30)
+GRACE = CANCEL_GRACE_MS / 1_000
 
 
 @pytest.fixture
@@ -40,9 +38,28 @@ def running():
 
 
 @pytest.fixture
-def renewer(running, seconds):
+def stuck():
+    return []
+
+
+@pytest.fixture
+def watcher(running, stuck, monkeypatch):
+    """The watcher of a child, which polls only when the test says so."""
+    monkeypatch.setattr(Watcher, "_run", lambda watcher: None)
+    return Watcher(running.copy, on_stuck=stuck.append, is_replaceable=True)
+
+
+@pytest.fixture
+def renewer(running, watcher, seconds):
     """A renewer that reads its time from `seconds`."""
-    return LeaseRenewer("default", SimpleNamespace(running=running, cancel=lambda *_: False))
+
+    def end_lease(message, *, discarded):
+        watcher.end_lease(message, discarded=discarded)
+        watcher.poll()
+
+    yield LeaseRenewer("default", SimpleNamespace(running=running, end_lease=end_lease))
+    for message in running:
+        message.delivery.end()
 
 
 @pytest.fixture
@@ -81,7 +98,7 @@ def count_renewals(renewer) -> int:
 def test_started_message_wakes_an_idle_renewer(message, monkeypatch):
     monkeypatch.setattr(lease_renewal, "IDLE_CHECK_INTERVAL", 3600)
     polled = Event()
-    pool = Pool(
+    pool = ThreadPool(
         lambda message: DeliveryResult(message=message, error=None),
         threads=1,
         on_finished=lambda: None,
@@ -102,7 +119,7 @@ def test_started_message_wakes_an_idle_renewer(message, monkeypatch):
 
 def test_idle_renewer_ends_at_once(monkeypatch):
     monkeypatch.setattr(lease_renewal, "IDLE_CHECK_INTERVAL", 3600)
-    renewer = LeaseRenewer("default", Pool(print, threads=0, on_finished=lambda: None))
+    renewer = LeaseRenewer("default", ThreadPool(print, threads=0, on_finished=lambda: None))
     renewer.start()
 
     renewer.stop()
@@ -190,14 +207,14 @@ def test_lost_lease_is_logged_once_and_others_are_renewed(
     assert row_of(other)["locked_until"] == clock.now + LEASE
 
 
-def test_coroutine_of_a_lost_lease_is_cancelled_with_the_verb(running, message, clock):
-    cancelled = {}
-    pool = SimpleNamespace(running=running, cancel=cancelled.__setitem__)
+def test_coroutine_of_a_lost_lease_is_cancelled_with_the_verb(renewer, message, clock):
+    errors = []
+    message.delivery.cancel = errors.append
     clock.advance(LEASE)
 
-    LeaseRenewer("default", pool).poll()
+    renewer.poll()
 
-    assert cancelled[message].verb == "renew"
+    assert [error.verb for error in errors] == ["renew"]
 
 
 def test_message_under_a_new_lease_is_renewed_again(renewer, message, running, clock):
@@ -277,14 +294,14 @@ def release(message):
     ],
     ids=["discarded", "released"],
 )
-def test_lease_that_an_operator_ends_is_noticed(queue, running, caplog, end, error, reason):
+def test_lease_that_an_operator_ends_is_noticed(
+    renewer, queue, running, caplog, end, error, reason
+):
     held, other = enqueue_and_claim(queue), enqueue_and_claim(queue)
     running += [held, other]
     cancelled = []
-    pool = SimpleNamespace(
-        running=running, cancel=lambda message, error: cancelled.append((message, error))
-    )
-    renewer = LeaseRenewer("default", pool)
+    for message in running:
+        message.delivery.cancel = partial(lambda *pair: cancelled.append(pair), message)
     renewer.poll()
     end(held)
     renewer._version = None  # as if another connection had committed
@@ -301,24 +318,35 @@ def test_lease_that_an_operator_ends_is_noticed(queue, running, caplog, end, err
 
 
 def test_handler_of_a_discarded_message_is_reported_once_after_its_grace(
-    seconds, queue, running, clock
+    renewer, watcher, message, stuck, clock
 ):
-    held = enqueue_and_claim(queue)
-    running.append(held)
-    reported = []
-    pool = SimpleNamespace(running=running, cancel=lambda *_: False)
-    renewer = LeaseRenewer("default", pool, on_stuck=reported.append)
-    Message.objects.discard(held.pk)
+    Message.objects.discard(message.pk)
     renewer.poll()
-    seconds.at += lease_renewal.CANCEL_GRACE_MS / 1_000 - 0.1
-    renewer.poll()
-    assert reported == []
-    seconds.at += 0.1
+    clock.advance(GRACE - 0.1)
+    watcher.poll()
+    assert stuck == []
+    clock.advance(0.1)
 
-    renewer.poll()
-    renewer.poll()
+    watcher.poll()
+    watcher.poll()
 
-    assert reported == [held]
+    assert stuck == [message]
+
+
+@pytest.mark.parametrize("has_settled", [False, True])
+def test_ended_lease_is_judged_after_the_own_query_of_the_handler(
+    renewer, watcher, message, has_settled
+):
+    release(message)
+
+    with message.delivery.querying():
+        renewer.poll()
+        assert not message.lease.lost
+        if has_settled:
+            message.delivery.mark_settled()
+    watcher.poll()
+
+    assert message.lease.lost != has_settled
 
 
 @pytest.fixture
@@ -333,86 +361,46 @@ def seconds(monkeypatch):
 
 
 @pytest.mark.rule("14.5")
-def test_coroutine_that_ignores_its_cancellation_is_stuck(running, message, clock):
-    stuck = []
-    pool = SimpleNamespace(running=running, cancel=lambda *_: True)
-    timeouts = Timeouts(pool, on_timeout=lambda message: None, on_stuck=stuck.append)
+def test_coroutine_that_ignores_its_cancellation_is_stuck(renewer, watcher, message, stuck, clock):
+    message.delivery.cancel, message.delivery.on_deadline = print, watcher.watch
     message.delivery.start(1_000)
     clock.advance(1.1)
-    timeouts.poll()
+    watcher.poll()
     assert (stuck, message.lease.lost) == ([], False)
 
-    clock.advance(lease_renewal.CANCEL_GRACE_MS / 1_000)
-    timeouts.poll()
-    timeouts.poll()
+    clock.advance(GRACE)
+    watcher.poll()
+    watcher.poll()
 
     assert (stuck, message.lease.lost) == ([message], True)
 
 
-def test_timeout_is_noticed_while_the_renewer_waits_for_the_database(running, message, clock):
-    pool, noticed = SimpleNamespace(running=running, cancel=lambda *_: True), Event()
+def test_timeout_is_noticed_while_the_renewer_waits_for_the_database(queue, clock):
+    message, noticed = enqueue_and_claim(queue), Event()
+    message.delivery.cancel = lambda error: noticed.set()
     message.delivery.start(1_000)
-    Timeouts(pool, on_timeout=lambda _: noticed.set(), on_stuck=print).watch()
+    Watcher(lambda: [message]).watch(message.delivery)
 
     clock.advance(1.1)
 
     wait_until(noticed.is_set, "the timeout, without a poll of the renewer")
-    running.clear()
+    message.delivery.end()
 
 
 @pytest.mark.rule("14.3")
-def test_supervisor_fails_only_the_overdue_deliveries_of_a_child(queue, clock):
-    for _ in range(4):
-        Message.objects.enqueue("jobs", None)
-    messages, shared = Message.objects.claim("jobs", limit=4, worker="child"), SharedMemory(4)
-    for message, timeout_ms in zip(messages, [1_500, 1_500, 9_000, None], strict=True):
-        message.delivery.on_deadline = partial(shared.publish, message.pk)
-        message.delivery.start(timeout_ms)
-    messages[1].delivery.finish()
-    clock.advance(2)
-    messages[0].delivery.end()  # while the child was exiting
-
-    assert SupervisedLeases("default", {}, ["jobs"]).fail_overdue("child", shared.overdue(clock.ms))
-
-    assert list(map(state_of, messages)) == ["scheduled", "locked", "locked", "locked"]
-    assert row_of(messages[0])["errors"][0]["message"].endswith("its timeout, 1.5 s")
-
-
-@pytest.mark.rule("14.3")
-def test_deadline_of_an_earlier_delivery_does_not_fail_the_next(queue, clock):
-    first = enqueue_and_claim(queue)
-    release(first)
-    (second,) = Message.objects.claim("jobs", worker="child")
-    overdue = {(first.pk, key_of(first.claimed_token)): 1_000}
-
-    SupervisedLeases("default", {}, ["jobs"]).fail_overdue("child", overdue)
-
-    assert state_of(second) == "locked"
-
-
-@pytest.mark.rule("14.3")
-def test_supervisor_renews_a_lease_beyond_its_timeout(make_queue, clock):
+def test_lease_is_renewed_beyond_its_timeout(renewer, watcher, make_queue, claim, stuck, clock):
     """Otherwise the retry could start beside the handler."""
     make_queue("jobs", lock_duration=2)
-    handler = Handler(queue="jobs", function=print, timeout_ms=500)
-    supervised = SupervisedLeases("default", {"jobs": handler}, ["jobs"])
-    Message.objects.enqueue("jobs", None)
-    (message,) = Message.objects.claim("jobs", worker="child")
+    message = claim("jobs")
+    message.delivery.on_deadline = watcher.watch
+    message.delivery.start(500)
 
     for _ in range(40):
-        supervised.renew(["child"])
+        renewer.poll()
+        watcher.poll()
         clock.advance(0.5)
 
-    assert (reap(), state_of(message)) == ([], "locked")
-
-
-@pytest.mark.parametrize(("duration", "interval"), [(0.001, 0.01), (0.6, 0.1), (60, 1)])
-def test_idle_supervisor_checks_in_time_for_the_next_lease(make_queue, duration, interval):
-    make_queue("jobs", lock_duration=duration)
-    make_queue("not-served", lock_duration=0.3)
-    supervised = SupervisedLeases("default", {}, ["jobs"])
-
-    assert supervised.renew(["child"]) == interval
+    assert (stuck, reap(), state_of(message)) == ([message], [], "locked")
 
 
 def test_stall_after_a_renewal_does_not_delay_the_next(renewer, message, clock, monkeypatch):

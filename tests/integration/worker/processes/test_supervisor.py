@@ -12,8 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.verbs.statistics.workers import registered_workers
-from django_mqlite.worker.child_status import SharedMemory
-from django_mqlite.worker.delivery.timeouts import CANCEL_GRACE_MS
+from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import supervisor
 from django_mqlite.worker.shutdown import Shutdown
@@ -45,7 +44,6 @@ def quick_supervisor(set_constants):
     set_constants(
         {
             "worker.processes.supervisor.MAX_START_DELAY": 0.01,
-            "worker.processes.supervised_leases.MAX_CHECK_INTERVAL": 0.1,
         }
     )
 

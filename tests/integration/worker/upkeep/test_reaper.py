@@ -1,5 +1,7 @@
 """The reaper polls when the next message is due, sweeps, and waits."""
 
+import os
+from dataclasses import replace
 from datetime import timedelta
 from io import StringIO
 from types import SimpleNamespace
@@ -11,7 +13,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
-from django_mqlite.verbs.statistics.workers import registered_workers
+from django_mqlite.verbs.statistics.workers import register, registered_workers
 from django_mqlite.verbs.upkeep.retention import Retention
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.options import WorkerOptions
@@ -230,8 +232,10 @@ def test_runreaper_once_reports_its_sweeps(queue, clock):
     ids=["supervised", "alone"],
 )
 def test_dead_worker_is_left_to_its_supervisor_for_a_while(queue, monkeypatch, supervised, states):
-    options = WorkerOptions(using="default", queues=("jobs",), supervised=supervised)
+    options = WorkerOptions(using="default", queues=("jobs",))
     WorkerEntry(options).refresh(in_flight=1)
+    if supervised:  # as the child of a worker of version 0.3
+        register("default", replace(registered_workers("default")[0], supervisor_pid=os.getppid()))
     Message.objects.enqueue("jobs", None)
     Message.objects.claim("jobs", worker=options.name)
     monkeypatch.setattr(ProcessIdentity, "is_dead", lambda identity, seen_at: True)

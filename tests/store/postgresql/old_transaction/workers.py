@@ -41,6 +41,7 @@ class Worker:
         self.pool = FakePool(threads=4)
         self.consumer = consumer.Consumer(
             WorkerOptions(**{"using": "default", "queues": ("jobs",), "threads": 4, **options}),
+            {},
             pool=self.pool,
             wakeup=wakeup,
             shutdown=Shutdown(),

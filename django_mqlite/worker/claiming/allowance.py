@@ -1,0 +1,40 @@
+"""The limits of a worker that runs handlers in its own process: --max-messages and --max-memory."""
+
+import sys
+from collections.abc import Callable
+
+from ..options import WorkerOptions
+from ..upkeep.watchdogs import Memory
+
+
+class Allowance:
+    """The count of a worker's claims. If it has children, they observe the limits instead."""
+
+    def __init__(self, options: WorkerOptions) -> None:
+        self.claimed = 0
+        self.on_claimed: Callable[[int], None] = lambda claimed: None
+        self._limit = (not options.children and options.max_messages) or sys.maxsize
+        self._memory = Memory(None if options.children else options.max_memory_mb)
+        self._is_embedded = options.embedded
+
+    @property
+    def left(self) -> int:
+        """The number of messages that the worker may still claim."""
+        return max(0, self._limit - self.claimed)
+
+    @property
+    def is_used_up(self) -> bool:
+        return self.claimed >= self._limit or self._is_over_memory_limit
+
+    @property
+    def started_over_memory_limit(self) -> bool:
+        """True if the process exceeded its limit before it claimed a message."""
+        return self._is_over_memory_limit and self.claimed == 0
+
+    @property
+    def _is_over_memory_limit(self) -> bool:
+        return (self.claimed > 0 or not self._is_embedded) and self._memory.exceeded
+
+    def add(self, count: int) -> None:
+        self.claimed += count
+        self.on_claimed(self.claimed)

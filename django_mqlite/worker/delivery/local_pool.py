@@ -1,0 +1,90 @@
+"""Prepare a process to run handlers: a worker's only process, or one of its children."""
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+
+from ...delivery import Delivery
+from ...extensions import extensions
+from ...handlers import Handler
+from ...utils.foreign_code import get_logger
+from ..options import WorkerOptions
+from ..shutdown import Shutdown
+from ..subprocesses import watch_subprocesses
+from .cancellation import track_subprocesses
+from .context import DeliveryContexts
+from .event_loop import EventLoop
+from .executor import Executor
+from .late_transactions import ending_late_transactions
+from .sqlite_calls import calls_row_by_row
+from .sqlite_cursors import tracked_cursors
+from .thread_pool import ThreadPool
+
+logger = get_logger("django_mqlite.worker")
+
+
+@contextmanager
+def local_pool(
+    options: WorkerOptions,
+    handlers: Mapping[str, Handler],
+    shutdown: Shutdown,
+    *,
+    on_finished: Callable[[], None],
+    on_deadline: Callable[[Delivery], None] | None = None,
+    mark: str | None = None,
+) -> Iterator[ThreadPool]:
+    """Yield the pool of this process. Its subprocesses get the `mark`, or else the worker's name.
+
+    Handlers that are still running after the block lose their subprocesses.
+    """
+    with ExitStack() as stack:
+        for extension in extensions.values():
+            stack.enter_context(extension.serving(options.name, shutdown))
+        track_subprocesses()
+        end_subprocesses = watch_subprocesses(mark or options.name)
+        shutdown.on_exit_now(end_subprocesses)
+        on_thread_died = partial(_exit_after_thread_died, shutdown)
+        contexts = stack.enter_context(closing(DeliveryContexts(on_thread_died, options.using)))
+        in_main_thread, using = options.in_main_thread, options.using
+        executor = Executor(
+            handlers=handlers, using=using, contexts=contexts, in_main_thread=in_main_thread
+        )
+        loop = EventLoop(
+            executor.run_async,
+            new_context=contexts.new_context,
+            on_broken=partial(shutdown.request, failed=True),
+            has_thread=not in_main_thread,
+        )
+        pool = ThreadPool(
+            executor.run,
+            threads=options.threads,
+            on_finished=on_finished,
+            is_async=executor.is_async,
+            loop=loop,
+            using=using,
+            in_main_thread=in_main_thread,
+            on_thread_died=on_thread_died,
+            on_deadline=on_deadline,
+        )
+        stack.callback(pool.close)
+        stack.callback(lambda: pool.is_busy and end_subprocesses())
+        stack.enter_context(tracked_cursors())
+        stack.enter_context(calls_row_by_row())
+        stack.enter_context(ending_late_transactions(pool, shutdown, options.shutdown_timeout))
+        yield pool
+
+
+def _exit_after_thread_died(shutdown: Shutdown, error: BaseException) -> None:
+    """Exit as in a crash, without settling: the state of the thread's delivery is unknown.
+
+    Libraries that enforce a timeout raise an exception in a thread, sometimes after the handler.
+    """
+    try:
+        logger.error(
+            "a handler thread was ended by %s outside its handler; this process is exiting, so "
+            "that it can be restarted",
+            type(error).__name__,
+            exc_info=error,
+        )
+    finally:
+        shutdown.exit_now(1)

@@ -1,0 +1,106 @@
+"""A child as the main process sees it: its process, its channel, and the messages in its slots."""
+
+import math
+import multiprocessing
+import secrets
+import socket
+import time
+from contextlib import suppress
+from multiprocessing.process import BaseProcess
+
+import psutil
+
+from ...models import Message
+from ...utils.foreign_code import get_logger
+from ..options import WorkerOptions
+from ..subprocesses import children_of, kill, mark_of_child, marked_by, with_descendants
+from . import protocol
+from .channel import Channel
+from .child_process import work
+from .fork_server import Fork, ForkServer
+
+logger = get_logger("django_mqlite.worker")
+
+
+class Child:
+    """A process that runs handlers. It is forked by `forks`, or else spawned. Raises OSError.
+
+    A child whose `place` is beyond the number of children exists for one suspect.
+    """
+
+    def __init__(self, options: WorkerOptions, place: int, forks: ForkServer | None) -> None:
+        self.place, self.is_extra = place, place >= options.children
+        self.messages: dict[protocol.Token, Message] = {}
+        self.discarded: set[protocol.Token] = set()
+        self.stacks: dict[str, list[str]] = {}
+        self.messages_left = 1 if self.is_extra else options.max_messages or math.inf
+        self.is_ready = self.is_retiring = self.is_stuck = self.is_leaving = False
+        self.heard_at = time.monotonic()
+        self.kill_at = math.inf
+        """The monotonic time by which it must have exited."""
+        self.killed = ""
+        self._threads, self._mark = (
+            options.threads,
+            mark_of_child(options.name, secrets.token_hex()),
+        )
+        self._forks: list[psutil.Process] = []
+        ours, theirs = socket.socketpair()
+        self.channel = Channel(ours, blocking=False)
+        with theirs:
+            try:
+                self.process = forks.start(theirs) if forks else _spawn(theirs)
+            except OSError:
+                ours.close()
+                raise
+        self.channel.send(protocol.Setup(options, place, self._mark))
+
+    @property
+    def free(self) -> int:
+        """The number of messages that it could start now."""
+        if self.is_retiring or not self.is_ready:
+            return 0
+        return int(min(self._threads - len(self.messages), self.messages_left))
+
+    @property
+    def unfinished(self) -> list[Message]:
+        return [message for message in self.messages.values() if not message.delivery.has_ended]
+
+    @property
+    def holds_place(self) -> bool:
+        """False once its replacement may start."""
+        return not (self.is_stuck or (self.is_retiring and not self.messages))
+
+    def retire(self) -> None:
+        """Send it no more messages, and let it exit after those that it has."""
+        if not self.is_retiring:
+            self.is_retiring = True
+            self.channel.send(protocol.Exit())
+
+    def add_forks(self, pids: list[int]) -> None:
+        self._forks = [fork for fork in self._forks if fork.is_running() and fork.pid not in pids]
+        for pid in pids:
+            with suppress(psutil.Error):
+                self._forks.append(psutil.Process(pid))
+
+    def kill(self, reason: str) -> None:
+        """Kill it with its subprocesses; log the reason the first time, and keep it in `killed`."""
+        if not self.killed:
+            logger.error("killing worker process %s: %s", self.process.pid, reason)
+            self.killed = reason
+        subprocesses = with_descendants(children_of(self.process.pid))
+        self.process.kill()
+        kill(subprocesses)
+
+    def kill_orphans(self) -> None:
+        """Kill the processes that it has left behind, so that none runs beside a retry."""
+        kill([*with_descendants(self._forks), *marked_by(self._mark)])
+
+    def close(self) -> None:
+        self.channel.close()
+        self.process.close()
+
+
+def _spawn(end: socket.socket) -> BaseProcess | Fork:
+    process = multiprocessing.get_context("spawn").Process(target=work, args=(end,))
+    process.start()
+    return process

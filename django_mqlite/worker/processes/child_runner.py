@@ -1,0 +1,284 @@
+"""The inside of a child: run the messages of the main process, and report their outcomes.
+
+A child never claims or renews, and connects to the database only for its handlers.
+"""
+
+import multiprocessing
+import os
+import pickle
+import selectors
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from threading import Lock
+from typing import Any, cast
+
+from django.db import Error, connections
+
+from ... import timing
+from ...delivery import Delivery
+from ...formatting.workers import queue_labels
+from ...handlers import get_handlers
+from ...models import Message
+from ...platforms import system
+from ...types import State
+from ...utils.foreign_code import get_logger, run_guarded
+from ...verbs.delivery.progress import has_unwritten, write_newest_progress
+from ...verbs.delivery.settle import Settlement, is_requested, send_dead_lettered
+from ...verbs.support.base import plain_instances
+from ..delivery.cleanup import clean_up_connections, close_old_connections
+from ..delivery.context import SyncThread
+from ..delivery.local_pool import local_pool
+from ..delivery.main_thread import swap_threads
+from ..delivery.result import DeliveryResult, is_settled
+from ..delivery.thread_pool import ThreadPool
+from ..shutdown import Shutdown
+from ..subprocesses import children_of
+from ..upkeep.watchdogs import Memory, make_names_absolute
+from . import protocol
+from .channel import Channel
+from .protocol import Token
+
+logger = get_logger("django_mqlite.worker")
+
+HEARTBEAT_INTERVAL = 1.0
+
+EXIT_INTERVAL = 0.02
+"""Seconds between two checks of whether a retiring child may exit."""
+
+REPORTED = ("has_retry", "is_suspended", "postponed_ms", "newest_progress", "written_progress")
+"""The attributes of a delivery that its settle and the worker's counts depend on."""
+
+DEADLINE_TOLERANCE_MS = 100
+"""A deadline that has moved less than this is not reported again."""
+
+
+class ChildRunner:
+    """One thread follows the orders. Handlers send their reports from their own threads."""
+
+    _pool: ThreadPool
+
+    def __init__(self, channel: Channel, shutdown: Shutdown) -> None:
+        self._channel, self._shutdown = channel, shutdown
+        self._orders: deque[Any] = deque()
+        while not self._orders:
+            self._receive()
+        self._options, place, self._mark = self._orders.popleft()
+        vars(multiprocessing.current_process())["index"] = place
+        self._memory = Memory(self._options.max_memory_mb)
+        self._unanswered: dict[Token, Settlement] = {}
+        self._deadlines: dict[Token, int | None] = {}
+        self._reporting = Lock()
+        self._side_thread: SyncThread | None = None
+        self._side_calls: list[Future[None]] = []
+        self._has_run = self._may_exit = False
+        self._retiring: protocol.Retiring | None = None
+
+    def run(self) -> int:
+        """Return the exit code. If handlers are still running, exit at once instead."""
+        options, shutdown = self._options, self._shutdown
+        make_names_absolute()
+        with local_pool(
+            options,
+            get_handlers(),
+            shutdown,
+            on_finished=self._report_outcomes,
+            on_deadline=self._report_deadline,
+            mark=self._mark,
+        ) as self._pool:
+            if not options.embedded and self._memory.exceeded:
+                return 1
+            shutdown.on_request(self._retire)
+            system.register_at_fork(after_in_parent=self._report_forks)
+            connections.close_all()  # those of the startup would stay idle
+            if options.in_main_thread:
+                swap_threads(self._serve, self._pool, shutdown.exit_now)
+            else:
+                self._serve()
+        if self._pool.is_busy:  # a handler would keep the interpreter from exiting, or crash it
+            shutdown.exit_now(int(shutdown.failed))
+        return int(shutdown.failed)
+
+    # Orders
+
+    def _serve(self) -> int:
+        """Follow the orders until it is time to exit; return the exit code."""
+        options = self._options
+        queues = ", ".join(queue_labels(options.queues, options.queue_threads))
+        logger.info("worker %s serves %s in process %d", options.name, queues, os.getpid())
+        if self._shutdown.requested:
+            self._retire()
+        self._channel.send(protocol.Ready())
+        beat_at = time.monotonic() + HEARTBEAT_INTERVAL
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._channel, selectors.EVENT_READ)
+            while not self._is_done:
+                is_ending = self._may_exit or self._shutdown.requested
+                seconds = EXIT_INTERVAL if is_ending else beat_at - time.monotonic()
+                if not self._orders and selector.select(seconds):
+                    self._receive()
+                while self._orders:
+                    self._follow(self._orders.popleft())
+                if self._shutdown.requested:
+                    self._pool.announce_stop()
+                if time.monotonic() >= beat_at:
+                    beat_at = time.monotonic() + HEARTBEAT_INTERVAL
+                    self._beat()
+        self._channel.send(protocol.Leaving())
+        if self._side_thread is not None and not self._pending_side_calls:
+            self._side_thread.close()
+        return int(self._shutdown.failed)
+
+    def _receive(self) -> None:
+        try:
+            self._orders += self._channel.receive()
+        except EOFError:  # nobody renews the leases, so the handlers would overlap their retries
+            self._shutdown.exit_now(1)
+
+    def _follow(self, order: Any) -> None:
+        match order:
+            case protocol.Start():
+                self._start(order)
+            case protocol.Written():
+                self._accept_answer(order)
+            case protocol.EndLease(token, discarded):
+                for message in (m for m in self._pool.running if m.claimed_token == token):
+                    self._pool.end_lease(message, discarded=discarded)
+            case protocol.DeadLettered(token, reason, description) if token in self._unanswered:
+                using, settlement = self._options.using, self._unanswered[token]
+                self._call_aside(send_dead_lettered, using, settlement, reason, description)
+            case protocol.Exit():
+                self._may_exit = True
+            case protocol.Stop():
+                self._shutdown.request()
+
+    def _start(self, order: protocol.Start) -> None:
+        if isinstance(clock := timing.clock_in_use(), timing.SystemClock):
+            clock.offset_ms = order.clock_offset_ms
+        (message,) = plain_instances(Message, self._options.using, [order.message])
+        message.delivery = Delivery()
+        vars(message.delivery).update(order.delivery)
+        self._pool.start(message)
+
+    def _accept_answer(self, answer: protocol.Written) -> None:
+        if (settlement := self._unanswered.pop(answer.token, None)) is None:
+            return
+        message = settlement.message
+        if answer.is_committed:
+            message.state, message.finished_at = answer.state, answer.finished_at
+        if settlement.on_written is not None:
+            settlement.on_written(answer.is_committed)
+        elif message.state == State.COMPLETED and message.delivery.on_completed is not None:
+            self._call_aside(message.delivery.on_completed, [message])
+
+    def _call_aside(self, function: Callable[..., object], *arguments: Any) -> None:
+        """Call receivers and write progress in another thread, because both may take long."""
+
+        def call() -> None:
+            close_old_connections()
+            run_guarded(partial(function, *arguments))
+            clean_up_connections()
+
+        if self._side_thread is None:
+            self._side_thread = SyncThread(
+                lambda _: self._shutdown.exit_now(1), self._options.using
+            )
+        self._side_calls = [*self._pending_side_calls, self._side_thread.submit(call)]
+
+    @property
+    def _pending_side_calls(self) -> list[Future[None]]:
+        return [call for call in self._side_calls if not call.done()]
+
+    # Reports
+
+    def _report_outcomes(self) -> None:
+        with self._reporting:
+            for settlement in cast("list[Settlement]", self._pool.take_finished()):
+                if settlement.is_awaited:
+                    self._report_commit(settlement)
+                    continue
+                self._has_run = True
+                if self._memory.exceeded:  # first, or the next message could arrive
+                    self._retire()
+                self._report_end(settlement)
+            if self._pool.is_retiring:
+                self._retire()
+
+    def _report_commit(self, settlement: Settlement) -> None:
+        token = settlement.message.claimed_token
+        self._unanswered[token] = settlement
+        try:
+            self._channel.send(protocol.Commit(token, pickle.dumps(settlement.outcome)))
+        except Exception:  # noqa: BLE001 - the handler commits it instead
+            self._accept_answer(protocol.Written(token, False, State.LOCKED, None))
+
+    def _report_end(self, settlement: Settlement) -> None:
+        message = settlement.message
+        delivery, outcome = message.delivery, None
+        if not is_settled(message):
+            try:
+                outcome = pickle.dumps((settlement.outcome, delivery.follow_up))
+            except Exception as error:  # noqa: BLE001 - it fails only this delivery
+                delivery.follow_up = None
+                return self._report_end(DeliveryResult(message, error).settlement())
+        is_reported_here = settlement.error is not None or delivery.on_completed is not None
+        if wants_answer := outcome is not None and is_reported_here:
+            self._unanswered[delivery.token] = settlement
+        self._deadlines.pop(delivery.token, None)
+        report = protocol.Ended(
+            token=delivery.token,
+            outcome=outcome,
+            details=settlement.details,
+            is_requested=is_requested(settlement.error),
+            ended_ms=settlement.ended_ms,
+            state=message.state,
+            delivery={name: value for name, value in vars(delivery).items() if name in REPORTED},
+            wants_answer=wants_answer,
+        )
+        self._channel.send(report)
+        return None
+
+    def _report_deadline(self, delivery: Delivery) -> None:
+        deadline, known = delivery.deadline, self._deadlines.get(delivery.token)
+        is_near = deadline and known and abs(deadline - known) < DEADLINE_TOLERANCE_MS
+        if not (is_near or deadline == known or delivery.is_overdue):
+            self._deadlines[delivery.token] = deadline
+            self._channel.send(protocol.Deadline(delivery.token, deadline, delivery.timeout_ms))
+
+    def _report_forks(self) -> None:
+        self._channel.send(protocol.Forked([fork.pid for fork in children_of(os.getpid())]))
+
+    def _beat(self) -> None:
+        if running := self._pool.running:
+            self._channel.send(protocol.Heartbeat(self._pool.stacks()))
+        if any(map(has_unwritten, running)) and not self._pending_side_calls:
+            self._call_aside(self._write_progress)
+        if self._has_run and self._memory.exceeded:
+            self._retire()
+
+    def _write_progress(self) -> None:
+        """Write the progress that set_progress() has held back. The next beat tries again."""
+        with suppress(Error):
+            write_newest_progress(self._options.using, self._pool.running)
+
+    # The end
+
+    def _retire(self) -> None:
+        if (report := protocol.Retiring(is_stuck=self._pool.is_retiring)) != self._retiring:
+            self._retiring = report
+            self._channel.send(report)
+
+    @property
+    def _is_done(self) -> bool:
+        if not (self._may_exit or self._shutdown.requested):
+            return False
+        with self._reporting:  # a finished delivery is either in the pool, or has been reported
+            has_work = bool(self._pool.awaited)
+            is_reporting = bool(self._unanswered or self._pending_side_calls)
+        if (left := self._shutdown.seconds_left(self._options.shutdown_timeout)) > 0:
+            return self._may_exit and not (has_work or is_reporting)
+        is_saving = is_reporting or self._pool.is_saving
+        return not is_saving or left <= -self._pool.save_timeout

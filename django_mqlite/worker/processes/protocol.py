@@ -1,0 +1,120 @@
+"""The orders that a worker's main process sends to a child, and the child's reports.
+
+A delivery is identified by its lock token. Must not import models.
+"""
+
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from ...utils.error_text import ErrorDetails
+from ..options import WorkerOptions
+
+Token = str | None
+
+# Orders
+
+
+class Setup(NamedTuple):
+    """The first order. A replacement has the `place` of its predecessor."""
+
+    options: WorkerOptions
+    place: int
+    mark: str
+
+
+class Start(NamedTuple):
+    """Run a claimed message, whose instance and delivery have these attributes."""
+
+    message: dict[str, Any]
+    delivery: dict[str, Any]
+    clock_offset_ms: int
+
+
+class EndLease(NamedTuple):
+    token: Token
+    discarded: bool
+
+
+class DeadLettered(NamedTuple):
+    """Send the signal about a dead letter, because its receivers expect the exception itself."""
+
+    token: Token
+    reason: str | None
+    description: str
+
+
+class Written(NamedTuple):
+    """The answer to a Commit, or to an Ended that `wants_answer`."""
+
+    token: Token
+    is_committed: bool
+    state: str
+    finished_at: datetime | None
+
+
+class Exit(NamedTuple):
+    """Exit after the healthy handlers have ended. No Start follows."""
+
+
+class Stop(NamedTuple):
+    """Start the shutdown timeout."""
+
+
+# Reports
+
+
+class Ready(NamedTuple):
+    """The child accepts messages."""
+
+
+class Deadline(NamedTuple):
+    """A change of the timeout, so that a handler that holds the GIL can be killed."""
+
+    token: Token
+    deadline: int | None
+    timeout_ms: int | None
+
+
+class Commit(NamedTuple):
+    """A completion for the next batch, whose handler waits for the answer."""
+
+    token: Token
+    outcome: bytes
+
+
+class Ended(NamedTuple):
+    """The end of a delivery. It has no `outcome` if the child has settled it.
+
+    The outcome is pickled separately, so that one that cannot be read fails only its own delivery.
+    """
+
+    token: Token
+    outcome: bytes | None
+    details: ErrorDetails | None
+    is_requested: bool
+    ended_ms: int | None
+    state: str
+    delivery: dict[str, Any]
+    wants_answer: bool
+
+
+class Heartbeat(NamedTuple):
+    """Proof that no handler holds the GIL, with the stacks of the slow ones."""
+
+    stacks: dict[str, list[str]]
+
+
+class Forked(NamedTuple):
+    """The child's own children after a fork, which cannot be found by their environment."""
+
+    pids: list[int]
+
+
+class Retiring(NamedTuple):
+    """The child has reached its memory limit, has received TERM, or has a stuck handler."""
+
+    is_stuck: bool
+
+
+class Leaving(NamedTuple):
+    """The child exits on purpose, so the handlers that are still running have not crashed."""
