@@ -45,7 +45,7 @@ def run() -> list[Row]:
         row("KILL of a worker of one process", [takeover_time(Popen.kill) for _ in range(ROUNDS)]),
         row(
             "KILL of a process of --processes 2",
-            [takeover_time(kill_busy_child, processes=2) for _ in range(ROUNDS)],
+            [takeover_time(kill_children, processes=2) for _ in range(ROUNDS)],
         ),
         row("commit by a program that does not ring the doorbell", foreign_commits()),
         row("a scheduled message becomes due", schedules()),
@@ -76,9 +76,11 @@ def takeover_time(end: Callable[[Popen[str]], None], *options: str, processes: i
     return spent / 1e6
 
 
-def kill_busy_child(supervisor: Popen[str]) -> None:
-    (message,) = Message.objects.filter(queue="starts")
-    psutil.Process(int(str(message.locked_by).split(":")[1])).kill()
+def kill_children(supervisor: Popen[str]) -> None:
+    """Kill both children, because the lease names only their main process."""
+    (server,) = psutil.Process(supervisor.pid).children()
+    for child in server.children():
+        child.kill()
 
 
 def foreign_commits() -> list[float]:

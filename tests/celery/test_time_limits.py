@@ -137,6 +137,25 @@ def test_soft_limit_during_serialization_keeps_its_class(task, add):
     assert isinstance(result.result, SoftTimeLimitExceeded)
 
 
+@pytest.mark.parametrize("name", ["acquire", "release", "start_tracked"])
+@pytest.mark.parametrize("module", ["shop.tasks", "contextlib_tasks", "psycopg_tasks"])
+def test_limit_ends_a_task_whatever_its_name(task, patient_watcher, name, module):
+    ends, code = [], {"__name__": module, "repeating": repeating, "time": time}
+    exec(
+        f"def {name}(until):\n repeating.set()\n while time.monotonic() < until: pass", code
+    )
+
+    @task(soft_time_limit=SHORT)
+    def work():
+        code[name](time.monotonic() + 5)
+        ends.append(True)
+
+    result = work.delay()
+    drain()
+
+    assert (type(result.result), ends) == (SoftTimeLimitExceeded, [])
+
+
 def test_limit_waits_until_a_context_manager_has_been_entered(task):
     steps = []
 

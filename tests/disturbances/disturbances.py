@@ -189,12 +189,46 @@ def suspend(worker):
     psutil.Process(worker.pid).suspend()
 
 
-def frozen_in_task(scenario):
+SMALL_POOLS = {
+    "threads": [],
+    "children": ["--processes=2", "--threads=2"],
+    "processes": ["--pool=processes", "--processes=2"],
+}
+
+
+def start_third_worker(scenario):
+    """Return a worker with the scenario's kind of pool, and its process that runs "neighbor"."""
     scenario.start()
     scenario.neighbor_starts = {2}
     enqueue_run(scenario)
-    with frozen_worker(scenario, suspend if IS_POSTGRESQL else scenario.database.freeze):
-        scenario.wait_for("end", "child")
+    worker = scenario.site.start("--queues=frozen", *SMALL_POOLS[scenario.pool])
+    scenario.wait_for("wait", "neighbor")
+    return worker, scenario.ledger.entries("start", "neighbor")[0].pid
+
+
+def take_over(scenario):
+    """Let a fourth worker start the job "neighbor" again, and finish its run."""
+    scenario.site.start("--queues=frozen")
+    scenario.wait_for("start", "neighbor", 2)
+    scenario.ledger.open("neighbor")
+    scenario.wait_for("end", "child")
+
+
+def killed_main_process(scenario):
+    worker, pid = start_third_worker(scenario)
+    worker.kill()
+    take_over(scenario)
+    assert pid not in {entry.pid for entry in scenario.ledger.entries("end", "neighbor")}
+
+
+def frozen_main_process(scenario):
+    """Its children go on, but their writes are fenced, so the run has only one child."""
+    worker, _ = start_third_worker(scenario)
+    (suspend if IS_POSTGRESQL else scenario.database.freeze)(worker)
+    take_over(scenario)
+    worker.signal(signal.SIGCONT)
+    worker.terminate()
+    assert worker.exit_code() == 0
 
 
 def enqueue_run(scenario):

@@ -25,8 +25,9 @@ FRAGILE_MODULES = frozenset({
 })  # fmt: skip
 """An exception in this code could leave a lock held, a transaction open or a connection busy."""
 
-LOCK_METHODS = ("acquire", "release", "__enter__", "__exit__")
-"""The same applies to these methods of the standard library. A task may have such a name too."""
+BLOCK_METHODS = ("__enter__", "__exit__")
+LOCK_METHODS = ("acquire", "release")
+"""The same applies to these methods, but only in the standard library: tasks have such names."""
 
 SERIALIZER = "kombu.serialization"
 """It turns any exception into an EncodeError, which a task would not recognize as its limit."""
@@ -118,9 +119,10 @@ def _frame_of(delivery: Delivery) -> FrameType | None:
 
 
 def _is_safe(frame: FrameType) -> bool:
-    module = _module(frame)
-    is_of_lock = frame.f_code.co_name in LOCK_METHODS and _is_standard(module)
-    if is_of_lock or _is_fragile(module):
+    name, module = frame.f_code.co_name, _module(frame)
+    if name in BLOCK_METHODS or (name in LOCK_METHODS and _is_standard(module)):
+        return False
+    if _is_fragile(module):
         return False
     return not any(_protects_its_calls(outer) for outer, _ in walk_stack(frame))
 
@@ -128,7 +130,7 @@ def _is_safe(frame: FrameType) -> bool:
 def _protects_its_calls(frame: FrameType) -> bool:
     """A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
     name, module = frame.f_code.co_name, _module(frame)
-    if name in (*LOCK_METHODS, "start_tracked"):
+    if name in (*BLOCK_METHODS, *LOCK_METHODS, "start_tracked"):
         return _is_fragile(module)
     return name == "__del__" or module in (SERIALIZER, LIBSQL)
 

@@ -5,7 +5,7 @@ import multiprocessing
 import secrets
 import socket
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing.process import BaseProcess
 
 import psutil
@@ -44,14 +44,13 @@ class Child:
             mark_of_child(options.name, secrets.token_hex()),
         )
         self._forks: list[psutil.Process] = []
-        ours, theirs = socket.socketpair()
-        self.channel = Channel(ours, blocking=False)
-        with theirs:
-            try:
-                self.process = forks.start(theirs) if forks else _spawn(theirs)
-            except OSError:
-                ours.close()
-                raise
+        with ExitStack() as ours, ExitStack() as theirs:
+            end, their_end = _socket_pair(ours, theirs)
+            self._fork_pids, their_pids = _socket_pair(ours, theirs)
+            self.process = (forks.start if forks else _spawn)(their_end, their_pids)
+            self._sockets = ours.pop_all()
+        self._fork_pids.setblocking(False)
+        self.channel = Channel(end, blocking=False)
         self.channel.send(protocol.Setup(options, place, self._mark))
 
     @property
@@ -76,11 +75,14 @@ class Child:
             self.is_retiring = True
             self.channel.send(protocol.Exit())
 
-    def add_forks(self, pids: list[int]) -> None:
-        self._forks = [fork for fork in self._forks if fork.is_running() and fork.pid not in pids]
-        for pid in pids:
-            with suppress(psutil.Error):
-                self._forks.append(psutil.Process(pid))
+    def read_forks(self) -> None:
+        """Remember the processes that its handlers have forked since the last call."""
+        with suppress(OSError):
+            while pids := self._fork_pids.recv(1_024 * protocol.NUMBER.size):
+                self._forks = [fork for fork in self._forks if fork.is_running()]
+                for (pid,) in protocol.NUMBER.iter_unpack(pids):
+                    with suppress(psutil.Error):
+                        self._forks.append(psutil.Process(pid))
 
     def kill(self, reason: str) -> None:
         """Kill it with its subprocesses; log the reason the first time, and keep it in `killed`."""
@@ -97,10 +99,16 @@ class Child:
 
     def close(self) -> None:
         self.channel.close()
+        self._sockets.close()
         self.process.close()
 
 
-def _spawn(end: socket.socket) -> BaseProcess | Fork:
-    process = multiprocessing.get_context("spawn").Process(target=work, args=(end,))
+def _socket_pair(ours: ExitStack, theirs: ExitStack) -> tuple[socket.socket, socket.socket]:
+    first, second = socket.socketpair()
+    return ours.enter_context(first), theirs.enter_context(second)
+
+
+def _spawn(*sockets: socket.socket) -> BaseProcess | Fork:
+    process = multiprocessing.get_context("spawn").Process(target=work, args=sockets)
     process.start()
     return process

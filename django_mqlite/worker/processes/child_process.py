@@ -1,9 +1,12 @@
 """The entry point of a worker's child. Must not import models."""
 
 import multiprocessing
+import os
 import signal
 import socket
 import sys
+from contextlib import suppress
+from functools import partial
 from threading import Timer
 
 import django
@@ -13,13 +16,17 @@ from ...logs import configure_default_logging, escape_unencodable_output, flush_
 from ...platforms import system
 from ..shutdown import Shutdown, ignore, shutdown_on_signals
 from .channel import Channel
+from .protocol import NUMBER
 
 EXIT_TIMEOUT = 10.0
 """Seconds for `atexit` functions, and for threads and processes that handlers have left running."""
 
 
-def work(end: socket.socket) -> None:
-    """Run the messages that arrive on the socket, until the main process orders an exit or dies."""
+def work(end: socket.socket, forks: socket.socket) -> None:
+    """Run the messages that arrive at `end`, until the main process orders an exit or dies.
+
+    Each fork of this process sends its pid to `forks`, because its environment has no mark.
+    """
     # Ctrl-C reaches the whole process group; the main process handles it and stops this one.
     for number in system.CONSOLE_SIGNALS:
         ignore(number)
@@ -33,9 +40,13 @@ def work(end: socket.socket) -> None:
     configure_default_logging()
     escape_unencodable_output()
     end.set_inheritable(False)
+    forks.set_inheritable(False)
+    forks.setblocking(False)
+    system.register_at_fork(after_in_child=partial(_announce_fork, forks))
     shutdown = Shutdown()
     with shutdown_on_signals(shutdown, [signal.SIGTERM], insist=False):
         code = ChildRunner(Channel(end, blocking=True), shutdown).run()
+    forks.close()
     end.detach()  # it stays open, because the main process takes its closing for the exit
     ignore(signal.SIGTERM)
     flush_streams()
@@ -43,3 +54,8 @@ def work(end: socket.socket) -> None:
     timer.daemon = True
     timer.start()
     sys.exit(code)
+
+
+def _announce_fork(forks: socket.socket) -> None:
+    with suppress(OSError):
+        forks.send(NUMBER.pack(os.getpid()))

@@ -23,7 +23,6 @@ from ...delivery import Delivery
 from ...formatting.workers import queue_labels
 from ...handlers import get_handlers
 from ...models import Message
-from ...platforms import system
 from ...types import State
 from ...utils.foreign_code import get_logger, run_guarded
 from ...verbs.delivery.progress import has_unwritten, write_newest_progress
@@ -36,7 +35,6 @@ from ..delivery.main_thread import swap_threads
 from ..delivery.result import DeliveryResult, is_settled
 from ..delivery.thread_pool import ThreadPool
 from ..shutdown import Shutdown
-from ..subprocesses import children_of
 from ..upkeep.watchdogs import Memory, make_names_absolute
 from . import protocol
 from .channel import Channel
@@ -92,7 +90,6 @@ class ChildRunner:
             if not options.embedded and self._memory.exceeded:
                 return 1
             shutdown.on_request(self._retire)
-            system.register_at_fork(after_in_parent=self._report_forks)
             connections.close_all()  # those of the startup would stay idle
             if options.in_main_thread:
                 swap_threads(self._serve, self._pool, shutdown.exit_now)
@@ -247,9 +244,6 @@ class ChildRunner:
         if not (is_near or deadline == known or delivery.is_overdue):
             self._deadlines[delivery.token] = deadline
             self._channel.send(protocol.Deadline(delivery.token, deadline, delivery.timeout_ms))
-
-    def _report_forks(self) -> None:
-        self._channel.send(protocol.Forked([fork.pid for fork in children_of(os.getpid())]))
 
     def _beat(self) -> None:
         if running := self._pool.running:

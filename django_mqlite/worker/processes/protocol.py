@@ -3,6 +3,7 @@
 A delivery is identified by its lock token. Must not import models.
 """
 
+import struct
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -10,6 +11,9 @@ from ...utils.error_text import ErrorDetails
 from ..options import WorkerOptions
 
 Token = str | None
+
+NUMBER = struct.Struct("i")
+"""A pid or an exit code, on the sockets that carry nothing else."""
 
 # Orders
 
@@ -102,12 +106,6 @@ class Heartbeat(NamedTuple):
     """Proof that no handler holds the GIL, with the stacks of the slow ones."""
 
     stacks: dict[str, list[str]]
-
-
-class Forked(NamedTuple):
-    """The child's own children after a fork, which cannot be found by their environment."""
-
-    pids: list[int]
 
 
 class Retiring(NamedTuple):

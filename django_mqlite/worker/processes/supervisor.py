@@ -167,8 +167,6 @@ class Supervisor:
                 self._deliveries.on_report(child, report)
             case protocol.Heartbeat(stacks):
                 child.stacks = stacks
-            case protocol.Forked(pids):
-                child.add_forks(pids)
             case protocol.Ready():
                 child.is_ready = True
                 if all(other.is_ready for other in self.children) and not self._missing_places():
@@ -193,7 +191,9 @@ class Supervisor:
     def poll(self) -> float:
         """Remove, stop, kill and start children; return the seconds until the next call."""
         for child in self.children.copy():
-            if (code := child.process.exitcode) is not None:
+            code = child.process.exitcode
+            child.read_forks()
+            if code is not None:
                 self._remove(child, code)
         with self.guard:
             self._stop_children()

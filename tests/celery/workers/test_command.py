@@ -73,7 +73,7 @@ def test_warm_shutdown_waits_after_repeated_signals_to_every_process(database, s
         for process in [*psutil.Process(worker.pid).children(recursive=True), worker]:
             process.terminate()
         wait_until(lambda n=count: worker.output.count("Warm shutdown") == n, "the signal")
-    wait_until(lambda: "no more claims" in worker.output, "the child to stop claiming")
+    wait_until(lambda: "no more claims" in worker.output, "the worker to stop claiming")
     database.go_on()
 
     assert worker.ended_well()
@@ -96,18 +96,19 @@ def test_cold_shutdown_fails_the_running_task(start, pool):
     assert not file("pid").exists()
 
 
-@exhaustive
-def test_worker_ends_its_children_and_restarts_if_the_fork_server_dies(start):
-    worker = start()
-    wait.delay()
+def test_children_outlive_the_fork_server_and_the_worker_restarts_for_a_new_one(database, start):
+    worker, result = start(), wait.delay()
     wait_until(notes, "the task")
-    (server,) = worker.children
-    (child,) = server.children()
+    (child,) = worker.children
 
-    server.kill()
+    child.parent().kill()
+    database.go_on()
 
     assert add.delay(1, 2).get(PATIENCE) == 3
-    wait_until(lambda: not child.is_running() or child.status() == "zombie", "the child to end")
+    assert (result.state, worker.children) == ("SUCCESS", [child])
+    child.kill()
+    worker.wait_said("the worker is restarting")
+    assert add.delay(3, 4).get(PATIENCE) == 7
 
 
 @exhaustive
@@ -173,7 +174,9 @@ def test_inspection_lists_each_task_under_one_node(app, database, start):
     assert ids(inspect.active()) == [[other.id], [running.id]]
     assert ids(inspect.reserved()) == [[waiting.id], []]
     assert ids(inspect.scheduled()) == [[delayed.id], []]
+    wait_until(lambda: inspect.active()["b@host"][0]["worker_pid"], "the pid of the child")
     state, task = inspect.query_task(running.id)["b@host"][running.id]
+    assert task["worker_pid"] == first.children[0].pid
     assert (state, task["name"], task["args"]) == ("active", "wait", ["b"])
     assert inspect.stats()["b@host"]["pool"]["processes"] == [task["worker_pid"]]
     wait_until(lambda: inspect.stats()["b@host"]["total"] == {"wait": 1}, "the counts")

@@ -1,5 +1,6 @@
 """The effects of handlers, in the database of the queue."""
 
+import os
 from typing import Any
 
 from django.db import models
@@ -14,6 +15,7 @@ class Effect(models.Model):
     queue = models.TextField()
     delivery_count = models.IntegerField()
     worker = models.TextField()
+    pid = models.IntegerField(null=True)
 
     class Meta:
         app_label = "worker_app"
@@ -29,4 +31,5 @@ def effect_of(message: Message) -> dict[str, Any]:
         "queue": message.queue,
         "delivery_count": message.delivery_count,
         "worker": message.locked_by,
+        "pid": os.getpid(),
     }

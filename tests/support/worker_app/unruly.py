@@ -5,9 +5,10 @@ import contextlib
 import ctypes
 import importlib
 import logging
-import multiprocessing
+import multiprocessing.util
 import os
 import shlex
+import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -26,8 +27,11 @@ logger = logging.getLogger("shop")
 
 TIMEOUT = 0.5
 
-if "MQLITE_TEST_DIE_YOUNG" in os.environ and multiprocessing.parent_process() is not None:
-    os._exit(7)
+if "MQLITE_TEST_DIE_YOUNG" in os.environ:
+    multiprocessing.util.register_after_fork(os, lambda os: os._exit(7))
+
+if "MQLITE_TEST_OWN_THREAD" in os.environ:
+    threading.Thread(target=threading.Event().wait, name="of the project", daemon=True).start()
 
 if "MQLITE_TEST_IMPORT" in os.environ:
     imported = importlib.import_module(os.environ["MQLITE_TEST_IMPORT"])

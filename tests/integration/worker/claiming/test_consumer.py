@@ -29,6 +29,7 @@ from django_mqlite.worker.upkeep.registry import release_all
 from django_mqlite.worker.upkeep.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
 from tests.settings import ENGINE
 from tests.support.statements import writes_of
+from tests.support.steps import run_handler
 from tests.support.systems import IS_WINDOWS, has_doorbell
 from tests.support.transactions import connect_driver, lock_tables
 from tests.support.verbs import outage, reap, row_of, state_of
@@ -285,12 +286,16 @@ def test_completed_head_lets_a_burst_claim_the_next_of_its_group(make_consumer, 
 
 
 @pytest.mark.parametrize("error", [None, ValueError("too late")])
-def test_settle_by_the_handler_stays_and_a_later_error_is_logged(start_one, pool, caplog, error):
-    consumer, message = start_one()
-    message.complete()
+def test_settle_by_the_handler_stays_and_a_later_error_is_logged(queue, caplog, error):
+    (message,) = enqueue(queue, 1)
 
-    pool.end(message, error)
-    poll_until_idle(consumer)
+    def settle_and_raise(message):
+        message.complete()
+        if error:
+            raise error
+
+    with caplog.at_level(logging.WARNING, "django_mqlite"):
+        run_handler(settle_and_raise)
 
     assert state_of(message) == "gone"
     records = [(record.levelno, record.id, record.exc_info[1]) for record in caplog.records]
@@ -484,7 +489,7 @@ class FakeEntry:
     def count(self, message, ended_ms):
         self.states.append((message.pk, message.state))
 
-    def refresh(self, *, in_flight, running):
+    def refresh(self, *, in_flight, stacks):
         pass
 
     def set_queues(self, queues):

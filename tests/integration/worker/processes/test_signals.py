@@ -99,8 +99,8 @@ def test_idle_children_exit_without_their_supervisor(database):
 
     worker.kill()
 
+    assert len(children) == 2
     wait_all_gone(children)
-    assert worker.output.count("stopped after 0 messages") == 2
 
 
 # Busy
@@ -127,7 +127,7 @@ def test_busy_worker_finishes_its_handlers_on_a_signal(
     waiting = database.enqueue("jobs")
 
     os.killpg(worker.pid, number)
-    worker.wait_said("no more claims", processes)
+    worker.wait_said(f"no more claims; waiting for {processes} running handlers")
     assert {database.state(message) for message in held.values()} == {"locked"}
     database.go_on()
 
@@ -158,7 +158,7 @@ def test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect(database, proce
         *(f"--processes={processes}", "--threads=1", "--shutdown-timeout=0.1"),
         MQLITE_TEST_TIMEOUT="0.1",
     )
-    database.wait_registered(processes)  # so that the handler does not wait for their writes
+    database.wait_registered(1)  # so that the handler does not wait for that write
     message = database.enqueue_waiting("atomic")
     database.wait_started()
 
@@ -180,7 +180,7 @@ def test_second_signal_ends_a_busy_worker_and_keeps_its_leases(
     worker, held = busy_processes(processes, **slow_exit)
     children = worker.children
     worker.terminate()
-    worker.wait_said("no more claims", processes)
+    worker.wait_said(f"no more claims; waiting for {processes} running handlers")
 
     def insist() -> bool:
         """Signal again: a signal at nearly the same time as the first one only repeats it."""
@@ -209,22 +209,34 @@ def test_second_signal_ends_a_worker_whose_output_cannot_be_written(database):
     assert worker.exit_code() == 128 + signal.SIGTERM
 
 
-@pytest.mark.parametrize(("processes", "launcher"), [(1, "child"), (2, "child"), (2, "")], ids=str)
-def test_busy_worker_finishes_its_handlers_without_its_parent(
-    database, busy_processes, processes, launcher
-):
-    worker, held = busy_processes(processes, launcher=launcher)
+@pytest.mark.parametrize("processes", [1, 2])
+def test_busy_worker_finishes_its_handlers_without_its_parent(database, busy_processes, processes):
+    worker, held = busy_processes(processes, launcher="child")
     orphans = psutil.Process(worker.pid).children(recursive=True)
     waiting = database.enqueue("jobs")
 
     worker.kill()
-    worker.wait_said("no more claims", processes)
+    worker.wait_said(f"no more claims; waiting for {processes} running handlers")
     database.go_on()
 
     wait_all_gone(orphans)
     database.wait_gone(*held.values())
     assert len(database.effects()) == processes
     assert database.row(waiting)["delivery_count"] == 0
+
+
+@pytest.mark.parametrize("queue", ["jobs", "holds"])
+def test_busy_children_end_at_once_with_their_main_process(database, queue):
+    """Nobody renews their leases, so their handlers would overlap the retries."""
+    message = database.enqueue_waiting(queue)
+    worker = database.start("--processes=2", f"--queues={queue}").wait_ready(2)
+    database.wait_started()
+    family = psutil.Process(worker.pid).children(recursive=True)
+
+    worker.kill()
+
+    wait_all_gone(family)
+    assert (database.state(message), database.effects()) == ("locked", [])
 
 
 def test_reaper_ends_without_its_parent(database):
@@ -343,11 +355,12 @@ PROOFS = {
     ],
     "KILL": [
         test_killed_idle_worker_leaves_a_sound_file_and_no_lease,
+        test_idle_children_exit_without_their_supervisor,
+        test_busy_children_end_at_once_with_their_main_process,
         "tests.crash.test_worker:test_message_of_a_killed_worker_is_handled_by_another",
         "tests.integration.worker.upkeep.test_registry:test_killed_worker_is_noticed_by_another_within_two_seconds",
     ],
     "its parent exits": [
-        test_idle_children_exit_without_their_supervisor,
         test_busy_worker_finishes_its_handlers_without_its_parent,
         test_first_signal_after_the_parent_is_gone_lets_handlers_finish,
     ],

@@ -14,7 +14,9 @@ import pytest
 from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.processes import supervisor
+from django_mqlite.worker.processes import child, protocol, supervisor
+from django_mqlite.worker.processes.channel import Channel
+from django_mqlite.worker.processes.process_pool import ProcessPool
 from django_mqlite.worker.shutdown import Shutdown
 from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, wait_until
@@ -22,6 +24,7 @@ from tests.support.workers import wait_all_gone
 
 TWO = ("--processes=2", "--threads=1")
 LEASE = HOUR
+NO_PID = 2**22 + 1
 
 OVERDUE = 1
 """Seconds after which the handlers of the queues `limited` and `blocks` exceed their timeout."""
@@ -67,10 +70,7 @@ def row_of(database, message):
 # Replaced and recycled
 
 
-def test_other_workers_leave_a_dead_child_to_its_slow_supervisor(
-    database, busy_processes, set_constants
-):
-    set_constants({"worker.upkeep.reaper.SUPERVISOR_GRACE": HOUR})
+def test_other_workers_leave_a_dead_child_to_its_slow_supervisor(database, busy_processes):
     database.queue("jobs", lock_duration=LEASE)
     worker, held = busy_processes(2)
     victim, message = next(iter(held.items()))
@@ -93,7 +93,7 @@ def test_child_that_dies_during_a_shutdown_is_released_at_once(database, busy_pr
     worker, held = busy_processes(2, f"--shutdown-timeout={HOUR}", "--no-reaper")
     victim, message = next(iter(held.items()))
     worker.terminate()
-    worker.wait_said("waiting for 1 running handlers")
+    worker.wait_said("waiting for 2 running handlers")
 
     os.kill(victim, signal.SIGKILL)
 
@@ -109,7 +109,7 @@ def test_killed_child_is_replaced_and_its_message_released_at_once(database, bus
     wait_until((database.beside / "started-0.2").exists, "the second delivery")
     row = database.row(message)
     assert row["delivery_count"] == 2
-    assert f":{victim}:" not in row["locked_by"]
+    assert int((database.beside / "started-0.2").read_text() or 0) != victim
     assert "exited with code -9" in row["errors"][0]["message"]
     database.go_on()
     database.wait_gone(*held.values())
@@ -132,31 +132,28 @@ def test_children_that_exit_at_start_are_given_up(database):
 @pytest.mark.parametrize(
     ("has_started", "delays"), [(False, [1, 2, 4, 8, 16, 30, 30]), (True, [0] * 7)]
 )
-def test_start_is_delayed_only_after_a_child_that_never_registered(
-    db, monkeypatch, has_started, delays
-):
+def test_start_is_delayed_only_after_a_child_that_was_never_ready(monkeypatch, has_started, delays):
     now, starts = SimpleNamespace(at=100.0), []
 
-    def dead_child(options, forks, index):
+    def dead_process(*sockets):
         starts.append(now.at)
-        shared = SharedMemory(1)
-        shared.status.has_started = has_started
-        facts = {"name": "child", "mark": "none", "killed": "", "is_silent": False}
-        facts |= {"index": index, "orphan": []}
-        process = SimpleNamespace(exitcode=7)
-        return SimpleNamespace(shared=shared, status=shared.status, process=process, **facts)
+        if has_started:
+            Channel(sockets[0], blocking=True).send(protocol.Ready())
+        return SimpleNamespace(pid=NO_PID, exitcode=7, close=lambda: None)
 
-    monkeypatch.setattr(supervisor, "Child", dead_child)
+    monkeypatch.setattr(child, "_spawn", dead_process)
+    monkeypatch.setattr(child.Child, "kill_orphans", lambda child: None)
     monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=lambda: now.at))
-    options = WorkerOptions(using="default", queues=())
-    parent = supervisor.Supervisor(options, {}, Shutdown(), processes=1)
+    options = WorkerOptions(using="default", queues=(), children=1)
+    parent = ProcessPool(options, Shutdown(), on_finished=lambda: None).supervisor
 
-    with parent._wakeup_reader, parent._wakeup_writer:
-        while len(starts) < 8:
-            seconds = parent.poll()
-            now.at += 0 if parent._children else seconds
+    while len(starts) < 8:
+        seconds = parent.poll()
+        now.at += 0 if parent.children else seconds
+    parent.start()
+    parent.close()
 
-    assert [later - earlier for earlier, later in pairwise(starts)] == delays
+    assert [later - earlier for earlier, later in pairwise(starts)] == pytest.approx(delays)
 
 
 def test_supervisor_with_an_unusable_database_exits_with_its_children(database):
@@ -179,7 +176,7 @@ def test_child_is_recycled_after_max_messages(database, start, count):
     worker = start("jobs", "--max-messages=2")
     database.wait_empty()
 
-    names = [name for _, _, name in database.effects()]
+    names = database.rows("SELECT pid FROM worker_app_effect")
     assert len(names) == count
     assert max(names.count(name) for name in names) <= 2
     assert len(set(names)) >= count / 2
