@@ -61,6 +61,7 @@ ON_BOTH_DATABASES = (
     "concurrency/test_unique_keys", "concurrency/test_workers",
     "crash/test_broker", "crash/test_worker", "crash/test_workflows",
     "docs/test_imports", "docs/test_operations",
+    "guards/test_connection_state",
     "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
     "integration/monitoring/test_metrics",
     "integration/monitoring/test_quiet_problems",

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ..connection_state import state_of
 from ..exceptions import UnsupportedDatabase
 from .common import Store
 from .postgresql import PostgreSQLStore
@@ -18,9 +19,10 @@ VENDORS: dict[str, Callable[[Connection], Store]] = {
 
 def for_connection(connection: Connection) -> Store:
     """Return the store of the connection; raise UnsupportedDatabase if its database has none."""
-    store: Store | None = connection.__dict__.get("mqlite_store")
-    if store is None or store.connection is not connection:  # a copy needs a store of its own
+    state = state_of(connection)
+    store: Store | None = state.store
+    if store is None:
         if connection.vendor not in VENDORS:
             raise UnsupportedDatabase(connection.vendor)
-        store = connection.__dict__["mqlite_store"] = VENDORS[connection.vendor](connection)
+        store = state.store = VENDORS[connection.vendor](connection)
     return store

@@ -5,6 +5,8 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol, TypeVar
 
+from ..connection_state import state_of
+
 R = TypeVar("R")
 
 
@@ -57,8 +59,8 @@ class Statement:
     """A whole SQL statement; values are bound as `%(name)s`.
 
     Its methods own every cursor. An undrained `RETURNING` is a held write lock, so rows are fetched
-    completely before the first is returned. They bypass Django's cursor if the connection
-    offers `direct_execute`, which it does only while nothing observes that cursor.
+    completely before the first is returned. They bypass Django's cursor if the engine or the
+    connection's state offers `direct_execute`, which they do only while nothing observes it.
     """
 
     sql: str
@@ -89,7 +91,8 @@ class Statement:
 
     def run(self, connection: Connection, **params: object) -> int:
         """Execute the statement and return the number of rows it changed."""
-        if execute := getattr(connection, "direct_execute", None):
+        execute = getattr(connection, "direct_execute", None) or state_of(connection).direct_execute
+        if execute:
             return int(execute(self.sql, params)[1])
         with connection.cursor() as cursor:
             cursor.execute(self.sql, params)
@@ -105,7 +108,8 @@ class Statement:
     def rows(self, connection: Connection, params: dict[str, object]) -> list[tuple[Any, ...]]:
         """Return the same as all(), for a caller that has the parameters as a dict."""
         rows: list[tuple[Any, ...]]
-        if execute := getattr(connection, "direct_execute", None):
+        execute = getattr(connection, "direct_execute", None) or state_of(connection).direct_execute
+        if execute:
             rows, _ = with_any_text(connection, execute, self.sql, params)
             return rows
         with connection.cursor() as cursor:

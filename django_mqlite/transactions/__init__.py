@@ -13,6 +13,7 @@ from typing import Any
 from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..connection_state import state_of
 from ..libsql import is_libsql
 from ..libsql.errors import TransactionTooLarge
 from ..schema import check_schema
@@ -84,11 +85,12 @@ def group_commit(using: str) -> Iterator[None]:
     claim() is allowed in it, because no client has a lease before it is committed.
     """
     with write_transaction(using) as (connection, _):
-        vars(connection)["is_group_commit"] = True
+        state = state_of(connection)
+        state.is_group_commit = True
         try:
             yield
         finally:
-            vars(connection)["is_group_commit"] = False
+            state.is_group_commit = False
 
 
 def can_commit(using: str) -> bool:
@@ -128,7 +130,7 @@ def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
 
 def service_timeouts(connection: BaseDatabaseWrapper) -> tuple[float, float] | None:
     """Return the lock and client timeouts of a service connection in seconds, otherwise None."""
-    seconds = getattr(connection, "service_lock_timeout", None)
+    seconds = state_of(connection).lock_timeout
     return None if seconds is None else (seconds, vendor_module("postgresql").ANSWER_TIMEOUT)
 
 
@@ -240,7 +242,7 @@ def in_callers_transaction(using: str) -> bool:
     A group commit does not count either.
     """
     connection = connections[using]
-    if getattr(connection, "is_group_commit", False):
+    if state_of(connection).is_group_commit:
         return False
     if connection.in_atomic_block:
         return not is_only_in_test_case(connection)

@@ -9,6 +9,7 @@ from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
+from ..connection_state import state_of
 
 
 def is_only_in_test_case(connection: BaseDatabaseWrapper) -> bool:
@@ -42,14 +43,12 @@ def after_test_transaction(connection: BaseDatabaseWrapper, function: Callable[[
         function()
         return
     connection.on_commit(function)  # only so that a rollback removes it
-    pending = vars(connection).setdefault("mqlite_after_savepoint", {})
-    pending.setdefault(outermost, []).append(function)
-    vars(connection)["savepoint_commit"] = partial(_release_savepoint, connection, pending)
+    state_of(connection).after_savepoint.setdefault(outermost, []).append(function)
+    vars(connection)["savepoint_commit"] = partial(_release_savepoint, connection)
 
 
-def _release_savepoint(
-    connection: BaseDatabaseWrapper, pending: dict[str, list[Callable[[], object]]], savepoint: str
-) -> None:
+def _release_savepoint(connection: BaseDatabaseWrapper, savepoint: str) -> None:
+    pending = state_of(connection).after_savepoint
     functions = pending.pop(savepoint, [])
     if not pending:
         del vars(connection)["savepoint_commit"]

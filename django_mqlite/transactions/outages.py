@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..connection_state import state_of
 from ..libsql.errors import OutcomeUnknown, RequestFailed, TransactionTooLarge
 from . import close_broken_connection, engine_module, is_lock_conflict, vendor_module
 from .own_connections import own_settings
@@ -54,7 +55,8 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
     after the block. This does nothing in a transaction, on a service connection, or on SQLite.
     """
     connection = connections[using]
-    is_limited = not {"service_lock_timeout", "is_borrowed"}.isdisjoint(vars(connection))
+    state = state_of(connection)
+    is_limited = state.lock_timeout is not None or state.is_borrowed
     if connection.vendor != "postgresql" or connection.in_atomic_block or is_limited:
         yield
         return

@@ -11,6 +11,8 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
+from ..connection_state import state_of
+
 SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
 
@@ -94,9 +96,9 @@ def second_connection(using: str) -> Iterator[None]:
 @contextmanager
 def short_lock_waits(using: str, seconds: float | None = None) -> Iterator[None]:
     """Limit waits for locks, by default to SHORT_LOCK_TIMEOUT, at most until end_short_waits()."""
-    attributes = vars(connections[using])
-    attributes["usual_lock_timeout"] = attributes.get("service_lock_timeout")
-    attributes["service_lock_timeout"] = seconds or SHORT_LOCK_TIMEOUT
+    state = state_of(connections[using])
+    state.usual_lock_timeout, state.has_short_waits = state.lock_timeout, True
+    state.lock_timeout = seconds or SHORT_LOCK_TIMEOUT
     try:
         yield
     finally:
@@ -105,11 +107,9 @@ def short_lock_waits(using: str, seconds: float | None = None) -> Iterator[None]
 
 def end_short_waits(connection: BaseDatabaseWrapper) -> None:
     """Restore the lock timeout that short_lock_waits() has replaced, if it has."""
-    attributes = vars(connection)
-    if "usual_lock_timeout" in attributes:
-        attributes["service_lock_timeout"] = attributes.pop("usual_lock_timeout")
-        if attributes["service_lock_timeout"] is None:
-            del attributes["service_lock_timeout"]
+    state = state_of(connection)
+    if state.has_short_waits:
+        state.lock_timeout, state.has_short_waits = state.usual_lock_timeout, False
 
 
 def leave_standby(connection: BaseDatabaseWrapper) -> bool:

@@ -7,20 +7,24 @@ from weakref import WeakSet
 
 from django.db import Error, connections
 
+from ..connection_state import state_of
 from ..store.postgresql.transactions import has_session_state
 
 
 def track_cursors(connection: Any, **_: Any) -> None:
     """Record the cursors of a pooled connection. A receiver of connection_created."""
     if _is_pooled(connection):
-        if "mqlite_pooled_cursors" not in vars(connection):
-            connection.create_cursor = partial(_create_cursor, connection, connection.create_cursor)
-        connection.mqlite_pooled_cursors = WeakSet()
+        state = state_of(connection)
+        if state.pooled_cursors is None:
+            state.pooled_cursors = WeakSet()
+            create = connection.create_cursor
+            connection.create_cursor = partial(_create_cursor, state.pooled_cursors, create)
+        state.pooled_cursors.clear()
 
 
-def _create_cursor(connection: Any, create: Any, name: str | None = None) -> Any:
+def _create_cursor(cursors: WeakSet[Any], create: Any, name: str | None = None) -> Any:
     cursor = create(name)
-    connection.mqlite_pooled_cursors.add(cursor)
+    cursors.add(cursor)
     return cursor
 
 
@@ -43,7 +47,7 @@ def _is_idle(connection: Any) -> bool:
 
     An open cursor, such as that of iterator(), would share its connection with another thread.
     """
-    cursors = vars(connection).get("mqlite_pooled_cursors")
+    cursors = state_of(connection).pooled_cursors
     return (
         connection.connection is not None
         and connection.autocommit

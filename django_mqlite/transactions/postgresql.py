@@ -17,6 +17,7 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from .. import timing
+from ..connection_state import state_of
 from ..cursor_instrumentation import is_unobserved
 from ..store.postgresql.transactions import (
     extend_idle,
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
         """Django's wrapper with the attributes that its stubs lack."""
 
         isolation_level: IsolationLevel
-        service_lock_timeout: float
 
 
 CONFLICTS = ("40001", "40P01")
@@ -72,7 +72,7 @@ def write_lock(connection: "Connection") -> AbstractContextManager[tuple["Connec
     only in a transaction.
     """
     has_level = "isolation_level" in connection.settings_dict["OPTIONS"]
-    if (has_level or _is_service(connection)) and connection.get_autocommit():
+    if (has_level or state_of(connection).is_service) and connection.get_autocommit():
         return write_transaction(connection)
     return OneStatement(connection)
 
@@ -84,30 +84,28 @@ class OneStatement:
     """
 
     def __init__(self, connection: "Connection") -> None:
-        self._connection = connection
+        self._connection, self._state = connection, state_of(connection)
 
     def __enter__(self) -> tuple["Connection", int]:
         connection, clock = self._connection, timing.clock_in_use()
         if type(connection) is DatabaseWrapper:  # a subclass may prepare each cursor
             connection.close_if_health_check_failed()
             if is_unobserved(connection) and not connection.allow_thread_sharing:
-                vars(connection)["direct_execute"] = self._execute
+                self._state.direct_execute = self._execute
         return connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
 
     def _execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         connection, driver = self._connection, self._connection.connection
-        cursor: ReusedCursor | None = vars(connection).get("mqlite_cursor")
+        cursor = self._state.reused_cursor
         with connection.wrap_database_errors:
             if cursor is None or cursor.driver is not driver:
-                cursor = ReusedCursor(
-                    driver, is_service=_is_service(connection) and "wait" in vars(driver)
-                )
-                vars(connection)["mqlite_cursor"] = cursor
+                is_service = self._state.is_service and "wait" in vars(driver)
+                cursor = self._state.reused_cursor = ReusedCursor(driver, is_service=is_service)
             return cursor.execute(sql, params)
 
     def __exit__(self, error_class: object, error: BaseException | None, traceback: object) -> None:
         connection = self._connection
-        vars(connection).pop("direct_execute", None)
+        self._state.direct_execute = None
         if isinstance(error, Error):
             if connection.in_atomic_block:
                 connection.set_rollback(True)  # as the ORM does
@@ -134,10 +132,6 @@ def yield_to_other_writers(connection: "Connection") -> AbstractContextManager[N
     return nullcontext()
 
 
-def _is_service(connection: "Connection") -> bool:
-    return hasattr(connection, "service_lock_timeout") and not hasattr(connection, "is_borrowed")
-
-
 def _sqlstate(error: BaseException) -> str | None:
     return getattr(error.__cause__, "sqlstate", None)
 
@@ -149,10 +143,8 @@ def _now(connection: "Connection", *, is_outermost: bool) -> int:
     transaction takes it back; within one, another verb may have set it.
     """
     clock = timing.clock_in_use()
-    if is_outermost and hasattr(connection, "service_lock_timeout"):
-        limit = partial(
-            limit_waits, connection, lock=connection.service_lock_timeout, idle=ANSWER_TIMEOUT
-        )
+    if is_outermost and (lock_timeout := state_of(connection).lock_timeout) is not None:
+        limit = partial(limit_waits, connection, lock=lock_timeout, idle=ANSWER_TIMEOUT)
         if isinstance(clock, timing.SystemClock):
             return clock.follow(limit)
         limit()
@@ -164,14 +156,14 @@ def _now(connection: "Connection", *, is_outermost: bool) -> int:
 @contextmanager
 def service_connection(connection: "Connection", lock_timeout: float) -> Iterator[None]:
     """Limit the waits of the connection inside the block, also after it has reconnected."""
-    connection.service_lock_timeout = lock_timeout
+    state = state_of(connection)
+    state.lock_timeout = lock_timeout
     try:
         if connection.connection is not None:
             _prepare_service(connection)
         yield
     finally:
-        del connection.service_lock_timeout
-        vars(connection).pop("mqlite_cursor", None)
+        state.lock_timeout = state.reused_cursor = None
         if connection.connection is not None:
             vars(connection.connection).pop("wait", None)
 
@@ -179,17 +171,14 @@ def service_connection(connection: "Connection", lock_timeout: float) -> Iterato
 @contextmanager
 def borrowed_connection(connection: "Connection", lock_timeout: float | None) -> Iterator[None]:
     """Limit the waits as for a service, but keep single statements out of a transaction."""
-    attributes = vars(connection)
-    attributes["is_borrowed"] = True
-    if lock_timeout is not None:
-        connection.service_lock_timeout = lock_timeout
+    state = state_of(connection)
+    state.is_borrowed, state.lock_timeout = True, lock_timeout
     try:
         if connection.connection is not None:
             _prepare_service(connection)
         yield
     finally:
-        del attributes["is_borrowed"]
-        attributes.pop("service_lock_timeout", None)
+        state.is_borrowed, state.lock_timeout = False, None
         if connection.connection is not None:
             vars(connection.connection).pop("wait", None)
 
@@ -220,9 +209,10 @@ def extend_timeouts(connection: "Connection", factor: float) -> None:
 def _prepare_service(connection: "Connection", **_: Any) -> None:
     if connection.vendor != "postgresql":
         return
-    if hasattr(connection, "is_borrowed"):
+    state = state_of(connection)
+    if state.is_borrowed:
         limit_silence(connection.connection)
-    if not _is_service(connection):
+    if not state.is_service:
         return
     limit_silence(connection.connection)
     clock = timing.clock_in_use()

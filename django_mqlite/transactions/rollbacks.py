@@ -11,6 +11,7 @@ from typing import Any
 
 from django.db import connections, transaction
 
+from ..connection_state import state_of
 from ..libsql import OutcomeUnknown
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost
@@ -32,7 +33,7 @@ def write_despite_rollback(using: str, write: Write, key: Hashable = None) -> No
     if not (is_in_block and in_callers_transaction(using)):
         write()
         return
-    pending = vars(connection).get("mqlite_pending_writes") or PendingWrites(connection)
+    pending = state_of(connection).pending_writes or PendingWrites(connection)
     pending.add(object() if key is None else key, write)
 
 
@@ -54,13 +55,13 @@ class PendingWrites:
         self._is_in_test_case = is_in_test_case(connection)
         self._own_savepoints: set[str | None] = set()
         self._hooks = {
-            "mqlite_pending_writes": self,
             "close": self._close,
             "commit": self._commit,
             "savepoint_rollback": self._savepoint_rollback,
             "set_autocommit": self._set_autocommit,
         }
         vars(connection).update(self._hooks)
+        state_of(connection).pending_writes = self
         if not self._is_in_test_case:
             on_commit_first(connection, self._remove_hooks)
 
@@ -76,6 +77,7 @@ class PendingWrites:
         self._own_savepoints.update(own_savepoints(self._connection))
 
     def _remove_hooks(self) -> None:
+        state_of(self._connection).pending_writes = None
         for name in self._hooks:
             vars(self._connection).pop(name, None)
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 from django.core.management.color import no_style
 from django.db import connections
 
+from ...connection_state import state_of
 from ...store import move
 from ...store.move import without_sequence_reset
 from ...transactions.django_internals import commit_hooks
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
 def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
     """Replace the reset of the sequence that follows a raw save. A receiver of pre_save."""
     connection = connections[using]
-    if raw and connection.vendor == "postgresql" and not hasattr(connection, "mqlite_keeps_ids"):
-        vars(connection)["mqlite_keeps_ids"] = True
+    if raw and connection.vendor == "postgresql" and not state_of(connection).keeps_ids:
+        state_of(connection).keeps_ids = True
         resets = connection.ops.sequence_reset_sql(no_style(), [sender])
         # It goes first, because execute_wrapper() removes the last one when its block ends.
         connection.execute_wrappers.insert(0, partial(_replace_reset, resets))

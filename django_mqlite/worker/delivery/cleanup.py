@@ -16,6 +16,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
+from ...connection_state import state_of
 from ...exceptions import TransactionLeftOpen
 from ...handlers import Handler
 from ...models import Message
@@ -158,7 +159,7 @@ def _was_dropped_while_idle(connection: BaseDatabaseWrapper) -> bool:
 
 def _clean_up(connection: BaseDatabaseWrapper) -> None:
     connection.queries_log.clear()  # with DEBUG, Django keeps all queries
-    if connection.in_atomic_block or "is_aborted" in vars(connection):
+    if connection.in_atomic_block or state_of(connection).is_aborted:
         _close(connection)
         del connections[connection.alias]  # closed inside a block, it could not be reopened
     elif connection.vendor != "sqlite" and not is_in_transaction(connection):

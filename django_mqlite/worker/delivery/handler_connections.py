@@ -11,6 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
+from ...connection_state import state_of
 from ...libsql import is_libsql
 from ...logs import current_message
 from ...sqlite3.connection import Connection
@@ -100,7 +101,7 @@ def abort_transactions(thread: int | None) -> None:
 
 def abort_transaction(connection: BaseDatabaseWrapper) -> None:
     driver = connection.connection
-    vars(connection)["is_aborted"] = True
+    state_of(connection).is_aborted = True
     cancel_query(driver)
     with suppress(Exception):  # the handler may have closed the connection
         if is_libsql(connection):  # the server gives the lock to the next writer

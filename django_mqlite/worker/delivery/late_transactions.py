@@ -12,6 +12,7 @@ from typing import NoReturn
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ...connection_state import state_of
 from ...transactions.django_internals import on_commit_first
 from ..shutdown import Shutdown
 from .handler_connections import abort_transaction, context_connections, open_transactions
@@ -60,7 +61,7 @@ def _end_transactions(pool: Pool) -> None:
 
 def _end_blocks(connections: Iterable[BaseDatabaseWrapper]) -> None:
     for connection in connections:
-        if connection.in_atomic_block and "is_aborted" not in vars(connection):
+        if connection.in_atomic_block and not state_of(connection).is_aborted:
             _halt_at_end_of_block(connection)
             # In a thread, because a database server may be slow to cancel the query.
             Thread(target=abort_transaction, args=[connection], daemon=True).start()
@@ -79,5 +80,6 @@ def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
             raise Interruption
         halt()
 
-    vars(connection).update(cursor=leave_block, commit=halt, rollback=halt, is_aborted=True)
+    vars(connection).update(cursor=leave_block, commit=halt, rollback=halt)
+    state_of(connection).is_aborted = True
     on_commit_first(connection, halt)  # for a commit that has begun, or that bypasses commit()

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from django.db import connections, transaction
 
+from django_mqlite.connection_state import state_of
 from django_mqlite.models import Message
 from tests.disturbances.ledger import Ledger
 from tests.support.waiting import HOUR
@@ -86,7 +87,7 @@ def write_until_rollback(name, ending):
         Row.objects.create(name=name)
         transaction.on_commit(lambda: ledger.record("commit", name))
         ledger.record("wait", "rollback")
-        while "is_aborted" not in vars(connections["default"]):
+        while not state_of(connections["default"]).is_aborted:
             time.sleep(0.001)
         ledger.record("resume", name)
         if ending == "query":

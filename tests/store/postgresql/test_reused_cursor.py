@@ -9,6 +9,7 @@ from django.db.transaction import TransactionManagementError
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import enqueue
+from django_mqlite.connection_state import state_of
 from django_mqlite.models import Message
 from django_mqlite.transactions import service_connection
 from django_mqlite.utils.validation import MAX_INTEGER
@@ -37,7 +38,7 @@ def configured(**settings) -> Iterator[None]:
 
 
 def reused_cursor():
-    return vars(connections["default"]).get("mqlite_cursor")
+    return state_of(connections["default"]).reused_cursor
 
 
 def end_connection(first) -> None:
