@@ -47,8 +47,12 @@ class Site:
 
     def start(self, *arguments: str, **variables: str) -> Worker:
         """Start `runworker`. It is killed with its descendants when the test ends."""
+        return self.start_program("django", "runworker", *arguments, **variables)
+
+    def start_program(self, module: str, *arguments: str, **variables: str) -> Worker:
+        """Start a module such as `celery` in the same way."""
         variables = {**self.environment(), **self.worker_environment, **variables}
-        worker = self.database.run("runworker", *arguments, **variables)
+        worker = self.database.run(*arguments, module=module, **variables)
         self.stack.callback(_kill_and_print, worker)
         return worker
 

@@ -146,6 +146,23 @@ def test_health_check_enabled_and_done_make_django_replace_a_connection():
         assert cursor.execute("SELECT 1").fetchall() == [(1,)]
 
 
+@pytest.mark.postgresql_only("only PostgreSQL has a pool")
+def test_connection_pools_lists_the_pools_and_their_check_can_be_replaced(db):
+    wrapper = connection.copy("pooled")
+    wrapper.settings_dict.update(OPTIONS={"pool": {"min_size": 1}}, CONN_HEALTH_CHECKS=True)
+    pool = wrapper.pool
+    try:
+        assert list(type(wrapper)._connection_pools.values()) == [pool]
+        assert pool._check is pool.check_connection
+
+        pool._check = check = Mock()
+        pool.open()
+        with pool.connection() as driver:
+            check.assert_called_once_with(driver)
+    finally:
+        wrapper.close_pool()
+
+
 def test_save_table_gets_raw_first_and_the_database_fifth():
     names = list(inspect.signature(models.Model._save_table).parameters)
 

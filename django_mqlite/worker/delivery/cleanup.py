@@ -22,6 +22,7 @@ from ...handlers import Handler
 from ...models import Message
 from ...transactions import is_in_transaction, leave_standby
 from ...transactions.django_internals import check_before_next_query
+from ...transactions.stale_connections import install_pool_checks
 from ...types import State
 from ...utils.foreign_code import get_logger
 from .result import DeliveryResult, failed
@@ -117,8 +118,10 @@ def close_old_connections() -> None:
     """Close this thread's connections that have outlived CONN_MAX_AGE, except those to SQLite.
 
     A server or a firewall may have ended them while the thread was idle, so after a pause the
-    others are tested before their next query.
+    others are tested before their next query. Django skips that test for a pooled connection, so
+    the pools get a check of their own.
     """
+    install_pool_checks()  # another thread may have opened a pool
     if not _of_thread.has_used_server:  # listing the connections is slow
         return
     before, _of_thread.checked_at = _of_thread.checked_at, time.monotonic()

@@ -16,6 +16,7 @@ from ...libsql import is_libsql
 from ...logs import current_message
 from ...sqlite3.connection import Connection
 from ...transactions import is_in_transaction
+from ...transactions.stale_connections import install_pool_checks
 from .cancellation import cancel_query, current_activity
 from .sqlite_calls import calls_of, track_calls
 
@@ -36,6 +37,7 @@ context_connections: WeakSet[BaseDatabaseWrapper] = WeakSet()
 def handler_thread(using: str) -> Iterator[None]:
     """Treat the connections that this thread opens inside the block as those of handlers."""
     _threads[get_ident()] = using, WeakSet()
+    install_pool_checks()  # a coroutine can query without close_old_connections(), in to_thread()
     try:
         yield
     finally:
@@ -46,6 +48,8 @@ def handler_thread(using: str) -> Iterator[None]:
 def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     if is_libsql(connection):
         connection.connection.before_statement = _raise_interruption
+    if connection.vendor == "postgresql" and (_threads or current_message.get() is not None):
+        install_pool_checks()  # a running handler may take its next connection from a new pool
     if get_ident() not in _threads and current_message.get() is None:
         return
     using, opened = _threads.get(get_ident(), (None, context_connections))
