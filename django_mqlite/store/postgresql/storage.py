@@ -4,6 +4,7 @@ from ..common import storage as common
 from ..rows import ServerFacts
 from ..statement import Statement
 from .base import PostgreSQL
+from .connection_limits import CLIENTS
 
 # A snapshot or a write of an older transaction keeps vacuum from removing the rows that have been
 # deleted since, in every table. A writer that is idle in READ COMMITTED has an id but no snapshot.
@@ -26,7 +27,7 @@ class Storage(PostgreSQL, common.Storage):
                messages.live_rows, messages.dead_rows, messages.vacuumed_at,
                current_setting('autovacuum')::bool,
                {OLDEST_SECONDS},
-               (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'),
+               (SELECT count(*) FROM {CLIENTS}),
                current_setting('max_connections')::int,
                current_setting('default_transaction_isolation'),
                current_setting('fsync')::bool, current_setting('synchronous_commit')
