@@ -11,6 +11,7 @@ from psycopg_pool import ConnectionPool
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.transactions import stale_connections
+from django_mqlite.worker.delivery import handler_connections
 from django_mqlite.worker.delivery.executor import Executor
 from tests.support.engines import execute
 from tests.support.steps import HANDLER_FLAVOURS, function_of, run_handler
@@ -145,6 +146,7 @@ def test_busy_connection_is_tested_only_for_conn_health_checks(
 
 
 def test_process_without_handlers_keeps_its_pool_unchanged(add_pool, monkeypatch):
+    monkeypatch.setattr(handler_connections, "_threads", {})  # other tests may leave stuck ones
     monkeypatch.setattr(ConnectionPool, "check_connection", check := Mock())
     add_pool()
 
