@@ -74,7 +74,7 @@ ON_BOTH_DATABASES = (
     "integration/worker/claiming/test_refused_settles",
     "integration/worker/claiming/test_wakeup",
     "integration/worker/delivery/test_handler_connections",
-    "integration/worker/processes/test_supervisor",
+    "integration/worker/processes/test_children", "integration/worker/processes/test_supervisor",
 )  # fmt: skip
 """The beginnings of the paths whose tests also run on PostgreSQL."""
 

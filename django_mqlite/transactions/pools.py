@@ -36,6 +36,14 @@ def release_pooled_connections() -> None:
                 connection.close()
 
 
+def close_connections_and_pools() -> None:
+    """Close this thread's connections, and the pools of the process."""
+    for connection in connections.all():
+        connection.close()
+        if hasattr(connection, "close_pool"):
+            connection.close_pool()
+
+
 def _is_pooled(connection: Any) -> bool:
     return bool(
         connection.vendor == "postgresql" and connection.settings_dict["OPTIONS"].get("pool")

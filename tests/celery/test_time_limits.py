@@ -141,9 +141,7 @@ def test_soft_limit_during_serialization_keeps_its_class(task, add):
 @pytest.mark.parametrize("module", ["shop.tasks", "contextlib_tasks", "psycopg_tasks"])
 def test_limit_ends_a_task_whatever_its_name(task, patient_watcher, name, module):
     ends, code = [], {"__name__": module, "repeating": repeating, "time": time}
-    exec(
-        f"def {name}(until):\n repeating.set()\n while time.monotonic() < until: pass", code
-    )
+    exec(f"def {name}(until):\n repeating.set()\n while time.monotonic() < until: pass", code)
 
     @task(soft_time_limit=SHORT)
     def work():

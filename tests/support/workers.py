@@ -23,6 +23,7 @@ from django.db import connections
 
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.worker.upkeep.registry import release_all
 from tests.settings import ENGINE
 from tests.support import postgresql, sqld
 from tests.support.engines import execute
@@ -66,7 +67,7 @@ class Worker:
     def children(self) -> list[psutil.Process]:
         """The living children that have been ready to run handlers."""
         working = []
-        for pid in re.findall(r" serves .* in process (\d+)", self.output):
+        for pid in dict.fromkeys(re.findall(r" serves .* in process (\d+)", self.output)):
             with suppress(psutil.NoSuchProcess):  # it has ended
                 working.append(psutil.Process(int(pid)))
         return working
@@ -196,6 +197,14 @@ class WorkerDatabase:
 
     def claim(self, queue: str, **options: Any) -> list[Message]:
         return Message.objects.db_manager(ALIAS).claim(queue, **options)
+
+    def release(self, message: Message) -> None:
+        messages = Message.objects.db_manager(ALIAS)
+        assert messages.release(message.pk, seen=messages.get(pk=message.pk).lease_fingerprint)
+
+    def release_worker(self, name: str) -> None:
+        """Record the death of a worker."""
+        release_all(ALIAS, name, "it was killed")
 
     def expire_leases(self) -> None:
         """End the time of all leases, so that nothing has to wait for it."""

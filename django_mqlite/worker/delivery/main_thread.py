@@ -5,22 +5,30 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from threading import Thread
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from django.db import connections
 
 from ...platforms import system
 from .interrupts import use_signal
 
-if TYPE_CHECKING:
-    from .thread_pool import ThreadPool
-
 T = TypeVar("T")
 
 RESTORED = (signal.SIGTERM, *system.CONSOLE_SIGNALS, *system.TASK_SIGNALS)
 
 
-def swap_threads(consume: Callable[[], T], pool: "ThreadPool", exit_now: Callable[[T], None]) -> T:
+class Workable(Protocol):
+    """A pool without threads of its own."""
+
+    @property
+    def is_busy(self) -> bool: ...
+
+    def work(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
+def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T], None]) -> T:
     """Run the pool's handlers here and `consume` in a new thread; return its result.
 
     If a handler is still running then, this thread cannot return, so `exit_now` gets the result.

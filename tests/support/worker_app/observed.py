@@ -1,0 +1,67 @@
+"""Receivers that log their process, and a handler for `nobody`. MQLITE_TEST_IMPORT loads them."""
+
+import logging
+import os
+import signal
+import threading
+from pathlib import Path
+
+from django.db.models.signals import post_init
+from django.dispatch import receiver
+
+from django_mqlite import handler
+from django_mqlite.models import Message
+from django_mqlite.signals import message_completed, message_dead_lettered
+from django_mqlite.store.hand_overs import BatchedWrite, HandOver
+from django_mqlite.task_backend.compat import signals
+from django_mqlite.types import HandlerResult
+from django_mqlite.worker.delivery.pool import Pool
+
+from .waiting import wait_for
+
+VERSION = 1
+
+logger = logging.getLogger("django_mqlite.tests")
+
+
+@receiver(message_dead_lettered)
+def log_dead_letter(exception, **facts):
+    has_traceback = bool(exception and exception.__traceback__)
+    logger.info("dead letter in %d: %r, traceback: %s", os.getpid(), exception, has_traceback)
+
+
+@receiver(signals.task_finished)
+def log_finished_task(task_result, **facts):
+    logger.info("task finished in %d: %s", os.getpid(), task_result.return_value)
+
+
+@receiver(message_completed)
+def hang(subject, **facts):
+    if subject and subject.startswith("/"):
+        logger.info("the receiver hangs")
+        wait_for(Path(subject))
+
+
+@receiver(post_init, sender=Message)
+def add_attribute(instance, **facts):
+    if vars(instance).get("subject") == "with a lock":
+        instance.lock = threading.Lock()
+
+
+@handler("nobody")
+def behave(message):
+    if "unsendable" in message.data:
+        return HandlerResult(outcome=HandOver(writes=[BatchedWrite(lambda *_: [], None)]))
+    for fraction in message.data.get("progress", ()):
+        message.set_progress(fraction)
+    wait_for(Path(message.data["wait_for"]))
+    return None
+
+
+def freeze_before_start(pool, message, start=Pool.start):
+    if message.subject == "freezes" and message.delivery_count == 1:
+        os.kill(os.getpid(), signal.SIGSTOP)
+    start(pool, message)
+
+
+Pool.start = freeze_before_start
