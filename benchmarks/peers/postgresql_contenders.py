@@ -123,13 +123,13 @@ def select(keys: Iterable[str]) -> dict[str, Contender]:
     return {key: CONTENDERS[key] for key in selected_keys(keys)}
 
 
-def selected_keys(keys: Iterable[str]) -> list[str]:
+def selected_keys(keys: Iterable[str], *, kind: str = "contender") -> list[str]:
     """Return the keys, or those of them that the environment selects."""
     known = list(keys)
-    selection = os.environ.get("MQLITE_BENCHMARK_CONTENDERS")
+    selection = os.environ.get(f"MQLITE_BENCHMARK_{kind.upper()}S")
     selected = selection.split(",") if selection else known
     if unknown := [key for key in selected if key not in known]:
-        raise SystemExit(f"{unknown[0]!r} is not a contender: use some of {','.join(known)}.")
+        raise SystemExit(f"{unknown[0]!r} is not a {kind}: use some of {','.join(known)}.")
     return [key for key in known if key in selected]
 
 

@@ -1,48 +1,80 @@
-"""How does `runworker --pool processes` compare with Celery's prefork pool, at eight children?
+"""How does `celery worker -c 8` on mqlite:// compare with the same command on Redis?
 
-The project and its tasks are those of `postgresql_celery`. Each backlog is released when all eight
-children are running, so their startup is not timed. A cell has the median and the spread of the
-rounds. A row named "a / b" has ratios, calculated within rounds.
+The project is that of `postgresql_celery`. Its database is PostgreSQL with both brokers, and only
+PostgreSQL syncs each task and each result to the disk. The parts are:
 
-SQLite and PostgreSQL sync each task and each result to the disk, and Redis syncs none of them.
-MB is the proportional set size of the whole process tree at the end.
+- tasks: the rate of a backlog of tasks with results, and the worker's memory afterwards;
+- receiver: the same rate with a `task_postrun` receiver, and CONN_MAX_AGE = 0 instead of None;
+- connections: the worker's connections to PostgreSQL, when idle and when every task has queried;
+- statements: the SQL that an idle worker sends for one task, less what it sends without tasks;
+  and the median number that it sends right after a call, with nothing subtracted;
+- idle: the CPU time and the connections of an idle worker with `-c 32`;
+- memory: the memory of `runworker --pool=processes --processes=8` after 200 tasks.
 
-To repeat one pair, set MQLITE_BENCHMARK_CONTENDERS=celery,sqlite and MQLITE_BENCHMARK_ROUNDS=1.
+The rates are measured in pairs: a cell has the median and the spread of the rounds, and ratios are
+calculated within rounds. The other parts run once. MB is the proportional set size of the whole
+process tree. `scripts/postgresql/celery_project/prefork.py` has the measurements.
+
+To repeat one pair, set MQLITE_BENCHMARK_PARTS=tasks and MQLITE_BENCHMARK_ROUNDS=1. To leave out
+Redis, set MQLITE_BENCHMARK_CONTENDERS=postgresql. MQLITE_BENCHMARK_BACKLOG is the number of timed
+tasks (1500), and MQLITE_BENCHMARK_STATEMENTS names a file for a listing of the statements.
 """
 
 from benchmarks.measure import Row
 from benchmarks.peers.peers import ROUNDS
-from benchmarks.peers.postgresql_celery import CELERY, RUNWORKER
-from benchmarks.peers.postgresql_contenders import running_servers, selected_keys
-from benchmarks.peers.postgresql_peers import Rounds, cells, ratios
+from benchmarks.peers.postgresql_contenders import Servers, running_servers, selected_keys
+from benchmarks.peers.postgresql_peers import Rounds, cell, ratios
 from benchmarks.peers.postgresql_workflows import ENVIRONMENT
 
-POOL = f"{RUNWORKER} --pool=processes --processes=8"
+STORES = {"redis": "Celery on Redis", "postgresql": "django-mqlite"}
 
-CONTENDERS = {
-    "sqlite": ("SQLite", "sqlite", POOL),
-    "celery": ("Celery on Redis", "redis", f"{CELERY} --pool=prefork --concurrency=8"),
-    "postgresql": ("PostgreSQL", "postgresql", POOL),
+PARTS = {
+    "tasks": {"tasks/s": 0, "worker, MB": 0},
+    "receiver": {"tasks/s with a receiver and CONN_MAX_AGE = 0": 0},
+    "connections": {"connections, idle": 0, "connections, every task querying": 0},
+    "statements": {
+        "statements for one task": 1,
+        "statements within 0.25 s of a call": 0,
+        "statements/s, idle": 1,
+    },
+    "idle": {"idle -c 32, % of a core": 1, "idle -c 32, connections": 0},
+    "memory": {"runworker with 8 processes, MB": 0},
 }
-"""The name, the store and the worker of each row."""
+"""The rows of each part, with the decimal places of their figures."""
 
-COLUMNS = ("tasks/s", "without results", "worker, MB", "server, MB")
+TIMED, WITHOUT_REDIS = ("tasks", "receiver"), ("statements", "memory")
 
 
 def run() -> list[Row]:
-    measured: dict[str, Rounds] = {key: [] for key in selected_keys(CONTENDERS)}
-    with running_servers(redis="celery" in measured, peers=ENVIRONMENT) as servers:
-        for _ in range(ROUNDS):
-            for key, rounds in measured.items():
-                name, *arguments = CONTENDERS[key]
-                command = [ENVIRONMENT.python, "-m", "celery_project.prefork", *arguments]
-                rounds.append(servers.run(name, command))
-    rows = [row(CONTENDERS[key][0], rounds, places=0) for key, rounds in measured.items()]
-    if celery := measured.pop("celery", None):
-        for key, rounds in measured.items():
-            rows.append(row(f"{CONTENDERS[key][0]} / Celery", ratios(rounds, celery), places=2))
-    return rows
+    stores, parts = selected_keys(STORES), selected_keys(PARTS, kind="part")
+    with running_servers(redis="redis" in stores, peers=ENVIRONMENT) as servers:
+        return [row for part in parts for row in rows(part, measure(servers, part, stores))]
 
 
-def row(name: str, rounds: Rounds, *, places: int) -> Row:
-    return {"name": name, **cells(rounds, dict.fromkeys(COLUMNS, places))}
+def measure(servers: Servers, part: str, stores: list[str]) -> dict[str, Rounds]:
+    measured: dict[str, Rounds] = {store: [] for store in STORES}
+    for _ in range(ROUNDS if part in TIMED else 1):
+        for store in stores:
+            if store != "redis" or part not in WITHOUT_REDIS:
+                command = [ENVIRONMENT.python, "-m", "celery_project.prefork", store, part]
+                measured[store].append(servers.run(f"{STORES[store]}: {part}", command))
+    return measured
+
+
+def rows(part: str, measured: dict[str, Rounds]) -> list[Row]:
+    has_pairs = part in TIMED and all(measured.values())
+    pairs = ratios(measured["postgresql"], measured["redis"]) if has_pairs else []
+    return [
+        {
+            "name": name,
+            **{STORES[store]: summary(measured[store], name, places) for store in STORES},
+            "ratio": summary(pairs, name, 2),
+        }
+        for name, places in PARTS[part].items()
+    ]
+
+
+def summary(rounds: Rounds, name: str, places: int) -> str:
+    """Return a cell, without the spread if there is only one round."""
+    values = [figures[name] for figures in rounds]
+    return f"{values[0]:.{places}f}" if len(values) == 1 else cell(values, places)

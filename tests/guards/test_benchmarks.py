@@ -22,7 +22,7 @@ from benchmarks.__main__ import (
     run_all,
     scenarios,
 )
-from benchmarks.peers import postgresql_celery, postgresql_hand_overs
+from benchmarks.peers import postgresql_celery, postgresql_hand_overs, postgresql_prefork
 from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
 from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
 from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
@@ -427,3 +427,18 @@ def test_measured_hand_overs_have_their_results(subprocesses, monkeypatch):
         figures = postgresql_hand_overs.measure(servers, "postgresql")
 
     assert set(figures) == set(postgresql_hand_overs.DECIMALS)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("part", ["receiver", "statements"])
+def test_measured_celery_worker_has_every_figure(subprocesses, monkeypatch, part):
+    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    monkeypatch.setattr(postgresql_prefork, "ENVIRONMENT", SimpleNamespace(python=sys.executable))
+    monkeypatch.setattr(postgresql_prefork, "ROUNDS", 1)
+    monkeypatch.setenv("MQLITE_BENCHMARK_BACKLOG", "20")
+
+    with running_servers(redis=False) as servers:
+        [figures] = postgresql_prefork.measure(servers, part, ["postgresql"])["postgresql"]
+
+    assert set(figures) == set(postgresql_prefork.PARTS[part])
+    assert min(figures.values()) > 0

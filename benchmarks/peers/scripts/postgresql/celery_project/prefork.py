@@ -1,41 +1,165 @@
-"""Measure a worker with eight children. The arguments and the output are those of `__main__`."""
+"""Measure one part of `postgresql_prefork` on an empty store, and print the figures as JSON.
 
+The arguments are the store and the part. The figures come from the worker's process tree, from
+PostgreSQL and from the tasks, so they do not depend on how the worker is built.
+"""
+
+import os
 import sys
+import time
+from contextlib import contextmanager, suppress
+from statistics import median
 from types import SimpleNamespace
 
-from flows.__main__ import running_worker
+import psutil
+from django.db import connection
+from flows.__main__ import TIMEOUT, running_worker
 
 from . import app
-from .__main__ import check, main, megabytes, numbers, rate, server_of, take, wait_for
-from .tasks import add_one, occupy_child, record_start, runs, without_result
+from .__main__ import check, main, megabytes, numbers, rate, take, wait_for
+from .statements import server_log, write_listing
+from .tasks import add_one, occupy_child, postruns, record_start, runs
 
-CHILDREN, WARM_UP, BACKLOG = 8, 50, 750
+CELERY = "celery -A celery_project worker -c {}"
+RUNWORKER = "django runworker --pool=processes --processes={}"
+
+CHILDREN, WARM_UP = 8, 100
+BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "1500"))
+DRAIN_SECONDS = 4
+"""The time after which the measurement of a backlog ends early."""
+SETTLE_SECONDS, IDLE_SECONDS = 2, 10
 
 
-def drain(task):
-    """Enqueue a backlog while every child is occupied; return its rate and expected results."""
-    gate, occupants = next(numbers), take(CHILDREN)
+@contextmanager
+def started_worker(command=CELERY, children=CHILDREN, **environment):
+    """Yield the main process when every child has started a task."""
+    client = SimpleNamespace(worker=command.format(children))
+    with running_worker(client, **environment) as worker:
+        with occupied(children):
+            pass
+        yield worker
+    check(max(runs) == 1, "a task has run more than once")
+
+
+@contextmanager
+def occupied(children=CHILDREN, *, query=False):
+    """Keep a task running in every child until the block ends."""
+    gate, occupants = next(numbers), take(children)
     for number in occupants:
-        occupy_child.delay(number, gate)
+        occupy_child.delay(number, gate, query)
     wait_for(occupants)
-    calls = take(WARM_UP + BACKLOG)
-    expected = {task.delay(number).id: number + 1 for number in calls}
+    yield
     record_start(gate)
-    return rate(calls[WARM_UP:]), expected
 
 
-def measure(store, command):
-    """Yield columns and their figures."""
-    with running_worker(SimpleNamespace(worker=command)) as worker:
-        per_second, expected = drain(add_one)
-        yield "tasks/s", per_second
-        yield "without results", drain(without_result)[0]
+def drain(size):
+    """Enqueue a backlog while every child is occupied, and return the rate of its starts."""
+    with occupied():
+        warm_up, calls = take(WARM_UP), take(size)
+        ids = {number: add_one.delay(number).id for number in warm_up + calls}
+    deadline = wait_for(warm_up) + DRAIN_SECONDS
+    while not runs[calls[-1]] and time.monotonic() < deadline:
+        time.sleep(0.05)
+    started = [number for number in calls if runs[number]]
+    check_results({number: ids[number] for number in started})
+    return rate(started)
+
+
+def check_results(ids):
+    deadline = time.monotonic() + TIMEOUT
+    for number, task_id in ids.items():
+        while app.backend.get_result(task_id) != number + 1:
+            check(time.monotonic() < deadline, "a result is wrong or missing")
+            time.sleep(0.05)
+
+
+def peak_connections():
+    """Return the most connections of other processes within two seconds."""
+    sql = """
+        SELECT count(*) FROM pg_stat_activity
+         WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+    """
+    counts = []
+    with connection.cursor() as cursor:
+        for _ in range(20):
+            counts.append(cursor.execute(sql).fetchone()[0])
+            time.sleep(0.1)
+    return max(counts)
+
+
+def cpu_seconds(worker):
+    """Return the CPU time of the process tree, including children that have ended."""
+    seconds = 0
+    for member in [worker, *worker.children(recursive=True)]:
+        with suppress(psutil.NoSuchProcess):
+            seconds += sum(member.cpu_times()[:4])
+    return seconds
+
+
+def tasks():
+    with started_worker() as worker:
+        yield "tasks/s", drain(BACKLOG)
         yield "worker, MB", megabytes(worker)
-        yield "server, MB", megabytes(server_of(store))
-    results = {task_id: app.backend.get_result(task_id) for task_id in expected}
-    check(results == expected, "a result is wrong or missing")
-    check(set(runs[: next(numbers)]) == {1}, "a task has not run exactly once")
 
+
+def receiver():
+    with started_worker(PEER_RECEIVER="1", PEER_DATABASE="postgresql-0"):
+        yield "tasks/s with a receiver and CONN_MAX_AGE = 0", drain(BACKLOG)
+    check(sum(postruns) >= WARM_UP, "the receiver has not run")
+
+
+def connections():
+    with started_worker():
+        time.sleep(SETTLE_SECONDS)
+        yield "connections, idle", peak_connections()
+        with occupied(query=True):
+            yield "connections, every task querying", peak_connections()
+
+
+def statements():
+    """Compare an idle period with an equally long one that has a few single tasks."""
+    # 1.25 s between tasks: at a whole second, each would merely replace one of the worker's polls.
+    calls, bursts = take(8), []
+    with started_worker(PGOPTIONS="-c log_statement=all"):
+        drain(CHILDREN)  # the first tasks of a process fill its caches
+        time.sleep(SETTLE_SECONDS)
+        with server_log() as quiet:
+            time.sleep(IDLE_SECONDS)
+        with server_log() as busy:
+            started = time.monotonic()
+            for count, number in enumerate(calls, start=1):
+                with server_log() as burst:
+                    add_one.delay(number)
+                    time.sleep(0.25)
+                bursts.append(burst)
+                time.sleep(max(0, started + IDLE_SECONDS * count / len(calls) - time.monotonic()))
+        wait_for(calls)
+    yield "statements for one task", (len(busy) - len(quiet)) / len(calls)
+    yield "statements within 0.25 s of a call", median(map(len, bursts))
+    yield "statements/s, idle", len(quiet) / IDLE_SECONDS
+    if path := os.environ.get("MQLITE_BENCHMARK_STATEMENTS"):
+        write_listing(path, quiet, busy, bursts)
+
+
+def idle():
+    with started_worker(children=32) as worker:
+        time.sleep(SETTLE_SECONDS)
+        used, started = cpu_seconds(worker), time.monotonic()
+        time.sleep(IDLE_SECONDS)
+        share = (cpu_seconds(worker) - used) / (time.monotonic() - started)
+        yield "idle -c 32, % of a core", share * 100
+        yield "idle -c 32, connections", peak_connections()
+
+
+def memory():
+    with started_worker(RUNWORKER) as worker:
+        drain(200 - WARM_UP)
+        yield "runworker with 8 processes, MB", megabytes(worker)
+
+
+PARTS = {part.__name__: part for part in (tasks, receiver, connections, statements, idle, memory)}
 
 if __name__ == "__main__":
-    main(measure, *sys.argv[1:])
+    check(10 <= BACKLOG <= 9_000, f"{BACKLOG} is not a valid backlog: use 10 to 9000.")
+    os.environ["PEER_DATABASE"] = "postgresql"
+    main(lambda _, part: PARTS[part](), *sys.argv[1:])

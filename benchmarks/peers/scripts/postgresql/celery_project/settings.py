@@ -12,7 +12,7 @@ DATABASES = {
         "sqlite": {"ENGINE": "django_mqlite.sqlite3", "NAME": FILE},
         "postgresql": {**POSTGRESQL, "CONN_MAX_AGE": None},
         "postgresql-0": POSTGRESQL,
-    }[STORE]
+    }[os.environ.get("PEER_DATABASE", STORE)]
 }
 INSTALLED_APPS = ["celery_project"]
 SECRET_KEY = "not a secret"

@@ -5,6 +5,8 @@ import os
 import time
 
 from celery import shared_task
+from celery.signals import task_postrun
+from django.db import connection
 
 MAX_CALLS = 10_000
 
@@ -15,12 +17,20 @@ def shared_numbers(name):
         return memoryview(mmap.mmap(file.fileno(), 0)).cast("d")
 
 
-runs, started_at = shared_numbers("runs"), shared_numbers("times")
+runs, started_at, postruns = map(shared_numbers, ("runs", "times", "postruns"))
 
 
 def record_start(number):
     started_at[number] = time.monotonic()
     runs[number] += 1
+
+
+def record_postrun(args, **_):
+    postruns[args[0]] += 1
+
+
+if "PEER_RECEIVER" in os.environ:
+    task_postrun.connect(record_postrun)
 
 
 @shared_task
@@ -41,7 +51,10 @@ def total(values, number):
 
 
 @shared_task(ignore_result=True)
-def occupy_child(number, gate):
+def occupy_child(number, gate, query):
+    if query:
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT 1")
     record_start(number)
     while not runs[gate]:
         time.sleep(0.01)

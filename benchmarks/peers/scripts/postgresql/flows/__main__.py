@@ -31,10 +31,13 @@ TIMEOUT = 40.0
 
 
 @contextmanager
-def running_worker(client):
+def running_worker(client, **environment):
     command = [sys.executable, "-m", *client.worker.split()]
     # The caller of this script kills the worker's children. They must not inherit its pipes.
-    with TemporaryFile("w+") as log, subprocess.Popen(command, stdout=log, stderr=log) as worker:
+    with (
+        TemporaryFile("w+") as log,
+        subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | environment) as worker,
+    ):
         try:
             yield psutil.Process(worker.pid)
         finally:
