@@ -74,7 +74,7 @@ def test_worker_stopped_beyond_its_lease_cannot_settle(database, busy):
     assert (completed["state"], completed["delivery_count"]) == ("completed", 2)
 
     stopped.signal(signal.SIGCONT)
-    stopped.wait_said("was lost while its handler ran")
+    stopped.wait_said("was lost before its settle")
 
     assert database.row(message) == completed
     after = database.enqueue("jobs")

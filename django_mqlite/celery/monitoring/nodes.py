@@ -110,11 +110,11 @@ class Node:
     @contextmanager
     def running(self, task: str, id: int) -> Iterator[None]:
         """Count a start, without a lock: a child that is killed would never release it."""
-        if task in self._indexes:
-            self._counts[self._indexes[task]] += 1
         if (slot := getattr(self._of_thread, "slot", None)) is None:
             slot = self._of_thread.slot = 2 * next(self._unused_slots)
         self._slots[slot], self._slots[slot + 1] = os.getpid(), id
+        if task in self._indexes:  # last, because a changed count leads to a write
+            self._counts[self._indexes[task]] += 1
         try:
             yield
         finally:
@@ -135,10 +135,11 @@ class Node:
     def _announce(self) -> None:
         written, due_at = None, 0.0
         while not self._is_ending.is_set():
-            facts = self._counts[:], self._slots[:]
+            counts, slots = self._counts[:], self._slots[:]
+            facts = counts, slots[::2]  # the end of a task needs no write
             if facts != written or time.monotonic() >= due_at:
                 with _brief_connection():
-                    self._write(*facts)
+                    self._write(counts, slots)
                     written, due_at = facts, time.monotonic() + WRITE_INTERVAL
             self._is_written.set()
             if custom_commands():

@@ -76,8 +76,12 @@ class QueueChoice:
         shares: Shares | None,
         settlements: Sequence[Settlement],
         was_woken: bool,
+        knows_commits: bool,
     ) -> Plan:
-        """Return the claim that goes with these settlements, with as few queries as possible."""
+        """Return the claim that goes with these settlements, with as few queries as possible.
+
+        `knows_commits` is true if this poll has already called notice_commit().
+        """
         has_backlog, self._has_backlog = self._has_backlog, False
         full = full_queues((*self.dormant.served, *self.dormant.waiting), shares)
         if not self._skipped <= full:
@@ -91,7 +95,8 @@ class QueueChoice:
         if settlements and (has_backlog or not free):
             self._sweeps.run_soon()
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
-        self._notice_commit()
+        if not knows_commits:
+            self.notice_commit()
         expected = {new.queue for new in successors_of(s.outcome for s in settlements)}
         if not (free and (expected or self._is_due)):
             return Plan()
@@ -153,7 +158,7 @@ class QueueChoice:
             return True
         return time.monotonic() >= self._limits_open_at
 
-    def _notice_commit(self) -> None:
+    def notice_commit(self) -> None:
         """Query whether another connection has committed since the last call."""
         self._guess_until = time.monotonic() + GUESS_FOR
         version, known = self._messages.data_version(), self._version

@@ -1,6 +1,7 @@
 """Receivers that log their process, and a handler for `nobody`. MQLITE_TEST_IMPORT loads them."""
 
 import logging
+import multiprocessing
 import os
 import signal
 import threading
@@ -59,7 +60,7 @@ def behave(message):
 
 
 def freeze_before_start(pool, message, start=Pool.start):
-    if message.subject == "freezes" and message.delivery_count == 1:
+    if message.subject == "freezes" and multiprocessing.parent_process() is None:
         os.kill(os.getpid(), signal.SIGSTOP)
     start(pool, message)
 
