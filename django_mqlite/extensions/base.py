@@ -170,6 +170,10 @@ class Extension:
         """
         return 0
 
+    def observes_completions(self) -> bool:
+        """Return False if `on_completed` would do nothing, so that a child need not wait for it."""
+        return True
+
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
-        """Return a context manager in which each worker process runs. drain() does not enter it."""
+        """Return a context manager for each worker process that runs handlers, but not drain()."""
         return nullcontext()

@@ -8,7 +8,7 @@ from ..extensions import Extension
 from ..message import TASK
 from .backend import MqliteBackend, prepare_call
 from .catalog import known_tasks
-from .compat import task_backends
+from .compat import is_observed, task_backends
 from .from_messages import lacks_task, readable_result
 from .runner import handler_of
 
@@ -30,6 +30,9 @@ class TaskExtension(Extension):
     def call_of(self, message: "Message") -> Mapping[str, Any]:
         result = readable_result(message)
         return {"args": result.args, "kwargs": result.kwargs}
+
+    def observes_completions(self) -> bool:
+        return is_observed("task_finished")
 
     def queues(self) -> set[str]:
         """Return the queues of every entry of TASKS with this backend."""

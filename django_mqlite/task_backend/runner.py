@@ -83,8 +83,9 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
 
 def send_succeeded(messages: "Sequence[Message]") -> None:
     """Send task_finished for these completed messages."""
-    for message in messages:
-        run_guarded(partial(send_task_finished, message))
+    if is_observed("task_finished"):
+        for message in messages:
+            run_guarded(partial(send_task_finished, message))
 
 
 @receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")
@@ -280,8 +281,7 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        if is_observed("task_finished"):
-            self.message.delivery.on_completed = send_succeeded
+        self.message.delivery.on_completed = send_succeeded
         if value is None:
             self.message.result = None
             return _completed_with_none(self.retain_ms)

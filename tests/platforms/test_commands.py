@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import socket
 import urllib.request
 from contextlib import suppress
@@ -97,13 +98,24 @@ def test_ctrl_c_works_after_a_coroutine(project):
     assert console.ends_well()
 
 
-@pytest.mark.parametrize("worker", ["children", "reload"] if psutil.WINDOWS else ["children"])
-def test_children_of_a_killed_process_finish_and_exit(project, worker):
-    console = busy(project, *WORKERS[worker])
+@pytest.mark.skipif(not psutil.WINDOWS, reason="elsewhere, a reloading worker is one process")
+def test_reloading_worker_of_a_killed_launcher_finishes_and_exits(project):
+    console = busy(project, *WORKERS["reload"])
 
     console.popen.kill()
 
     assert finishes_its_task(project, console) != 0
+
+
+def test_children_of_a_killed_main_process_end_at_once(project):
+    console = busy(project, *WORKERS["children"])
+    main = int(re.search(r" worker \S+:(\d+):\w+ serves ", console.output)[1])
+    children = psutil.Process(main).children(recursive=True)
+
+    psutil.Process(main).kill()
+
+    console.wait_until(lambda: not psutil.wait_procs(children, timeout=0)[1], "end of the children")
+    assert (project.effects, project.deliveries()) == ({"started": 1}, [["locked", 1]])
 
 
 def test_task_of_a_killed_worker_runs_again_before_its_lease_expires(project):

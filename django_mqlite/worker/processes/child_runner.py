@@ -20,6 +20,7 @@ from django.db import Error, connections
 
 from ... import timing
 from ...delivery import Delivery
+from ...extensions.tasks import extension_for
 from ...formatting.workers import queue_labels
 from ...handlers import get_handlers
 from ...models import Message
@@ -221,8 +222,7 @@ class ChildRunner:
             except Exception as error:  # noqa: BLE001 - it fails only this delivery
                 delivery.follow_up = None
                 return self._report_end(DeliveryResult(message, error).settlement())
-        is_reported_here = settlement.error is not None or delivery.on_completed is not None
-        if wants_answer := outcome is not None and is_reported_here:
+        if wants_answer := outcome is not None and _has_receivers_here(settlement):
             self._unanswered[delivery.token] = settlement
         self._deadlines.pop(delivery.token, None)
         report = protocol.Ended(
@@ -276,3 +276,12 @@ class ChildRunner:
             return self._may_exit and not (has_work or is_reporting)
         is_saving = is_reporting or self._pool.is_saving
         return not is_saving or left <= -self._pool.save_timeout
+
+
+def _has_receivers_here(settlement: Settlement) -> bool:
+    """Return whether this process has to send a signal once the settlement is written."""
+    message = settlement.message
+    if settlement.error is not None or message.delivery.on_completed is None:
+        return settlement.error is not None
+    extension = extension_for(message.content_type)
+    return extension is None or extension.observes_completions()
