@@ -184,6 +184,12 @@ def escape_unencodable_output() -> None:
             sys.stdout.reconfigure(errors="backslashreplace")
 
 
+def flush_sentry() -> None:
+    """Send Sentry's waiting events, because a fork or an immediate exit skips `atexit`."""
+    if sentry := sys.modules.get("sentry_sdk"):
+        sentry.flush()
+
+
 def flush_streams() -> None:
     """Flush stdout and stderr before the process exits; discard what cannot be written.
 

@@ -3,7 +3,6 @@
 import logging
 import multiprocessing
 import os
-import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -16,7 +15,7 @@ from celery.fixups.django import DjangoFixup
 from celery.utils.nodenames import default_nodename
 
 from ..extensions.base import ShutdownEvents
-from ..logs import stderr_handler
+from ..logs import flush_sentry, stderr_handler
 from ..utils.foreign_code import get_logger
 from .hooks import hooks_for_celery_worker, plain_steps
 from .monitoring.nodes import Node, celery_worker, this_node
@@ -64,7 +63,7 @@ def _in_prefork_child(worker: Any, shutdown: ShutdownEvents) -> Iterator[None]:
     finally:
         code = int(shutdown.failed)
         signals.worker_process_shutdown.send(worker.hostname, pid=os.getpid(), exitcode=code)
-        _flush_sentry()
+        flush_sentry()
 
 
 @contextmanager
@@ -97,12 +96,7 @@ def _in_runworker(app: Any, name: str, shutdown: ShutdownEvents) -> Iterator[Non
         announce_shutdown()
         signals.worker_process_shutdown.send(name, pid=os.getpid(), exitcode=int(shutdown.failed))
         signals.worker_shutdown.send(worker)
-        _flush_sentry()
-
-
-def _flush_sentry() -> None:
-    if sentry := sys.modules.get("sentry_sdk"):  # a fork or a stuck handler skips atexit
-        sentry.flush()
+        flush_sentry()
 
 
 def _create_steps(worker: Worker) -> None:

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 
-from ...delivery import Delivery
 from ...extensions import extensions
 from ...handlers import Handler
 from ...utils.foreign_code import get_logger
@@ -18,7 +17,7 @@ from .executor import Executor
 from .late_transactions import ending_late_transactions
 from .sqlite_calls import calls_row_by_row
 from .sqlite_cursors import tracked_cursors
-from .thread_pool import ThreadPool
+from .thread_pool import Parent, ThreadPool
 
 logger = get_logger("django_mqlite.worker")
 
@@ -30,7 +29,7 @@ def local_pool(
     shutdown: Shutdown,
     *,
     on_finished: Callable[[], None],
-    on_deadline: Callable[[Delivery], None] | None = None,
+    parent: Parent | None = None,
     mark: str | None = None,
 ) -> Iterator[ThreadPool]:
     """Yield the pool of this process. Its subprocesses get the `mark`, or else the worker's name.
@@ -64,7 +63,7 @@ def local_pool(
             using=using,
             in_main_thread=in_main_thread,
             on_thread_died=on_thread_died,
-            on_deadline=on_deadline,
+            parent=parent,
         )
         stack.callback(pool.close)
         stack.callback(lambda: pool.is_busy and end_subprocesses())

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from queue import SimpleQueue
 from threading import Thread
+from typing import Protocol
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
@@ -22,6 +23,14 @@ from .stacks import sample_stacks
 from .watcher import Watcher
 
 logger = get_logger("django_mqlite.worker")
+
+
+class Parent(Protocol):
+    """The way from a child's pool to the main process, which can kill and replace the child."""
+
+    def report_start(self, delivery: Delivery) -> None: ...
+
+    def report_deadline(self, delivery: Delivery) -> None: ...
 
 
 class ThreadPool(Pool):
@@ -45,12 +54,9 @@ class ThreadPool(Pool):
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
         using: str = DEFAULT_DB_ALIAS,
         in_main_thread: bool = False,
-        on_deadline: Callable[[Delivery], None] | None = None,
+        parent: Parent | None = None,
     ) -> None:
-        """With `in_main_thread`, no thread is started: the main thread has to call work().
-
-        A child passes `on_deadline`, so that its main process can enforce timeouts and replace it.
-        """
+        """With `in_main_thread`, no thread is started: the main thread has to call work()."""
         super().__init__(on_finished)
         self._slots = threads
         self._using = using
@@ -59,12 +65,12 @@ class ThreadPool(Pool):
         self._is_async = is_async
         self._loop = loop
         self._on_thread_died = on_thread_died
-        self._on_deadline = on_deadline
+        self._parent = parent
         self._watcher = Watcher(
             lambda: self.running,
             on_stuck=self._give_up,
             in_main_thread=in_main_thread,
-            is_replaceable=on_deadline is not None,
+            is_replaceable=parent is not None,
         )
         self._beside_stuck: set[Delivery] = set()
         """The healthy deliveries that were running when the first handler became stuck."""
@@ -121,8 +127,8 @@ class ThreadPool(Pool):
 
     def _watch(self, delivery: Delivery) -> None:
         self._watcher.watch(delivery)
-        if self._on_deadline is not None:
-            self._on_deadline(delivery)
+        if self._parent is not None:
+            self._parent.report_deadline(delivery)
 
     def _commit_in_batch(self, settlement: Settlement) -> bool:
         answer: SimpleQueue[bool] = SimpleQueue()
@@ -180,6 +186,8 @@ class ThreadPool(Pool):
 
     def _begin(self, message: Message) -> None:
         """Run the handler. is_async is called here because it may import the module of a task."""
+        if self._parent is not None:
+            self._parent.report_start(message.delivery)
         try:
             is_async = self._loop is not None and self._is_async(message)
         except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery

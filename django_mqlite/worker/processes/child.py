@@ -21,6 +21,9 @@ from .fork_server import Fork, ForkServer
 
 logger = get_logger("django_mqlite.worker")
 
+LATE_START, LATE_HEARTBEAT = 0.2, 1.5
+"""Seconds without the expected report after which a child gets no further messages."""
+
 
 class Child:
     """A process that runs handlers. It is forked by `forks`, or else spawned. Raises OSError.
@@ -31,6 +34,8 @@ class Child:
     def __init__(self, options: WorkerOptions, place: int, forks: ForkServer | None) -> None:
         self.place, self.is_extra = place, place >= options.children
         self.messages: dict[protocol.Token, Message] = {}
+        self.unstarted: dict[protocol.Token, float] = {}
+        """The messages whose start it has not reported, each with the time at which it was sent."""
         self.discarded: set[protocol.Token] = set()
         self.stacks: dict[str, list[str]] = {}
         self.messages_left = 1 if self.is_extra else options.max_messages or math.inf
@@ -61,6 +66,15 @@ class Child:
         return int(min(self._threads - len(self.messages), self.messages_left))
 
     @property
+    def is_responsive(self) -> bool:
+        """False if a handler seems to hold the GIL, so that a new message would wait behind it."""
+        if not self.messages:
+            return True
+        now = time.monotonic()
+        is_starting_late = now - next(iter(self.unstarted.values()), now) > LATE_START
+        return not (is_starting_late or now - self.heard_at > LATE_HEARTBEAT)
+
+    @property
     def unfinished(self) -> list[Message]:
         return [message for message in self.messages.values() if not message.delivery.has_ended]
 
@@ -87,7 +101,8 @@ class Child:
     def kill(self, reason: str) -> None:
         """Kill it with its subprocesses; log the reason the first time, and keep it in `killed`."""
         if not self.killed:
-            logger.error("killing worker process %s: %s", self.process.pid, reason)
+            log = logger.error if self.is_ready else logger.info
+            log("killing worker process %s: %s", self.process.pid, reason)
             self.killed = reason
         subprocesses = with_descendants(children_of(self.process.pid))
         self.process.kill()

@@ -3,6 +3,7 @@
 A child never claims or renews, and connects to the database only for its handlers.
 """
 
+import math
 import multiprocessing
 import os
 import pickle
@@ -10,7 +11,7 @@ import selectors
 import time
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import partial
 from threading import Lock
@@ -20,6 +21,7 @@ from django.db import Error, connections
 
 from ... import timing
 from ...delivery import Delivery
+from ...doorbell import database_path
 from ...extensions.tasks import extension_for
 from ...formatting.workers import queue_labels
 from ...handlers import get_handlers
@@ -29,8 +31,10 @@ from ...utils.foreign_code import get_logger, run_guarded
 from ...verbs.delivery.progress import has_unwritten, write_newest_progress
 from ...verbs.delivery.settle import Settlement, is_requested, send_dead_lettered
 from ...verbs.support.base import plain_instances
+from .. import database_errors
 from ..delivery.cleanup import clean_up_connections, close_old_connections
 from ..delivery.context import SyncThread
+from ..delivery.handler_connections import has_open_transaction
 from ..delivery.local_pool import local_pool
 from ..delivery.main_thread import swap_threads
 from ..delivery.result import DeliveryResult, is_settled
@@ -74,6 +78,7 @@ class ChildRunner:
         self._side_thread: SyncThread | None = None
         self._side_calls: list[Future[None]] = []
         self._has_run = self._may_exit = False
+        self._waiting_since = math.inf
         self._retiring: protocol.Retiring | None = None
 
     def run(self) -> int:
@@ -85,7 +90,7 @@ class ChildRunner:
             get_handlers(),
             shutdown,
             on_finished=self._report_outcomes,
-            on_deadline=self._report_deadline,
+            parent=self,
             mark=self._mark,
         ) as self._pool:
             if not options.embedded and self._memory.exceeded:
@@ -149,7 +154,7 @@ class ChildRunner:
                 using, settlement = self._options.using, self._unanswered[token]
                 self._call_aside(send_dead_lettered, using, settlement, reason, description)
             case protocol.Exit():
-                self._may_exit = True
+                self._may_exit, self._waiting_since = True, time.monotonic()
             case protocol.Stop():
                 self._shutdown.request()
 
@@ -238,7 +243,12 @@ class ChildRunner:
         self._channel.send(report)
         return None
 
-    def _report_deadline(self, delivery: Delivery) -> None:
+    def report_start(self, delivery: Delivery) -> None:
+        if self._options.in_main_thread and self._side_calls:
+            wait(self._side_calls)  # no receiver runs beside the next task, or dies with it
+        self._channel.send(protocol.Started(delivery.token))
+
+    def report_deadline(self, delivery: Delivery) -> None:
         deadline, known = delivery.deadline, self._deadlines.get(delivery.token)
         is_near = deadline and known and abs(deadline - known) < DEADLINE_TOLERANCE_MS
         if not (is_near or deadline == known or delivery.is_overdue):
@@ -273,9 +283,21 @@ class ChildRunner:
             has_work = bool(self._pool.awaited)
             is_reporting = bool(self._unanswered or self._pending_side_calls)
         if (left := self._shutdown.seconds_left(self._options.shutdown_timeout)) > 0:
-            return self._may_exit and not (has_work or is_reporting)
+            return self._may_exit and (not (has_work or is_reporting) or self._blocks_sqlite())
         is_saving = is_reporting or self._pool.is_saving
         return not is_saving or left <= -self._pool.save_timeout
+
+    def _blocks_sqlite(self) -> bool:
+        """Return True if everything here has long been waiting for the database, or for an answer.
+
+        A stuck handler may hold the write lock on a connection that Django does not know. Only an
+        exit releases it.
+        """
+        is_waiting = all(message.delivery.own_queries for message in self._pool.awaited)
+        if not (self._pool.is_retiring and is_waiting) or has_open_transaction():
+            self._waiting_since = time.monotonic()
+        has_waited = time.monotonic() - self._waiting_since >= database_errors.GIVE_UP_AFTER
+        return has_waited and database_path(self._options.using) is not None
 
 
 def _has_receivers_here(settlement: Settlement) -> bool:

@@ -71,6 +71,12 @@ class Ready(NamedTuple):
     """The child accepts messages."""
 
 
+class Started(NamedTuple):
+    """The child is about to run the message. Until then, its death costs no attempt."""
+
+    token: Token
+
+
 class Deadline(NamedTuple):
     """A change of the timeout, so that a handler that holds the GIL can be killed."""
 

@@ -21,7 +21,7 @@ from ..shutdown import Shutdown
 from . import protocol
 from .child import Child
 from .child_process import EXIT_TIMEOUT
-from .fork_server import ForkServer
+from .fork_server import UNKNOWN_CODE, ForkServer
 
 logger = get_logger("django_mqlite.worker")
 
@@ -34,6 +34,9 @@ MAX_FAILED_STARTS = 10
 
 KILL_AFTER = 5.0
 """Seconds after the shutdown timeout until children that have not exited are killed."""
+
+START_PATIENCE = 2.0
+"""Seconds that a worker's exit waits for a child that is still starting."""
 
 SILENT_AFTER = 5.0
 """Seconds without a heartbeat after which a handler of the child must be holding the GIL."""
@@ -163,14 +166,15 @@ class Supervisor:
 
     def _handle(self, child: Child, report: Any) -> None:
         match report:
+            case protocol.Started(token):
+                del child.unstarted[token]
             case protocol.Ended() | protocol.Commit() | protocol.Deadline():
                 self._deliveries.on_report(child, report)
             case protocol.Heartbeat(stacks):
                 child.stacks = stacks
             case protocol.Ready():
                 child.is_ready = True
-                if all(other.is_ready for other in self.children) and not self._missing_places():
-                    self._failures = 0
+                self._count_start()
                 self._deliveries.on_change()
             case protocol.Retiring(is_stuck):
                 child.is_stuck |= is_stuck
@@ -213,8 +217,10 @@ class Supervisor:
             pass  # its last reports
         self._disconnect(child)
         self._disconnected.remove(child)
-        is_expected = child.is_leaving or self._shutdown.requested or self._is_closing
-        has_failed = code != 0 or not is_expected
+        code = 0 if child.is_leaving and code == UNKNOWN_CODE else code
+        is_dismissed = bool(child.killed) and not child.is_ready
+        is_expected = child.is_leaving or is_dismissed or self._shutdown.requested
+        has_failed = not is_dismissed and (code != 0 or not is_expected)
         log = logger.error if has_failed and not self._shutdown.requested else logger.info
         log("worker process %s exited with code %s", child.process.pid, code)
         if has_failed:
@@ -223,12 +229,19 @@ class Supervisor:
             self.children.remove(child)
             self.has_crashes |= has_failed and not self._shutdown.requested
             if not (child.is_ready or is_expected):
-                self._count_failed_start()
+                self._count_failed_start(child.place)
             self._deliveries.on_exit(child, code)
             self._deliveries.on_change()
         child.close()
 
-    def _count_failed_start(self) -> None:
+    def _count_start(self) -> None:
+        if all(child.is_ready for child in self.children) and not self._missing_places():
+            self._failures = 0
+
+    def _count_failed_start(self, place: int) -> None:
+        if self._options.burst:
+            self._places.discard(place)
+            self.has_crashes = True
         delay = min(FIRST_START_DELAY * 2 ** min(self._failures, 20), MAX_START_DELAY)
         self._failures, self._start_at = self._failures + 1, time.monotonic() + delay
 
@@ -242,8 +255,14 @@ class Supervisor:
         if self._is_closing:
             for child in self.children:
                 child.retire()
-                seconds = 0 if child.unfinished else EXIT_TIMEOUT + KILL_AFTER
+                patience = EXIT_TIMEOUT + KILL_AFTER if child.is_ready else START_PATIENCE
+                seconds = 0 if child.unfinished else patience
                 child.kill_at = min(child.kill_at, time.monotonic() + seconds)
+        elif (
+            self._shutdown.seconds_left(self._options.shutdown_timeout) < -KILL_AFTER - EXIT_TIMEOUT
+        ):
+            logger.error("the worker's loop is blocked, perhaps by a receiver; it is exiting")
+            self._shutdown.exit_now(1)
 
     def _reason_to_kill(self, child: Child) -> str:
         now, unfinished = time.monotonic(), child.unfinished
@@ -291,7 +310,9 @@ class Supervisor:
             child = Child(self._options, place, self._forks)
         except OSError as error:
             logger.error("a worker process could not be started: %s", error)
-            self._count_failed_start()
+            with self.guard:
+                self._count_failed_start(place)
+                self._deliveries.on_change()
             return
         with self.guard:
             self.children.append(child)

@@ -4,9 +4,12 @@ import logging
 import multiprocessing
 import os
 import signal
+import sqlite3
 import threading
+import time
 from pathlib import Path
 
+from django.db import connection
 from django.db.models.signals import post_init
 from django.dispatch import receiver
 
@@ -18,7 +21,7 @@ from django_mqlite.task_backend.compat import signals
 from django_mqlite.types import HandlerResult
 from django_mqlite.worker.delivery.pool import Pool
 
-from .waiting import wait_for
+from .waiting import LONGEST_WAIT, wait_for
 
 VERSION = 1
 
@@ -34,6 +37,8 @@ def log_dead_letter(exception, **facts):
 @receiver(signals.task_finished)
 def log_finished_task(task_result, **facts):
     logger.info("task finished in %d: %s", os.getpid(), task_result.return_value)
+    time.sleep(0.1)
+    logger.info("the receiver has returned")
 
 
 @receiver(message_completed)
@@ -49,8 +54,13 @@ def add_attribute(instance, **facts):
         instance.lock = threading.Lock()
 
 
-@handler("nobody")
+@handler("nobody", timeout=60)
 def behave(message):
+    if "lock" in message.data and message.delivery_count == 1:
+        unknown_to_django = sqlite3.connect(connection.settings_dict["NAME"], timeout=60)
+        unknown_to_django.execute("BEGIN IMMEDIATE")
+        Path(message.data["lock"]).touch()
+        time.sleep(LONGEST_WAIT)
     if "unsendable" in message.data:
         return HandlerResult(outcome=HandOver(writes=[BatchedWrite(lambda *_: [], None)]))
     for fraction in message.data.get("progress", ()):

@@ -2,12 +2,14 @@
 
 import os
 import signal
+import time
 from pathlib import Path
 
 import psutil
 import pytest
 from django.test import override_settings
 
+from django_mqlite.worker.processes.child import LATE_HEARTBEAT
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.tasks import double
 from tests.support.workers import WorkerRouter
@@ -56,6 +58,90 @@ def test_receiver_that_hangs_in_the_main_process_stops_no_renewal(database, shar
     database.go_on()
     database.wait_gone(running)
     assert database.deliveries() == [1]
+
+
+def test_receiver_returns_before_the_next_task_can_crash_its_child(database):
+    database.queue("default", max_delivery_count=1)
+    with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
+        double.enqueue(21)
+        double.enqueue(1, kill_attempts=1)
+
+    worker = database.start(*ONE_CHILD, "--burst", **OBSERVED)
+
+    assert worker.exit_code() == 1
+    assert worker.output.index("the receiver has returned") < worker.output.index("code -9")
+
+
+def test_term_ends_a_worker_whose_receiver_hangs(database, set_constants):
+    names = ("KILL_AFTER", "EXIT_TIMEOUT")
+    set_constants({f"worker.processes.supervisor.{name}": 0.1 for name in names})
+    database.enqueue("noop", subject=database.file("never"))
+    worker = database.start(*ONE_CHILD, "--shutdown-timeout=0", **OBSERVED)
+    worker.wait_said("the receiver hangs")
+
+    worker.terminate()
+
+    assert worker.exit_code() == 1
+    assert "the worker's loop is blocked" in worker.output
+
+
+@pytest.mark.rule("10.9")
+def test_message_that_a_dead_child_never_started_keeps_its_attempt(database):
+    worker = database.start(*ONE_CHILD).wait_ready()
+    database.wait_gone(database.enqueue("noop"))
+    (child,) = worker.children
+    child.suspend()
+    message = database.enqueue("jobs", max_delivery_count=1)
+    database.wait_state(message, "locked")
+
+    child.kill()
+
+    database.wait_gone(message)
+    assert database.deliveries() == [1]
+
+
+@exhaustive
+def test_child_that_holds_the_interpreter_gets_no_further_messages(database):
+    database.enqueue_waiting("holds")
+    database.start(*THREADED, "--queues=holds,jobs").wait_ready(2)
+    database.wait_started()
+    time.sleep(LATE_HEARTBEAT)
+
+    database.wait_gone(*[database.enqueue("jobs") for _ in range(6)])
+
+    database.go_on()
+    database.wait_empty()
+
+
+@exhaustive
+@pytest.mark.sqlite_only("has one writer")
+def test_stuck_child_that_locks_the_file_does_not_wait_for_its_answers(
+    database, shared_clock, set_constants
+):
+    set_constants({"worker.database_errors.GIVE_UP_AFTER": 1})
+    database.queue("nobody", lock_duration=HOUR, max_delivery_count=1)
+    database.queue("jobs", lock_duration=HOUR, max_delivery_count=1)
+    for number in range(3):
+        database.enqueue_waiting(started=database.file(str(number)), quiet=True, **{"raise": "no"})
+    worker = database.start(*THREADED, **OBSERVED)
+    for number in range(3):
+        pid_of(database.beside / f"{number}.1")
+    database.enqueue("nobody", {"lock": database.file("locked")})
+    wait_until((database.beside / "locked").exists, "the lock")
+
+    database.go_on()
+    shared_clock.advance(70)
+
+    wait_until(lambda: len(database.dead_letters()) == 4, "every message to be settled")
+    assert worker.output.count("dead letter in") == 4
+
+
+@exhaustive
+def test_burst_whose_children_cannot_start_fails_at_once(database):
+    worker = database.start("--burst", "--processes=2", "--max-memory=1")
+
+    assert worker.exit_code() == 1
+    assert worker.output.count("exited with code 1") == 2
 
 
 def test_large_message_for_a_frozen_child_delays_no_other(database):
