@@ -81,7 +81,7 @@ class Child:
     @property
     def holds_place(self) -> bool:
         """False once its replacement may start."""
-        return not (self.is_stuck or (self.is_retiring and not self.messages))
+        return not (self.is_stuck or (self.is_ready and self.is_retiring and not self.messages))
 
     def retire(self) -> None:
         """Send it no more messages, and let it exit after those that it has."""

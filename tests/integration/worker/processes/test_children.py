@@ -133,7 +133,7 @@ def test_stuck_child_that_locks_the_file_does_not_wait_for_its_answers(
     shared_clock.advance(70)
 
     wait_until(lambda: len(database.dead_letters()) == 4, "every message to be settled")
-    assert worker.output.count("dead letter in") == 4
+    worker.wait_said("dead letter in", 4)
 
 
 @exhaustive
