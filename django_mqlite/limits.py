@@ -153,10 +153,10 @@ class KeyLimits:
 class QueueLimits:
     """The limits of a queue and their use at the time `at`. Times are in epoch milliseconds.
 
-    `max_in_flight` 0 and `bucket` None mean no limit. `in_flight` is the number of live leases, and
-    `first_expiry` the time at which the first of them ends unless it is settled or renewed; without
-    `max_in_flight` they are not counted. `keys` is None unless the queue is fair or has a limit
-    per key.
+    `max_in_flight` 0 and `bucket` None mean no limit. `in_flight` is the number of live leases and
+    of discarded calls that still run, and `first_expiry` the time at which the first lease ends
+    unless it is settled or renewed; without `max_in_flight` they are not counted. `keys` is None
+    unless the queue is fair or has a limit per key.
     """
 
     at: int = 0

@@ -1,6 +1,6 @@
 """The rows and values that the functions of every store take and return."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -129,6 +129,29 @@ class LateLease(NamedTuple):
     locked_until: int
     lock_duration_ms: int
     is_in_use: bool
+
+
+class Hold(NamedTuple):
+    """The remainder of a worker's lease after a discard: see common/holds.py.
+
+    `until` is its deadline, and `followers` has the ids of the messages that its end recalls.
+    """
+
+    queue: str
+    lock_token: str
+    until: int
+    id: int = 0
+    worker: str | None = None
+    line: str | None = None
+    unique_key: str | None = None
+    limit_key: str | None = None
+    lock_duration_ms: int = 0
+    discarded_at: int = 0
+    followers: Sequence[int] = ()
+
+    @property
+    def lease(self) -> Lease:
+        return Lease(self.queue, self.id, self.lock_token)
 
 
 class NextEvents(NamedTuple):

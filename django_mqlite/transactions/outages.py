@@ -84,6 +84,10 @@ def allow_time_for(connection: BaseDatabaseWrapper, size: int) -> None:
         vendor_module("postgresql").extend_timeouts(connection, size / LARGE_WRITE)
 
 
+class FailedAfterCommit(OperationalError):
+    """A claim has committed, but a later query has failed, so its messages were not returned."""
+
+
 def may_have_committed(error: BaseException) -> bool:
     """Return False if a server has answered that the transaction failed."""
     if isinstance(error, RequestFailed):

@@ -46,7 +46,8 @@ class DiscardVerbs(Verbs[M]):
         The message becomes a dead letter with the reason "Discarded", so it can be redriven. If it
         is locked, its lease ends at once: the holder gets LockLost when it settles the message. Its
         worker notices within 0.1 s: it cancels a coroutine, and sets `message.lease.lost` for a
-        handler in a thread.
+        handler in a thread. Until that code has stopped, the call keeps its slot in the queue's
+        limits, and no message with its unique key or of its group starts.
         """
         queue = optional_text(queue, "queue")
         number = sequence_number(self.connection, id, UNFINISHED, queue)

@@ -198,6 +198,10 @@ EXPECTED = {
     "activate.RUN_NOW": {BY_ID},
     "discard.UNFINISHED_IDS": UNFINISHED,
     "discard.UNFINISHED_IDS_OF_CLASS": UNFINISHED,
+    "holds.OF_LEASES": {BY_ID},
+    "holds.RECALL": {BY_ID},
+    "holds.UNBLOCK": {BY_ID},
+    "holds.UNDO_CLAIM": {BY_ID},
     "leases.HELD": {BY_ID},
     "leases.RENEW": {BY_ID},
     "settle.ABANDON": {BY_ID},
@@ -240,6 +244,7 @@ EXPECTED = {
     "turns.SWITCH_TURNS": {BY_ID},
     "turns.TAKE_NOTES": {KEY_IN_STATE, KEY_BELOW_TURN},
     "turns.WAITING_QUEUES": {HEADS, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
+    "turns.SCHEDULE": {BY_ID},
     "turns.WITHDRAW": {BY_ID},
     "turns.WITHOUT_TURN": {HEADS},
 }

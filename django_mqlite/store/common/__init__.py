@@ -21,6 +21,7 @@ from .duplicates import Duplicates
 from .enqueue import Enqueue
 from .explain import Explain
 from .find import Find
+from .holds import Holds
 from .key_usage import KeyUsage
 from .leases import Leases
 from .limits import Limits
@@ -56,6 +57,7 @@ class Store(Protocol):
     round_trip: RoundTrip | None
     explain: Explain
     find: Find
+    holds: Holds
     key_usage: KeyUsage
     access_keys: AccessKeys
     leases: Leases
@@ -79,6 +81,10 @@ class PartOfStore:
 
     def __init__(self, store: Store) -> None:
         self.store, self.connection = store, store.connection
+
+    @property
+    def holds(self) -> Holds:
+        return self.store.holds
 
     @property
     def key_usage(self) -> KeyUsage:

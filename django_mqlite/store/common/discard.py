@@ -1,14 +1,21 @@
 """End unfinished messages without running them: cancel and discard."""
 
+from abc import abstractmethod
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import Protocol
 
 from ..rows import Released
 from ..statement import Statement
+from .holds import Holds
 from .subject import Subject
 
 
 class Discard(Subject, Protocol):
+    @property
+    @abstractmethod
+    def holds(self) -> Holds: ...
+
     CANCEL: Statement
     DISCARD: Statement
     UNFINISHED_IDS: Statement
@@ -34,9 +41,11 @@ class Discard(Subject, Protocol):
         """Dead-letter those of the messages that are unfinished and in one of `states`.
 
         `last_error` restricts them to those whose last error is of this class, and `queue` to those
-        of this queue. Returns each with its description.
+        of this queue. Returns each with its description. A worker's lease is replaced by a hold.
         """
-        rows = self.DISCARD.all(
+        now = self.lock_messages(ids, now=now)
+        discard = partial(
+            self.DISCARD.all,
             self.connection,
             ids=self.array(ids),
             states=self.array(states),
@@ -44,8 +53,16 @@ class Discard(Subject, Protocol):
             last_error=last_error,
             error_class="django_mqlite.exceptions.Discarded",
             reason="the message was discarded",
-            now=self.lock_messages(ids, now=now),
+            now=now,
         )
+        rows = discard(of_workers=False)
+        # RETURNING lacks the old lease, so it is read first, but only if a message is left.
+        if len(rows) < len(ids) and (holds := self.holds.of_leases(ids, now=now)):
+            rows += discard(of_workers=True)
+            discarded = {Released._make(row[:-1]).id for row in rows}
+            for hold in holds:
+                if hold.id in discarded:
+                    self.holds.write(hold)
         return [(Released._make(columns), description) for *columns, description in rows]
 
     def unfinished_ids(

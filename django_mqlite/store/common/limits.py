@@ -7,6 +7,7 @@ from typing import Any, Protocol
 from ...limits import Bucket, KeyLimits, QueueLimits, Rate
 from ..rules import IS_HELD
 from ..statement import Statement
+from .holds import HOLDS_OF_QUEUE
 from .subject import Subject
 
 OPTION_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
@@ -19,6 +20,7 @@ LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
            CASE WHEN max_in_flight > 0
                 THEN (SELECT count(*) FROM mqlite_messages
                        WHERE queue = name AND state = 'locked' AND {IS_HELD})
+                     + {HOLDS_OF_QUEUE}
                 ELSE 0 END,
            CASE WHEN max_in_flight > 0
                 THEN (SELECT min(locked_until) FROM mqlite_messages

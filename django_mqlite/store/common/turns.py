@@ -10,7 +10,7 @@ nothing. The column `turn` is
 - `-visible_at` if it was scheduled for its key's next token. The key admits no other meanwhile.
 
 A key admits up to 64 messages, but normally one if the queue is fair or has a rate per key. A claim
-enforces the limits by counting each key's leases.
+enforces the limits by counting each key's leases and holds.
 
 Whenever a message changes state, a trigger writes a *note* of its key to mqlite_dedup. admit()
 deletes the notes and recomputes the admitted messages of their keys. A note commits with its
@@ -58,6 +58,7 @@ class Turns(Subject, Protocol):
     LOCK_CHOSEN: Statement
     DELETE_CHOSEN: Statement
     WITHDRAW: Statement
+    SCHEDULE: Statement
     RELEASE_SCHEDULED: Statement
     NOTE_KEYS_IN_FLIGHT: Statement
     BUCKETS: Statement
@@ -191,9 +192,16 @@ class Turns(Subject, Protocol):
         )
         return in_claim_order(rows)
 
-    def withdraw(self, times: Mapping[int, int]) -> None:
-        """Schedule each admitted candidate for its time; 0 makes it wait for a lease to end."""
-        self.WITHDRAW.run(self.connection, ids=self.array(times), times=json.dumps(times))
+    def withdraw(self, ids: Sequence[int]) -> None:
+        """Make admitted candidates wait until the end of a lease or of a hold notes their key.
+
+        This writes no note: admit() ignores holds, and would admit them again at once.
+        """
+        self.WITHDRAW.run(self.connection, ids=self.array(ids))
+
+    def schedule(self, times: Mapping[int, int]) -> None:
+        """Schedule each admitted candidate for the time of its key's next token."""
+        self.SCHEDULE.run(self.connection, ids=self.array(times), times=json.dumps(times))
 
     def apply_options(self, queue: str, *, now: int) -> None:
         """Note the keys that wait for a lease or a token, because their limits have changed."""

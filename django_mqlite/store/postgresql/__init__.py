@@ -23,6 +23,7 @@ from .duplicates import Duplicates
 from .enqueue import Enqueue
 from .explain import Explain
 from .find import Find
+from .holds import Holds
 from .key_usage import KeyUsage
 from .leases import Leases
 from .limits import Limits
@@ -60,6 +61,7 @@ class PostgreSQLStore(Store):
         self.round_trip = RoundTrip(self)
         self.explain = Explain(self)
         self.find = Find(self)
+        self.holds = Holds(self)
         self.key_usage = KeyUsage(self)
         self.access_keys = AccessKeys(self)
         self.leases = Leases(self)

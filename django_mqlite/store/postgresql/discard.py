@@ -2,7 +2,7 @@
 
 from ..common import discard as common
 from ..common.leases import NO_LEASE
-from ..rules import TASK_TYPES, UNFINISHED
+from ..rules import OF_WORKER, TASK_TYPES, UNFINISHED
 from ..statement import Statement
 from .base import PostgreSQL
 from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
@@ -32,6 +32,7 @@ class Discard(PostgreSQL, common.Discard):
            AND state = ANY(%(states)s::text[])
            AND (%(queue)s::text IS NULL OR queue = %(queue)s::text)
            AND (%(last_error)s::text IS NULL OR m.error_class = %(last_error)s::text)
+           AND (%(of_workers)s OR lock_token IS NULL OR NOT {OF_WORKER})
         RETURNING {RELEASED_COLUMNS}, dead_letter_description
     """)
 

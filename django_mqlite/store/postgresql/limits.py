@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from ...limits import UNLIMITED, QueueLimits
 from ..common import limits as common
+from ..common.holds import HOLDS_OF_QUEUE
 from ..common.limits import LIMIT_COLUMNS, OPTION_COLUMNS, queue_limits
 from ..rules import IS_LIMITED, OF_WORKER
 from ..statement import Statement
@@ -32,7 +33,8 @@ class Limits(PostgreSQL, common.Limits):
 
     # An expired lease whose row is in use may be one that is renewed at this moment: the renewal
     # began in time and is not committed. The other rows are locked, so their leases cannot be
-    # renewed. One snapshot counts both kinds, or a renewal that commits in between would be missed.
+    # renewed. One snapshot counts both kinds and the holds, or a renewal or a discard that commits
+    # in between would be missed.
     COUNT_HELD = Statement(f"""
         WITH ended AS MATERIALIZED (
             SELECT id FROM mqlite_messages
@@ -41,6 +43,7 @@ class Limits(PostgreSQL, common.Limits):
                FOR NO KEY UPDATE SKIP LOCKED)
         SELECT (SELECT count(*) FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked')
                - (SELECT count(*) FROM ended)
+               + (SELECT {HOLDS_OF_QUEUE} FROM mqlite_queues WHERE name = %(queue)s)
     """)
 
     def limits_for_claim(self, queue: str, *, now: int, wait: bool = True) -> QueueLimits | None:

@@ -1,6 +1,7 @@
 """Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
 
 from ..common import sweeps as common
+from ..common.holds import IS_HOLD
 from ..common.schedules import FIRST_DUE_KEY
 from ..rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from ..statement import Statement
@@ -79,6 +80,8 @@ class Sweeps(PostgreSQL, common.Sweeps):
                      WHERE queue = name AND state = 'scheduled'
                        AND visible_at BETWEEN %(since)s AND %(until)s
                      ORDER BY visible_at LIMIT 1) FROM mqlite_queues
+            UNION ALL
+            SELECT min(updated_at) FROM mqlite_meta WHERE {IS_HOLD} AND updated_at <= %(until)s
             UNION ALL
             SELECT (SELECT expires_at FROM mqlite_messages
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')

@@ -72,10 +72,14 @@ class Turns(PostgreSQL, common.Turns):
         RETURNING {DELETED_COLUMNS}
     """)
 
-    WITHDRAW = Statement(f"""
+    WITHDRAW = Statement("""
+        UPDATE mqlite_messages SET turn = 0
+         WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
+    """)
+
+    SCHEDULE = Statement(f"""
         UPDATE mqlite_messages
-           SET state = CASE WHEN {TIME} > 0 THEN 'scheduled' ELSE state END,
-               visible_at = coalesce(nullif({TIME}, 0), visible_at), turn = -{TIME}
+           SET state = 'scheduled', visible_at = {TIME}, turn = -{TIME}
          WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
     """)
 

@@ -2,7 +2,7 @@
 
 from ..common import discard as common
 from ..common.leases import NO_LEASE
-from ..rules import TASK_TYPES, UNFINISHED
+from ..rules import OF_WORKER, TASK_TYPES, UNFINISHED
 from ..statement import Statement
 from .base import SQLite
 from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
@@ -35,6 +35,7 @@ class Discard(SQLite, common.Discard):
            AND state IN (SELECT value FROM json_each(%(states)s))
            AND (%(queue)s IS NULL OR queue = %(queue)s)
            AND (%(last_error)s IS NULL OR m.error_class = %(last_error)s)
+           AND (%(of_workers)s OR lock_token IS NULL OR NOT {OF_WORKER})
         RETURNING {RELEASED_COLUMNS}, dead_letter_description
     """)
 

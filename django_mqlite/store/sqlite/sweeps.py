@@ -1,6 +1,7 @@
 """Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
 
 from ..common import sweeps as common
+from ..common.holds import IS_HOLD
 from ..common.schedules import FIRST_DUE_KEY
 from ..rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from ..statement import Statement
@@ -64,6 +65,8 @@ class Sweeps(SQLite, common.Sweeps):
             UNION ALL
             SELECT (SELECT min(visible_at) FROM mqlite_messages
                      WHERE queue = name AND state = 'scheduled') FROM mqlite_queues
+            UNION ALL
+            SELECT (SELECT min(updated_at) FROM mqlite_meta WHERE {IS_HOLD})
             UNION ALL
             SELECT (SELECT min(expires_at) FROM mqlite_messages AS m
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')

@@ -143,9 +143,13 @@ class Turns(SQLite, common.Turns):
     """)
 
     WITHDRAW = Statement("""
+        UPDATE mqlite_messages NOT INDEXED SET turn = 0
+         WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND state = 'active'
+    """)
+
+    SCHEDULE = Statement("""
         UPDATE mqlite_messages NOT INDEXED
-           SET state = iif(at > 0, 'scheduled', state), visible_at = iif(at > 0, at, visible_at),
-               turn = -at
+           SET state = 'scheduled', visible_at = at, turn = -at
           FROM (SELECT m.id AS withdrawn, given.value AS at
                   FROM json_each(%(times)s) AS given
                  CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = CAST(given.key AS INTEGER))

@@ -30,6 +30,7 @@ from .claim_rows import (
     delete_rows,
     most_per_statement,
 )
+from .holds import without_followers
 from .round_trip import claim_from_positions, complete_and_claim, mark_handed_over
 from .scan_positions import ScanPositions
 from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
@@ -268,7 +269,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
 
     def of_leases(self, leases: Sequence[Lease]) -> list[MessageT]:
         """Return the messages that still have these leases, as their claim returned them."""
-        rows = self._store.claim.claimed_rows(leases)
+        rows = without_followers(self.connection, self._store.claim.claimed_rows(leases))
         return self._readable(self.connection, Claimed(rows, in_flight_limited=True))
 
     def _readable(self, connection: BaseDatabaseWrapper, *claims: Claimed) -> list[MessageT]:

@@ -12,6 +12,7 @@ from ...exceptions import QueueNotFound
 from ...limits import NO_LIMIT
 from ...store import for_connection
 from ...store.rows import MessageRow
+from .holds import without_followers
 from .turns import TakeChosen, TurnTaker
 
 MAX_BYTES = 64 * 1024 * 1024
@@ -111,10 +112,26 @@ def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now
     """
     store, lease = for_connection(connection), _lease_values(claim)
     taking = Taking(
-        partial(store.claim.claim, queue, now=now, **lease),
-        partial(store.turns.lock_chosen, queue, **lease),
+        _skipping_followers(connection, partial(store.claim.claim, queue, now=now, **lease)),
+        lambda ids, now: without_followers(
+            connection, store.turns.lock_chosen(queue, ids, now=now, **lease)
+        ),
     )
     return _once_per_attempt(connection, queue, claim, taking, now=now)
+
+
+def _skipping_followers(connection: BaseDatabaseWrapper, take: Take) -> Take:
+    """Return a function that claims other messages in place of those behind a discarded call."""
+
+    def take_startable(*, limit: int, **options: Any) -> list[MessageRow]:
+        rows: list[MessageRow] = []
+        while True:
+            claimed = take(limit=limit - len(rows), **options)
+            rows += (startable := without_followers(connection, claimed))
+            if len(startable) == len(claimed):
+                return rows
+
+    return take_startable
 
 
 def claim_deferred_rows(

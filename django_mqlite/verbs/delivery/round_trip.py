@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
+from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
@@ -13,8 +14,10 @@ from ...store.hand_overs import successors_of, writes_of
 from ...store.lanes import ClaimRequest, Declined, RoundTripResult
 from ...store.rows import MessageRow
 from ...transactions import one_statement, service_timeouts, write_transaction
+from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
 from .hand_overs import make_batched_writes
+from .holds import without_followers
 from .progress import has_unwritten
 from .scan_positions import ScanPositions
 from .settle import Settlement, report_completed, restoring_states, ring_for_settled
@@ -63,7 +66,10 @@ def complete_and_claim(
             ring_after_commit(connection)
     ring_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
-    return result.rows
+    try:
+        return without_followers(connection, result.rows)
+    except Error as error:
+        raise FailedAfterCommit(*error.args) from None  # the cause would suggest a rollback
 
 
 def complete_alone(connection: BaseDatabaseWrapper, settlement: Settlement) -> bool:
@@ -89,7 +95,7 @@ def claim_from_positions(
         positions.declined.update(lane.queue for lane in request.lanes)
         return None
     positions.advance(result)
-    return result.rows
+    return without_followers(connection, result.rows)
 
 
 def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Completion] | None:

@@ -246,5 +246,8 @@ def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
 
 def ended_leases(using: str, leases: Sequence[Lease]) -> dict[str, bool]:
     """Return the tokens of those leases that have ended, and whether by a discard. Reads only."""
-    ended = for_connection(connections[using]).leases.ended_leases(leases)
-    return {token: reason == "Discarded" for token, reason in ended.items()}
+    store = for_connection(connections[using])
+    ended = store.leases.ended_leases(leases)
+    # The dead letter may have been redriven or purged already.
+    held = {hold.lock_token for hold in store.holds.stored()} if ended else set()
+    return {token: reason == "Discarded" or token in held for token, reason in ended.items()}

@@ -15,6 +15,7 @@ from ...store.rows import LateLease, QueueLine, Released
 from ...transactions import write_transaction
 from ...types import Lease
 from ...utils.foreign_code import get_logger
+from ..delivery.holds import end_free_holds
 from ..support.base import get_model
 from ..support.batches import Change
 from ..support.decorator import verb
@@ -32,20 +33,32 @@ Keep = Callable[[list[LateLease]], list[LateLease]]
 def release_expired_leases(
     using: str, *, limit: int, since: int = 0, keep: Keep | None = None
 ) -> int:
-    """End at most `limit` expired leases; requeue or dead-letter their messages."""
+    """End at most `limit` expired leases; requeue or dead-letter their messages.
+
+    Expired holds end too, and get the same grace as the leases that they have replaced.
+    """
     with write_transaction(using) as (connection, now):
-        leases = for_connection(connection).leases
-        kept = keep(leases.late_leases(now=now, since=since)) if keep else []
-        ids = [late.lease.id for late in kept]
+        store = for_connection(connection)
+        leases = store.leases
+        holds = {
+            LateLease(hold.lease, hold.until, hold.lock_duration_ms, is_in_use=False): hold
+            for hold in store.holds.stored()
+            if hold.until <= now
+        }
+        kept = keep([*leases.late_leases(now=now, since=since), *holds]) if keep else []
+        end_free_holds(connection, [holds[late] for late in holds.keys() - kept], now=now)
+        ids = [late.lease.id for late in kept if late not in holds]
         released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 
 
 def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
-    """End at most `limit` leases of a dead worker before they expire."""
+    """End at most `limit` leases of a dead worker before they expire, and its holds."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
+        holds = [hold for hold in store.holds.stored() if hold.worker == worker]
+        end_free_holds(connection, holds, now=now)
         released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
         _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")
     return len(released)

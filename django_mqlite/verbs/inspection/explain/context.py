@@ -7,7 +7,7 @@ from django.utils.translation import gettext as _
 
 from ....formatting import short_error
 from ....limits import UNLIMITED, QueueLimits
-from ....store.rows import MessageStatus
+from ....store.rows import Hold, MessageStatus
 from ....types import Explanation, WorkerRecord
 from ...statistics.workers import HeldLease, is_live
 from .limit_keys import Reason
@@ -25,6 +25,8 @@ class ExplainContext:
     """The number of messages that come first; None if keys take turns, so that it is not known."""
     key: Reason | None = None
     """The reason why the message waits for its limit key, if it does."""
+    hold: Hold | None = None
+    """The hold of a discarded call for which the message waits, if it does."""
     held: tuple[HeldLease, ...] = ()
     """The live leases in the slots that workers have for the message's queue."""
     limits: QueueLimits = UNLIMITED

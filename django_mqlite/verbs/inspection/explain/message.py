@@ -13,9 +13,9 @@ from .... import timing
 from ....extensions import extensions
 from ....extensions.tasks import created_queues, open_queues, queues_of_tasks, task_content_types
 from ....handlers import get_handlers
-from ....limits import UNLIMITED
+from ....limits import UNLIMITED, QueueLimits
 from ....store import for_connection
-from ....store.rows import MessageStatus
+from ....store.rows import Hold, MessageStatus
 from ....types import Explanation, State
 from ....utils.validation import checked_id
 from ...statistics.slots import leases_in_slots
@@ -87,12 +87,16 @@ def _read_context(
     if message.blocked:
         return replace(context, head=_explain_head(connection, message, quote_errors))
     waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
+    store = for_connection(connection)
+    if message.state == State.SCHEDULED and not waits_for_token:
+        holds = (hold for hold in store.holds.stored() if message.id in hold.followers)
+        return replace(context, hold=next(holds, None))
     if message.state != State.ACTIVE and not waits_for_token:
         return context
-    store = for_connection(connection)
     limits = store.limits.limits_of([message.queue], now=context.now).get(message.queue, UNLIMITED)
     ahead = None if limits.keys else store.explain.count_ahead(message)
-    context = replace(context, ahead=ahead, limits=limits)
+    hold = _hold_in_slot(connection, message, limits)
+    context = replace(context, ahead=ahead, limits=limits, hold=hold)
     if limits.keys and message.limit_key is not None:
         key = key_reason(connection, message, limits.keys, now=context.now, quote_key=quote_errors)
         context = replace(context, key=key)
@@ -103,6 +107,22 @@ def _read_context(
         context,
         held=tuple(leases_in_slots(connection.alias, message.queue, serving)),
     )
+
+
+def _hold_in_slot(
+    connection: BaseDatabaseWrapper, message: MessageStatus, limits: QueueLimits
+) -> Hold | None:
+    """Return a hold that has one of the slots for which the message waits."""
+    per_key = limits.keys.max_in_flight if limits.keys and message.limit_key is not None else 0
+    if limits.free_leases and not per_key:
+        return None
+    store = for_connection(connection)
+    holds = [hold for hold in store.holds.stored() if hold.queue == message.queue]
+    if not limits.free_leases:
+        return next(iter(holds), None)
+    of_key = [hold for hold in holds if hold.limit_key == message.limit_key]
+    is_full = of_key and len(of_key) + len(store.key_usage.key_status(message).leases) >= per_key
+    return of_key[0] if is_full else None
 
 
 def _explain_head(

@@ -13,7 +13,7 @@ from ....formatting import (
 )
 from ....message import CELERY, CELERY_RETRY
 from ....message.task_properties import CELERY_OWN
-from ....store.rows import MessageStatus
+from ....store.rows import Hold, MessageStatus
 from ....timing import iso
 from ....types import Explanation
 from ...statistics.slots import slots_for
@@ -28,6 +28,8 @@ def explain_active(message: MessageStatus, context: ExplainContext) -> Explanati
         return explain_expired(message, context)
     if message.paused:
         return explanation_of(message, "paused", _("its queue %(queue)s is paused"))
+    if context.hold:
+        return _behind_discarded(message, context.hold)
     if context.limits.room == 0:
         return _at_limit(message, context)
     if context.key and context.key.code != "key_turn":
@@ -35,6 +37,13 @@ def explain_active(message: MessageStatus, context: ExplainContext) -> Explanati
     if not context.serving(message.queue):
         return _unserved(message, context)
     return _claimable(message, context)
+
+
+def _behind_discarded(message: MessageStatus, hold: Hold) -> Explanation:
+    text = _(
+        "waits until the code of the discarded message #%(discarded)d has stopped on %(worker)s"
+    )
+    return explanation_of(message, "behind_discarded", text, discarded=hold.id, worker=hold.worker)
 
 
 def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -75,6 +84,8 @@ def _held_by_key(message: MessageStatus, context: ExplainContext, reason: Reason
 
 def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.visible_at > context.now:
+        if context.hold:
+            return _behind_discarded(message, context.hold)
         if context.key:
             return _held_by_key(message, context, context.key)
         return _not_due(message, context.now)
