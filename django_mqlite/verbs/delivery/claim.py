@@ -69,7 +69,13 @@ def _claim_in_order(
         if uses_lanes:
             request = _request(positions.lanes([queue]), part, {None: limit})
             rows = claim_from_positions(connection, request, positions)
-        claimed = claim_rows(connection, queue, part, now=now) if rows is None else Claimed(rows)
+        if rows is None:
+            claimed = claim_rows(connection, queue, part, now=now)
+        else:
+            claimed = Claimed(without_followers(connection, rows))
+            if freed := len(rows) - len(claimed.rows):
+                others = claim_rows(connection, queue, claim._replace(limit=freed), now=now)
+                claimed.rows.extend(others.rows)
         total -= len(claimed.rows)
         left[share] -= len(claimed.rows)
         yield claimed

@@ -95,7 +95,7 @@ def claim_from_positions(
         positions.declined.update(lane.queue for lane in request.lanes)
         return None
     positions.advance(result)
-    return without_followers(connection, result.rows)
+    return result.rows
 
 
 def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Completion] | None:
