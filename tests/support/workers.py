@@ -426,6 +426,15 @@ def set_constants(monkeypatch) -> Callable[[dict[str, float]], None]:
     return set_constants
 
 
+GRACE = "worker.delivery.lease_renewal.CANCEL_GRACE_MS"
+
+
+@pytest.fixture
+def long_grace(set_constants) -> None:
+    """Keep workers from giving up on a handler that goes on after a discard."""
+    set_constants({GRACE: 3_600_000})
+
+
 @pytest.fixture
 def quick_watchdogs(set_constants) -> None:
     """Let workers check their parent, their files and their memory more than once a second."""

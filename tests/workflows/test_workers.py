@@ -4,13 +4,13 @@ import pytest
 from django.core.management import call_command
 from django.test import override_settings
 
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.workflows import Call, batch, send
 from tests.support import workers
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
 
-from .worker_flows import compensate, order, refuse, tree, two_steps, with_key
+from .worker_flows import compensate, one_slow_step, order, refuse, tree, two_steps, with_key
 
 
 @pytest.fixture(autouse=True)
@@ -135,3 +135,33 @@ def test_freed_slot_wakes_a_worker_for_a_run_and_its_children(database, without_
 
     assert run.wait(PATIENCE).return_value == [0, 2, 4]
     assert is_quiet(worker)
+
+
+@pytest.mark.rule("15.11")
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["--threads=2"],
+        pytest.param(["--pool=processes", "--processes=2"], marks=pytest.mark.exhaustive),
+    ],
+    ids=" ".join,
+)
+def test_resumed_run_waits_for_the_step_of_its_discarded_delivery(database, long_grace, options):
+    database.queue("default", lock_duration=HOUR)
+    run = one_slow_step.enqueue(str(database.beside))
+    id, steps = Message.objects.of_task(run.id).pk, database.beside / "steps"
+    database.start(*options)
+    database.wait_started()
+
+    assert run.discard()
+    assert DeadLetter.objects.redrive([id]) == 1
+    wait_until(
+        lambda: (
+            Message.objects.explain(id).code == "behind_discarded" or steps.read_text() != "begin\n"
+        ),
+        "the run to be claimed",
+    )
+    database.go_on()
+
+    wait_state(run, "completed")
+    assert steps.read_text().split() == ["begin", "end", "begin", "end"]

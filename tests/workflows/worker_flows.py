@@ -8,6 +8,7 @@ from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, StepFailed, workflow
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.tasks import double, double_async
+from tests.support.worker_app.waiting import insist_on
 
 
 @task
@@ -49,6 +50,18 @@ def first_step(context, directory, until):
     append(f"{directory}/steps", "first")
     Path(f"{directory}/started.1").touch()
     wait_until(lambda: context.attempt > 1 or getattr(context.message.delivery, until), until)
+
+
+def slow_write(directory):
+    append(f"{directory}/steps", "begin")
+    Path(f"{directory}/started.1").touch()
+    insist_on(Path(directory, "go-on"))
+    append(f"{directory}/steps", "end")
+
+
+@workflow
+def one_slow_step(flow, directory):
+    flow.step("write", slow_write, directory)
 
 
 @workflow

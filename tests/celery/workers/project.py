@@ -7,6 +7,7 @@ from pathlib import Path
 from celery import Celery
 
 from tests.support.waiting import wait_until
+from tests.support.worker_app.waiting import insist_on
 
 SETTINGS = "MQLITE_TEST_CELERY"
 """The variable with a worker's other Celery settings, as JSON. `imports` adds modules of tasks."""
@@ -62,6 +63,14 @@ def wait(*args):
     """Run until the test calls `database.go_on()`."""
     note("wait")
     wait_until(file("go-on").exists, "the test to go on")
+
+
+@task
+def insist():
+    """Run until `database.go_on()`, even if the task is revoked."""
+    note("insist")
+    insist_on(file("go-on"))
+    note("insisted")
 
 
 @task

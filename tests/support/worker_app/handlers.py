@@ -16,7 +16,7 @@ from django_mqlite.models import Message
 
 from . import unruly  # noqa: F401 - registers its handlers
 from .models import Effect, effect_of
-from .waiting import wait_for, wait_for_condition, wait_until_cancelled
+from .waiting import insist_on, wait_for, wait_for_condition, wait_until_cancelled
 from .ways import stand_by, start, start_in_coroutine
 
 
@@ -90,6 +90,8 @@ def prepare(message: Message) -> dict[str, Any]:
         wait_until_lost(message, Path(steps["ended"]))
     if "wait_for" in steps:
         wait_for(Path(steps["wait_for"]))
+    if "insists_on" in steps:
+        insist_on(Path(steps["insists_on"]))
     return steps
 
 

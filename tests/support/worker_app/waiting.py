@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,15 @@ LONGEST_WAIT = 5 * PATIENCE
 
 def wait_for(path: Path) -> None:
     wait_for_condition(path.exists)
+
+
+def insist_on(path: Path) -> None:
+    """Wait for the file, and swallow the exceptions with which a worker interrupts a handler."""
+    deadline = time.monotonic() + LONGEST_WAIT
+    while time.monotonic() < deadline:
+        with suppress(BaseException):
+            return wait_for(path)
+    raise TimeoutError(f"waited {LONGEST_WAIT:g} s in vain")
 
 
 def wait_for_condition(condition: Callable[[], bool]) -> None:

@@ -1,0 +1,63 @@
+"""Renew the holds of a worker's discarded calls while their code runs, and end them afterwards."""
+
+import math
+import time
+from collections.abc import Iterable
+
+from ... import timing
+from ...models import Message
+from ...types import State
+from ...verbs.delivery.holds import end_holds, renew_holds
+
+RETRY_AFTER = 0.05
+"""Seconds until the next attempt to end a hold that another transaction uses."""
+
+
+def may_have_hold(message: Message) -> bool:
+    """Return False if the handler's own settle is known to have ended the lease."""
+    return not (message.delivery.is_settled or message.state == State.COMPLETED)
+
+
+class StoppedCalls:
+    """The deliveries whose code has stopped and which may have been discarded."""
+
+    def __init__(self, using: str) -> None:
+        self._using = using
+        self._tokens: set[str] = set()
+
+    @property
+    def retry_at(self) -> float:
+        """The monotonic time by which end_holds() has to be called again."""
+        return time.monotonic() + RETRY_AFTER if self._tokens else math.inf
+
+    def add(self, message: Message) -> None:
+        if message.claimed_token is not None:
+            self._tokens.add(message.claimed_token)
+
+    def end_holds(self) -> bool:
+        """End their holds; return True if a message may have become claimable."""
+        if not self._tokens:
+            return False
+        self._tokens = end_holds(self._using, self._tokens)
+        return True
+
+
+class HoldRenewal:
+    """Renew each hold at once, because its lease may be late, and then as often as that lease."""
+
+    def __init__(self, using: str) -> None:
+        self._using = using
+        self._due_at: dict[str, float] = {}
+        """The time of the next renewal by lock token, in epoch milliseconds."""
+
+    def renew(self, without_lease: Iterable[Message]) -> None:
+        """Renew the holds that are due, given the running messages whose leases have ended."""
+        now = timing.now_ms()
+        self._due_at = {
+            token: self._due_at.get(token, now)
+            for message in without_lease
+            if (token := message.claimed_token) and may_have_hold(message)
+        }
+        if due := [token for token, at in self._due_at.items() if at <= now]:
+            until = renew_holds(self._using, due)
+            self._due_at |= {token: now + (until.get(token, math.inf) - now) / 3 for token in due}
