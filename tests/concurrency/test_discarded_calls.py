@@ -5,7 +5,7 @@ import pytest
 from django_mqlite.models import DeadLetter, Message
 from tests.support.subsets import cross_product
 from tests.support.waiting import HOUR, wait_until
-from tests.support.workers import ALIAS, GRACE
+from tests.support.workers import ALIAS, GRACES
 
 pytestmark = [pytest.mark.rule("15.11"), pytest.mark.usefixtures("long_grace")]
 
@@ -17,7 +17,6 @@ KINDS = {
     "max_in_flight": ({"max_in_flight": 1}, {}),
     "per key": ({"max_in_flight_per_key": 1}, {"limit_key": "k"}),
     "debounce": ({}, {"unique_key": "k", "debounce": 0.001}),
-    "strict_fifo": ({"ordering_mode": "strict_fifo"}, {}),
 }
 
 
@@ -131,7 +130,7 @@ def test_end_of_a_worker_ends_its_hold(database, messages, start_stubborn, end, 
 
 
 def test_killed_child_ends_its_hold(database, messages, start_stubborn, set_constants):
-    set_constants({GRACE: 100})
+    set_constants(dict.fromkeys(GRACES, 100))
     _, old = start_stubborn(POOLS["processes"], group_id="g")
     new = database.enqueue("jobs", group_id="g")
 

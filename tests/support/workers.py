@@ -426,13 +426,13 @@ def set_constants(monkeypatch) -> Callable[[dict[str, float]], None]:
     return set_constants
 
 
-GRACE = "worker.delivery.lease_renewal.CANCEL_GRACE_MS"
+GRACES = ["worker.delivery.watcher.CANCEL_GRACE_MS", "worker.processes.supervisor.CANCEL_GRACE_MS"]
 
 
 @pytest.fixture
 def long_grace(set_constants) -> None:
     """Keep workers from giving up on a handler that goes on after a discard."""
-    set_constants({GRACE: 3_600_000})
+    set_constants(dict.fromkeys(GRACES, 3_600_000))
 
 
 @pytest.fixture

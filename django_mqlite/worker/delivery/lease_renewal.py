@@ -18,6 +18,7 @@ from ...verbs.delivery.progress import write_newest_progress
 from ...verbs.statistics.workers import ended_leases
 from ..database_errors import advice
 from ..shutdown import Shutdown
+from .own_holds import HoldRenewal
 from .pool import Pool
 from .result import is_settled
 
@@ -54,6 +55,7 @@ class LeaseRenewer:
         self._shutdown = Shutdown()
         self._lost: set[str | None] = set()
         self._renewed: dict[str | None, datetime] = {}
+        self._holds = HoldRenewal(using)
         self._version: int | None = None
         self._notice_at = 0.0
         self._notice_pause = MAX_CHECK_INTERVAL * (query_cost(connections[using]) - 1)
@@ -98,6 +100,7 @@ class LeaseRenewer:
             self._renew(
                 [message for message in self._under_lease() if self._renew_in(message) <= 0]
             )
+            self._holds.renew(m for m in self._pool.running if not self._has_lease(m))
             self._write_progress()
         except Error as error:
             if not self._failing:
@@ -145,11 +148,10 @@ class LeaseRenewer:
             self._pool.end_lease(message, discarded=discarded)
 
     def _under_lease(self) -> list[Message]:
-        return [
-            message
-            for message in self._messages()
-            if not is_settled(message) and message.claimed_token not in self._lost
-        ]
+        return list(filter(self._has_lease, self._messages()))
+
+    def _has_lease(self, message: Message) -> bool:
+        return not is_settled(message) and message.claimed_token not in self._lost
 
     def _renew_in(self, message: Message) -> float:
         """Return the seconds until a third of the lease has passed."""

@@ -15,7 +15,8 @@ RETRY_AFTER = 0.05
 
 def may_have_hold(message: Message) -> bool:
     """Return False if the handler's own settle is known to have ended the lease."""
-    return not (message.delivery.is_settled or message.state == State.COMPLETED)
+    delivery = message.delivery
+    return delivery.is_lost or not (delivery.is_settled or message.state == State.COMPLETED)
 
 
 class StoppedCalls:
@@ -31,7 +32,7 @@ class StoppedCalls:
         return time.monotonic() + RETRY_AFTER if self._tokens else math.inf
 
     def add(self, message: Message) -> None:
-        if message.claimed_token is not None:
+        if message.claimed_token is not None and may_have_hold(message):
             self._tokens.add(message.claimed_token)
 
     def end_holds(self) -> bool:
