@@ -13,6 +13,7 @@ from django_mqlite.store.lanes import Lane
 from django_mqlite.store.postgresql.calls import Calls
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
+from django_mqlite.verbs.delivery.holds import end_holds, renew_holds
 from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.verbs.statistics.unfinished_calls import MAX_COUNTED
 from django_mqlite.verbs.upkeep.sweeps import interrupt, release_worker
@@ -21,6 +22,7 @@ from django_mqlite.worker.upkeep.reaper import Reaper, run_all
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.engines import execute
 from tests.support.reads import reads
+from tests.support.verbs import claim_as_worker
 
 pytestmark = [
     pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL"),
@@ -153,6 +155,18 @@ def use_statements(clock):
     entry.remove()
 
 
+def use_holds():
+    """Discard a running call, and let the next one of its group wait for it."""
+    for _ in range(2):
+        enqueue("jobs", None, group_id="held")
+    (discarded,) = claim_as_worker("jobs")
+    assert messages.discard(discarded.pk)
+    assert claim_as_worker("jobs") == []
+    assert renew_holds("default", [discarded.claimed_token])
+    end_holds("default", [discarded.claimed_token])
+    messages.claim("jobs")[0].complete()
+
+
 @pytest.fixture
 def queues(queue, make_queue):
     make_queue("full")
@@ -186,6 +200,7 @@ def test_statements_read_few_rows(queues, clock, history):
 
     with reads() as statements:
         use_functions()
+        use_holds()
         use_statements(clock)
 
     assert {read.sql for read in statements if read.rows > 300 or read.pages > 500} == set()
