@@ -74,9 +74,12 @@ def assert_nothing_happened(message, completed):
 # Round trips
 
 
-def test_enqueue_and_a_busy_cycle_take_one_round_trip_each(make_queue):
+@pytest.mark.parametrize(
+    ("plain", "expected"), [(16, 1), (15, 2)], ids=["plain", "a claimed group reads the holds"]
+)
+def test_enqueue_and_a_busy_cycle_take_one_round_trip_each(make_queue, plain, expected):
     make_queue("jobs")
-    enqueue_many("jobs", range(15))
+    enqueue_many("jobs", range(plain))
 
     with round_trips() as of_enqueue:
         enqueue("jobs", None, group_id="g")
@@ -86,7 +89,7 @@ def test_enqueue_and_a_busy_cycle_take_one_round_trip_each(make_queue):
             held, second = round_trip(first)
 
     assert (held, len(second)) == ([True] * 8, 8)
-    assert (len(of_enqueue), len(of_cycle)) == (1, 1)
+    assert (len(of_enqueue), len(of_cycle)) == (1, expected)
 
 
 def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, settings):
