@@ -31,7 +31,7 @@ def start_stubborn(database):
 
     def start(arguments, lease=HOUR, of_queue=None, **options):
         database.queue("jobs", lock_duration=lease, **(of_queue or {}))
-        steps = {"started": database.file("started"), "insists_on": database.file("go-on")}
+        steps = {"insists_on": database.file("go-on")}
         message = database.enqueue("jobs", steps, **options)
         worker = database.start("--queues=jobs,more-jobs", *arguments)
         database.wait_started()
@@ -161,7 +161,7 @@ def test_burst_runs_the_follower_of_its_discarded_call(database, messages, start
 )
 def test_hold_of_an_atomic_handler_ends_with_its_rollback(database, messages, pool):
     database.queue("atomic", lock_duration=HOUR)
-    steps = {"started": database.file("started"), "insists_on": database.file("go-on")}
+    steps = {"insists_on": database.file("go-on")}
     old = database.enqueue("atomic", steps, group_id="g")
     database.start(*POOLS[pool])
     database.wait_started()

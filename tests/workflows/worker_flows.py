@@ -54,7 +54,6 @@ def first_step(context, directory, until):
 
 def slow_write(directory):
     append(f"{directory}/steps", "begin")
-    Path(f"{directory}/started.1").touch()
     insist_on(Path(directory, "go-on"))
     append(f"{directory}/steps", "end")
 

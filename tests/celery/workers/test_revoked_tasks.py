@@ -22,7 +22,7 @@ def test_terminated_task_keeps_its_place_until_it_has_stopped(database, celery, 
     old, new = insist.delay(), add.delay(1, 2)
     id = Message.objects.get(correlation_id=new.id).pk
     celery("worker", "-c2")
-    wait_until(notes, "the task to start")
+    database.wait_started()
 
     old.revoke(terminate=True)
     wait_until(

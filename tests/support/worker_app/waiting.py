@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from threading import current_thread, main_thread
 from typing import Any
 
 from tests.support.waiting import PATIENCE
@@ -18,12 +19,16 @@ def wait_for(path: Path) -> None:
 
 
 def insist_on(path: Path) -> None:
-    """Wait for the file, and swallow the exceptions with which a worker interrupts a handler."""
-    deadline = time.monotonic() + LONGEST_WAIT
-    while time.monotonic() < deadline:
+    """Write `started.1` beside the file, and wait for the file despite a discard.
+
+    In a main thread, wait for the discard's exception first, so that it cannot hit later code.
+    """
+    if not path.exists() and current_thread() is main_thread():
         with suppress(BaseException):
-            return wait_for(path)
-    raise TimeoutError(f"waited {LONGEST_WAIT:g} s in vain")
+            path.with_name("started.1").touch()
+            wait_for_condition(lambda: False)
+    path.with_name("started.1").touch()
+    wait_for(path)
 
 
 def wait_for_condition(condition: Callable[[], bool]) -> None:
