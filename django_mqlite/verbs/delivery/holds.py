@@ -75,7 +75,7 @@ def _wait_for(using: str, row: MessageRow, hold: Hold) -> None:
 def renew_holds(using: str, tokens: Collection[str]) -> dict[str, int]:
     """Renew the holds that have replaced these leases; return their deadlines by token.
 
-    A hold that another transaction uses keeps its deadline.
+    The result is 0 for a hold that another transaction uses, so that it is due again at once.
     """
     if not (own := _holds_of(using, tokens)):
         return {}
@@ -87,7 +87,7 @@ def renew_holds(using: str, tokens: Collection[str]) -> dict[str, int]:
         ]
         for hold in renewed:
             holds.write(hold)
-    return {hold.lock_token: hold.until for hold in (*own, *renewed)}
+    return dict.fromkeys(_tokens(own), 0) | {hold.lock_token: hold.until for hold in renewed}
 
 
 def end_holds(using: str, tokens: Collection[str]) -> set[str]:

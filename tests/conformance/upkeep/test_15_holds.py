@@ -360,6 +360,7 @@ def test_follower_of_a_hold_in_use_is_checked_again_soon(make_pair, clock, sessi
     session.sql("DELETE FROM mqlite_meta WHERE key > 'hold:' AND key < 'hold;'")
 
     assert worker_claims() == []
+    assert renew_holds("default", [old.claimed_token]) == {old.claimed_token: 0}
     assert end_holds("default", [old.claimed_token]) == {old.claimed_token}
     session.commit()
     clock.advance(RECHECK_MS / 1_000)
