@@ -79,6 +79,8 @@ def open_the_database(message: Message) -> None:
 def change_the_directory(message: Message) -> None:
     """Change the directory until the worker has checked the files of its database."""
     os.chdir(message.data)
+    if multiprocessing.parent_process() is not None:  # the checks run in the main process
+        return
     checks, gone = [], DatabaseFiles.gone
     DatabaseFiles.gone = lambda files: checks.append(files) or gone(files)
     wait_for_condition(lambda: len(checks) > 1)  # the first check has ended
