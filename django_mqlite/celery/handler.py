@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 from celery import states
@@ -35,8 +36,10 @@ TIMEOUT = "builtins.TimeoutError"
 
 def handler_of(message: Message) -> Handler:
     """Return the handler of the message."""
-    timeout_ms = hard_limit_ms(message, _app_of(message).tasks.get(message.subject))
-    return Handler(queue=message.queue, function=handle, timeout_ms=timeout_ms, retries=RETRIES)
+    app = _app_of(message)
+    function = partial(handle, app)
+    timeout_ms = hard_limit_ms(message, app.tasks.get(message.subject))
+    return Handler(queue=message.queue, function=function, timeout_ms=timeout_ms, retries=RETRIES)
 
 
 def _app_of(message: Message) -> Any:
@@ -45,9 +48,9 @@ def _app_of(message: Message) -> Any:
     return app_of_task(message.subject, envelope.sender_in(bytes(message.body)))
 
 
-def handle(message: Message) -> HandlerResult:
+def handle(app: Any, message: Message) -> HandlerResult:
     """Run the message's task, or end its chord, or report its failure."""
-    app, previous = _app_of(message), celery_app()
+    previous = celery_app()
     import_tasks(app)
     run = TaskRun(message, _request(message))
     app.set_current()

@@ -26,9 +26,12 @@ def hard_limit_ms(message: Message, task: Any) -> int | None:
 def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> int | None:
     if task is None or (sent_ms and name not in _copied_limits(message)):
         return sent_ms
-    # Before Celery 5.7, a task has not copied the setting.
-    default = getattr(celery_worker(), name, None) or getattr(task.app.conf, f"task_{name}")
-    return _milliseconds(getattr(task, name) or default)
+    worker = celery_worker()
+    seconds = getattr(task, name) or getattr(worker, name, None)
+    # Before Celery 5.7, a task has not copied the setting. Its worker has, and reading it is slow.
+    if not seconds and (worker is None or worker.app is not task.app):
+        seconds = getattr(task.app.conf, f"task_{name}")
+    return _milliseconds(seconds)
 
 
 def _milliseconds(seconds: float | None) -> int | None:

@@ -1,11 +1,11 @@
 """Lend the main thread to the handlers, and run the loop that feeds them in a new one."""
 
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import contextmanager
+from functools import cache
 from threading import Thread
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from django.db import connections
 
@@ -55,18 +55,25 @@ def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T
     return result.result()
 
 
-@contextmanager
-def restoring_signals() -> Iterator[None]:
-    """Undo a delivery's changes to signals. asyncio, for example, removes the wakeup descriptor."""
-    handlers = {number: signal.getsignal(number) for number in RESTORED}
-    descriptor = signal.set_wakeup_fd(-1)
-    signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
-    try:
-        yield
-    finally:
-        system.cancel_alarm()
-        signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
-        for number, handler in handlers.items():
-            # None: it was not installed from Python.
-            if handler is not None and signal.getsignal(number) is not handler:
-                signal.signal(number, handler)
+def restoring_signals(deliver: Callable[[T], None]) -> Callable[[T], None]:
+    """Undo each delivery's changes to signals. asyncio, for one, removes the wakeup descriptor."""
+
+    @cache
+    def original() -> tuple[int, dict[signal.Signals, Any]]:
+        handlers = {number: signal.getsignal(number) for number in RESTORED}
+        signal.set_wakeup_fd(descriptor := signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
+        return descriptor, handlers
+
+    def call(message: T) -> None:
+        descriptor, handlers = original()
+        try:
+            deliver(message)
+        finally:
+            system.cancel_alarm()
+            signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
+            for number, handler in handlers.items():
+                # None: it was not installed from Python.
+                if handler is not None and signal.getsignal(number) is not handler:
+                    signal.signal(number, handler)
+
+    return call

@@ -60,7 +60,7 @@ class ThreadPool(Pool):
         super().__init__(on_finished)
         self._slots = threads
         self._using = using
-        self._deliver = restoring_signals()(self._begin) if in_main_thread else self._begin
+        self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
         self._run = run
         self._is_async = is_async
         self._loop = loop
