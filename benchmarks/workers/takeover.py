@@ -65,7 +65,7 @@ def takeover_time(end: Callable[[Popen[str]], None], *options: str, processes: i
     ) as first:
         message = Message.objects.enqueue("starts", {"seconds": 60})
         wait_for_start(message.pk, number=1)
-        wait_until(lambda: count_workers() >= processes)
+        wait_until(count_workers)
         before = count_workers()
         with running_worker("--queues=starts", "--threads=1"):
             wait_until(lambda: count_workers() > before)

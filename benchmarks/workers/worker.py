@@ -79,7 +79,7 @@ def drain_queue(name: str, processes: int, threads: int, synchronous: str) -> tu
     analyze()
     options = (f"--threads={threads}", f"--processes={processes}", f"--queues={name}")
     with running_worker(*options) as worker:
-        wait_until(lambda: count_workers() == processes, worker)
+        wait_until(count_workers, worker)
         before = commits()
         started = time.perf_counter()
         queue.resume()
