@@ -71,6 +71,25 @@ def test_write_of_a_discarded_call_precedes_that_of_the_next(
     worker.stop()
 
 
+def test_call_in_a_thread_of_asyncio_precedes_the_next(database, messages):
+    database.queue("async", lock_duration=HOUR)
+    old = database.enqueue(
+        "async", {"in_thread": True, "insists_on": database.file("go-on")}, group_id="g"
+    )
+    worker = database.start("--threads=3")
+    database.wait_started()
+    messages.discard(old.pk)
+    new = database.enqueue("async", group_id="g")
+    worker.wait_said("it was discarded")
+    pass_other_work(database)
+    wait_held_back(database, messages, new)
+
+    database.go_on()
+
+    database.wait_gone(new)
+    assert database.handled() == [old.pk, new.pk]
+
+
 @cross_product(pool=POOLS, when=["at once", "after the notice"])
 def test_redriven_message_does_not_overlap_itself(database, messages, start_stubborn, pool, when):
     worker, message = start_stubborn(POOLS[pool])

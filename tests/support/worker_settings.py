@@ -27,6 +27,8 @@ if "MQLITE_TEST_POOL" in os.environ:
 DATABASES = {"default": {**TEST_DATABASES["default"], "OPTIONS": OPTIONS}}
 if "MQLITE_TEST_PROXY_PORT" in os.environ:
     DATABASES["default"] |= {"HOST": "127.0.0.1", "PORT": os.environ["MQLITE_TEST_PROXY_PORT"]}
+if "MQLITE_TEST_ROLE" in os.environ:
+    DATABASES["default"]["USER"] = os.environ["MQLITE_TEST_ROLE"]
 if "MQLITE_TEST_MOVE_FROM" in os.environ:
     DATABASES = {
         "default": {"ENGINE": OWN_ENGINE, "NAME": os.environ["MQLITE_TEST_MOVE_FROM"]},

@@ -154,6 +154,7 @@ class Inspection:
 
     def stats(self, **_: Any) -> Any:
         first = min(self.parts, key=lambda part: part["started_at"])
+        main = self._workers.get(first.get("worker", ""))
         pools = [part for part in self.parts if part["pool"]]
         pooled = {worker.worker for part in pools for worker in part["workers"]}
         slots = sum(part["pool"]["max-concurrency"] for part in pools)
@@ -161,7 +162,7 @@ class Inspection:
         pids = sorted({pid for part in self.parts for pid, _ in _slots_of(part)})
         return {
             "broker": {"transport": "mqlite"},
-            "pid": first["process"]["pid"],
+            "pid": main.pid if main else first["process"]["pid"],
             "pool": {**first["pool"], "max-concurrency": slots, "processes": pids},
             "prefetch_count": slots,
             "total": sum((Counter(part["total"]) for part in self.parts), Counter[str]()),

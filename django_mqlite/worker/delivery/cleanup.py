@@ -14,6 +14,7 @@ from types import FrameType
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.db.models import Q
 from django.dispatch import receiver
 
 from ...connection_state import state_of
@@ -94,7 +95,9 @@ def sync_state_from_database(message: Message) -> None:
         return
     messages = Message.objects.using(message._state.db)
     with suppress(Exception):  # if the state is unknown, the lease decides
-        if messages.filter(pk=message.pk, lock_token=message.claimed_token).exists():
+        # A discard may have waited for the rollback. The worker then has to end its hold.
+        is_unsettled = Q(lock_token=message.claimed_token) | Q(dead_letter_reason="Discarded")
+        if messages.filter(is_unsettled, pk=message.pk).exists():
             message.state = State.LOCKED
 
 

@@ -97,10 +97,8 @@ class Executor:
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
         handler = handler_of(message, self.handlers)
-        if self._start(message, timeout_of(handler, self.handlers)):
-            result = await self._handle_async_within(handler, message)
-        else:
-            result = await handle_async(handler, message)
+        message.delivery.start(timeout_of(handler, self.handlers))
+        result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:
             return await _wait_for_thread(
                 own_thread.end(partial(clean_up_delivery, handler, result))
@@ -114,6 +112,8 @@ class Executor:
             if is_overdue(message):
                 if not _handles_cancel(message):
                     result = failed(handler, message, message.delivery.timeout_error())
+                await activity.end()
+            elif message.delivery.is_lost:  # a call in to_thread() outlives its cancellation
                 await activity.end()
         return result
 

@@ -60,7 +60,7 @@ class Deliveries(Protocol):
 
     def on_report(self, child: Child, report: Any) -> None: ...
 
-    def on_exit(self, child: Child, code: int) -> None: ...
+    def on_exit(self, child: Child, end: str) -> None: ...
 
     def on_change(self) -> None:
         """React to a child that has become ready, or has retired or exited."""
@@ -222,7 +222,8 @@ class Supervisor:
         is_expected = child.is_leaving or is_dismissed or self._shutdown.requested
         has_failed = not is_dismissed and (code != 0 or not is_expected)
         log = logger.error if has_failed and not self._shutdown.requested else logger.info
-        log("worker process %s exited with code %s", child.process.pid, code)
+        end = "exited" if code == UNKNOWN_CODE else f"exited with code {code}"
+        log("worker process %s %s", child.process.pid, end)
         if has_failed:
             child.kill_orphans()
         with self.guard:
@@ -230,7 +231,7 @@ class Supervisor:
             self.has_crashes |= has_failed and not self._shutdown.requested
             if not (child.is_ready or is_expected):
                 self._count_failed_start(child.place)
-            self._deliveries.on_exit(child, code)
+            self._deliveries.on_exit(child, end)
             self._deliveries.on_change()
         child.close()
 

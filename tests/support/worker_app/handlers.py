@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from asgiref.sync import sync_to_async
+from django.db import connections
 
 from django_mqlite import Reject, Retry, handler
 from django_mqlite.models import Message
@@ -38,10 +39,17 @@ def work_atomically(message: Message) -> None:
     finish(prepare(message), message)
 
 
+def work_and_disconnect(message: Message) -> None:
+    work(message)
+    connections.close_all()
+
+
 @handler("async")
 async def work_in_a_loop(message: Message) -> None:
     if "ended" in message.data:
         await wait_until_cancelled(message.data)
+    if "in_thread" in message.data:
+        await asyncio.to_thread(work_and_disconnect, message)
     await asyncio.sleep(0)
     await Effect.objects.acreate(**effect_of(message))
     finish(message.data, message)

@@ -379,7 +379,7 @@ def test_burst_does_not_end_while_a_transaction_locks_a_message(make_consumer, q
 def test_worker_sweeps_and_registers_while_guesses_succeed(idle, pool, clock, has_reaper):
     events, entry = [], FakeEntry()
     consumer = idle(entry=entry)
-    entry.refresh = lambda in_flight, running: events.append("registered")
+    entry.refresh = lambda in_flight, stacks: events.append("registered")
     if has_reaper:
         consumer._sweeps.reaper = SimpleNamespace(poll=lambda: events.append("swept") or 60)
     enqueue("jobs", 6)

@@ -6,14 +6,16 @@ handler leaves open are in test_context.py.
 
 import logging
 import sqlite3
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth.models import Group
-from django.db import OperationalError, connection, connections
+from django.db import OperationalError, connection, connections, transaction
 
 from django_mqlite import Reject
 from django_mqlite.handlers import Handler
+from django_mqlite.models import Message
 from django_mqlite.worker.delivery import cleanup
 from django_mqlite.worker.delivery.executor import Executor
 from tests.support.steps import HANDLER_FLAVOURS, function_of
@@ -190,3 +192,16 @@ def test_query_log_of_a_message_does_not_reach_the_next(message):
     run(lambda message: lengths.append(len(connection.queries_log)), message)
 
     assert lengths == [0]
+
+
+def test_discard_after_a_rolled_back_settle_leaves_the_delivery_unsettled(queue):
+    """The worker ends the hold of a discarded call when its settle fails."""
+    message = enqueue_and_claim(queue)
+    with suppress(RuntimeError), transaction.atomic():
+        message.complete()
+        raise RuntimeError
+    assert Message.objects.discard(message.pk)
+
+    cleanup.sync_state_from_database(message)
+
+    assert message.state == "locked"

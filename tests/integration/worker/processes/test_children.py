@@ -279,3 +279,16 @@ def test_worker_warns_at_its_start_if_it_may_run_out_of_connections(database):
 
     assert worker.ended_well()
     assert worker.output.count("needs up to 2003 connections") == 1
+
+
+@pytest.mark.postgresql_only("has a limit on connections")
+@pytest.mark.parametrize(("threads", "warns"), [(3, False), (4, True)])
+def test_worker_that_just_fits_gets_no_warning(database, threads, warns):
+    role = f"limited_{database.name}"
+    database.rows(f"CREATE ROLE {role} LOGIN CONNECTION LIMIT 6")
+    database.rows(f"GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}")
+
+    worker = database.start(f"--threads={threads}", "--burst", MQLITE_TEST_ROLE=role)
+
+    assert worker.ended_well()
+    assert ("only 6 are left" in worker.output, "needs up to" in worker.output) == (warns, warns)
