@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from tests.releases.releases import FORMAT_1, RELEASES, check_out, manage, restored
+from tests.releases.releases import FORMAT_1, FORMAT_4, RELEASES, check_out, manage, restored
 from tests.releases.test_running_workers import handled_by
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
@@ -17,13 +17,21 @@ pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("subprocesses", "r
 BACKLOG = [Draft(None, group_id=f"mixed {number % 40}") for number in range(400)]
 
 
-@pytest.mark.parametrize("commit", [commit for commit in RELEASES if commit != FORMAT_1])
-def test_workers_of_two_releases_deliver_each_message_once_and_in_order(commit, tmp_path):
+@pytest.mark.parametrize(
+    ("commit", "pool"),
+    [
+        *((commit, ()) for commit in RELEASES if commit != FORMAT_1),
+        (FORMAT_4, ("--processes=2",)),
+        (FORMAT_4, ("--pool=processes", "--processes=2")),
+    ],
+    ids=str,
+)
+def test_workers_of_two_releases_deliver_each_message_once_and_in_order(commit, pool, tmp_path):
     code = check_out(commit, tmp_path)
     with restored(commit, tmp_path) as database:
         assert manage(database, "migrate").ended_well()
         Queue.objects.configure("groups", retain_completed=3_600)
-        command = ("runworker", "--queues=groups")
+        command = ("runworker", "--queues=groups", *pool)
         workers = [manage(database, *command, code=code), manage(database, *command)]
         for worker in workers:
             worker.wait_ready()

@@ -11,7 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from django_mqlite.models import Message
 from django_mqlite.verbs.statistics.workers import registered_workers
+from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, protocol, supervisor
@@ -296,6 +298,35 @@ def test_child_beyond_its_timeout_is_replaced_and_its_message_retried(
     worker.wait_said(f"message #{message.pk} of {queue} will be delivered again: TimeoutError")
     assert "is stuck" in worker.output
     worker.stop()
+
+
+@pytest.mark.rule("14.3")
+def test_killed_child_fails_only_its_overdue_deliveries(queue, clock):
+    Message.objects.enqueue_many("jobs", range(4))
+    messages = Message.objects.claim("jobs", limit=4)
+    options = WorkerOptions(using="default", queues=("jobs",), children=1)
+    pool = ProcessPool(options, Shutdown(), on_finished=lambda: None)
+    by_token = {message.claimed_token: message for message in messages}
+    killed = SimpleNamespace(messages=by_token, unfinished=messages, unstarted={}, killed="stuck")
+    for message in messages:
+        pool.start(message)
+    pool._waiting.clear()
+    for index, left_ms in [(0, 1_500), (1, 1_500), (2, 9_000), (1, None)]:
+        deadline = left_ms and clock.ms + left_ms
+        pool.on_report(killed, protocol.Deadline(messages[index].claimed_token, deadline, left_ms))
+    clock.advance(2)
+    settles = PendingSettles(options, pool, handlers={}, entry=None, on_retry=lambda: None)
+
+    pool.on_exit(killed, "exited with code -9")
+    settles.collect()
+    settles.write()
+
+    rows = list(Message.objects.order_by("pk"))
+    assert [(row.delivery_count, row.interruptions) for row in rows] == [(1, 0), *[(0, 1)] * 3]
+    assert rows[0].errors[0]["message"].endswith("its timeout, 1.5 s")
+    pool.supervisor._is_closing = True
+    pool.supervisor.start()
+    pool.supervisor.close()
 
 
 @pytest.mark.rule("14.4")
