@@ -65,7 +65,8 @@ def environment_for(code: Path = ROOT) -> dict[str, str]:
 
 def manage(database: WorkerDatabase, *command: str, code: Path = ROOT) -> Worker:
     """Start `manage.py` of the project on this database."""
-    return database.run(*command, **environment_for(code))
+    # Celery puts the working directory first on sys.path, which spawned children inherit.
+    return database.run(*command, cwd=code, **environment_for(code))
 
 
 @contextmanager

@@ -315,7 +315,12 @@ class WorkerDatabase:
         return self.run("runworker", *arguments, **options)
 
     def run(
-        self, *command: str, launcher: str = "", module: str = "django", **environment: str
+        self,
+        *command: str,
+        launcher: str = "",
+        module: str = "django",
+        cwd: Path = ROOT,
+        **environment: str,
     ) -> Worker:
         """Start `manage.py` with this command, by a launcher of tests/support/launchers.py."""
         launch = ("-m", "tests.support.launchers", launcher) if launcher else ()
@@ -323,7 +328,7 @@ class WorkerDatabase:
         with log.open("wb") as output:
             popen = subprocess.Popen(
                 [sys.executable, *launch, "-m", module, *command],
-                cwd=ROOT,
+                cwd=cwd,
                 env={**os.environ, **self.environment(), **environment},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
