@@ -64,6 +64,13 @@ def start(database):
     return start
 
 
+def close_unstarted(parent):
+    """Close a supervisor whose thread has not run, without letting it start a child."""
+    parent._is_closing = True
+    parent.start()
+    parent.close()
+
+
 def row_of(database, message):
     row = database.row(message)
     return row["state"], row["delivery_count"], row["interruptions"]
@@ -152,8 +159,7 @@ def test_start_is_delayed_only_after_a_child_that_was_never_ready(monkeypatch, h
     while len(starts) < 8:
         seconds = parent.poll()
         now.at += 0 if parent.children else seconds
-    parent.start()
-    parent.close()
+    close_unstarted(parent)
 
     assert [later - earlier for earlier, later in pairwise(starts)] == pytest.approx(delays)
 
@@ -324,9 +330,7 @@ def test_killed_child_fails_only_its_overdue_deliveries(queue, clock):
     rows = list(Message.objects.order_by("pk"))
     assert [(row.delivery_count, row.interruptions) for row in rows] == [(1, 0), *[(0, 1)] * 3]
     assert rows[0].errors[0]["message"].endswith("its timeout, 1.5 s")
-    pool.supervisor._is_closing = True
-    pool.supervisor.start()
-    pool.supervisor.close()
+    close_unstarted(pool.supervisor)
 
 
 @pytest.mark.rule("14.4")
