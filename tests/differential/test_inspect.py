@@ -41,6 +41,7 @@ def test_ping_reaches_only_its_destination(busy):
 
 
 def test_active_describes_the_running_task(busy):
+    wait_until(lambda: replies(busy.site, "active()")[0][0]["worker_pid"], "the pid of the child")
     (task,), idle = replies(busy.site, "active()")
 
     assert idle == []

@@ -8,6 +8,7 @@ import logging
 import re
 import shutil
 from pathlib import Path
+from threading import get_ident
 from types import SimpleNamespace
 
 import pytest
@@ -235,8 +236,12 @@ def test_failing_database_is_logged_once_and_ends_the_process(queue, monkeypatch
     assert (result.code, result.running) == (1, 0)
     assert isinstance(result.error, OperationalError)
     assert len(attempts) == 4  # after 0, 25, 50 and 75 s
-    (failure,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
-    assert "check its free space and the system log" in failure.getMessage()
+    # Threads and objects that earlier tests have left behind may log too.
+    records = [r for r in caplog.records if r.name.startswith("django_mqlite")]
+    warnings = [r for r in records if r.levelno >= logging.WARNING and r.thread == get_ident()]
+    failures = [r.getMessage() for r in warnings if "database" in r.getMessage()]
+    assert len(failures) == 1, failures
+    assert "check its free space and the system log" in failures[0]
 
 
 @pytest.mark.django_db(transaction=True)
