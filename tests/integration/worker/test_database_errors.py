@@ -4,11 +4,12 @@ A database that is locked when a message is settled: test_consumer.py. The delay
 attempts: tests/unit.
 """
 
+import gc
 import logging
 import re
 import shutil
+import threading
 from pathlib import Path
-from threading import get_ident
 from types import SimpleNamespace
 
 import pytest
@@ -219,6 +220,9 @@ def raising(error):
 
 @pytest.mark.django_db(transaction=True)
 def test_failing_database_is_logged_once_and_ends_the_process(queue, monkeypatch, caplog):
+    gc.collect()  # asyncio logs the tasks that earlier tests have left behind
+    others = {thread.ident for thread in threading.enumerate()} - {threading.get_ident()}
+    caplog.clear()
     caplog.set_level(logging.INFO)
     attempts = []
 
@@ -236,10 +240,8 @@ def test_failing_database_is_logged_once_and_ends_the_process(queue, monkeypatch
     assert (result.code, result.running) == (1, 0)
     assert isinstance(result.error, OperationalError)
     assert len(attempts) == 4  # after 0, 25, 50 and 75 s
-    # Threads and objects that earlier tests have left behind may log too.
-    records = [r for r in caplog.records if r.name.startswith("django_mqlite")]
-    warnings = [r for r in records if r.levelno >= logging.WARNING and r.thread == get_ident()]
-    failures = [r.getMessage() for r in warnings if "database" in r.getMessage()]
+    own = [record for record in caplog.records if record.thread not in others]
+    failures = [record.getMessage() for record in own if record.levelno >= logging.WARNING]
     assert len(failures) == 1, failures
     assert "check its free space and the system log" in failures[0]
 
