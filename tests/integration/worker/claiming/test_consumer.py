@@ -14,7 +14,9 @@ from django_mqlite.doorbell import postgresql, sqlite
 from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
+from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
+from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
 from django_mqlite.worker.claiming.consumer import Consumer
@@ -25,7 +27,7 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.upkeep import sweep_timer
 from django_mqlite.worker.upkeep.reaper import Reaper
-from django_mqlite.worker.upkeep.registry import release_all
+from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
 from django_mqlite.worker.upkeep.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
 from tests.settings import ENGINE
 from tests.support.statements import writes_of
@@ -494,6 +496,18 @@ class FakeEntry:
 
     def set_queues(self, queues):
         pass
+
+
+def test_added_queue_is_registered_before_its_first_task_starts(queue, make_consumer, pool):
+    Queue.objects.create_queue("mail")
+    task = Message.objects.enqueue("mail", b"{}", content_type=TASK)
+    queues = {"queues": ("jobs",), "dormant_queues": ("mail",)}
+    consumer = make_consumer(entry=WorkerEntry(WorkerOptions(using="default", **queues)), **queues)
+
+    consumer.poll()
+
+    assert pool.running_ids == [task.pk]
+    assert list(registered_workers("default")[0].queues) == ["jobs", "mail"]
 
 
 def test_delivery_is_counted_once_by_its_outcome(queue, make_consumer, pool):
