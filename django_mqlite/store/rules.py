@@ -16,6 +16,19 @@ IS_HELD = f"(locked_until > %(now)s OR {OF_WORKER})"
 """The condition that a lease is valid. A worker's lease outlasts its deadline until it is released:
 nobody else has had the message or its slot, so the worker can safely renew or settle it."""
 
+MAY_WAIT = f"""(delivery_count = 0
+        AND coalesce(nullif(max_delivery_count, 0),
+                     (SELECT max_delivery_count FROM mqlite_queues WHERE name = %(queue)s)) > 1
+        AND coalesce(content_type, '') <> '{CELERY}'
+        AND (expires_at = 0 OR expires_at > %(now)s + 1000)
+        AND length(body) <= 65536)"""
+"""The condition that a worker may prefetch an active message.
+
+A crash counts as an attempt of the waiting messages too. It must not be their last one, as any is
+for Celery by default, nor the second that they lose in this way. The other conditions keep a
+message from starting after its time to live, and limit the worker's memory.
+"""
+
 CRASHED_AGAIN = "m.delivery_count > 1 AND m.error_class = 'WorkerDied'"
 """The condition that the previous delivery of the message `m` also ended with a dead worker."""
 

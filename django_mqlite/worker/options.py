@@ -11,6 +11,7 @@ DEFAULT_THREADS = 8
 MAX_THREADS = 1_000
 """Each thread has its own connection, with three open files; coroutines share the slots."""
 MAX_PROCESSES = 256
+MAX_PREFETCH = 1_000
 
 
 def worker_name() -> str:
@@ -40,6 +41,7 @@ class WorkerOptions:
     Handlers run in `children` processes, or if that is 0, in the worker's own. The threads and the
     limits apply to each such process; with `in_main_thread`, it runs one handler at a time there.
     `queue_threads` reserves some of the `threads` for single queues; the others share the rest.
+    `prefetch` is the number of messages that the whole worker may claim beyond its free slots.
     `dormant_queues` are served too, once a task is next in them, and so are the queues in
     `selection` that an extension creates later.
     An `embedded` worker runs in another program, such as `celery worker`. It outlives the parent of
@@ -54,6 +56,7 @@ class WorkerOptions:
     children: int = 0
     threads: int = DEFAULT_THREADS
     queue_threads: Mapping[str, int] = field(default_factory=dict)
+    prefetch: int = 0
     burst: bool = False
     max_messages: int | None = None
     max_memory_mb: int | None = None

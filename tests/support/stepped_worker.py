@@ -25,6 +25,7 @@ class SteppedWorker:
         self.pool = ThreadPool(
             executor.run, threads=threads, on_finished=lambda: None, in_main_thread=True
         )
+        self.pool._commit_in_batch = None  # no loop runs while a handler does
         self.consumer = consumer.Consumer(
             WorkerOptions(using="default", queues=queues, threads=threads),
             {},
@@ -42,8 +43,6 @@ class SteppedWorker:
         self.consumer.poll()
 
     def run_handlers(self) -> None:
-        for message in self.pool.running:
-            message.delivery.commit_in_batch = None  # no loop runs meanwhile
         self.pool._run_waiting()
 
     def step(self) -> None:

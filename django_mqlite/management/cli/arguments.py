@@ -58,11 +58,13 @@ def queue_names(value: str | Iterable[str]) -> tuple[str, ...]:
     return found
 
 
-def count(text: str, *, maximum: int = MAX_INTEGER) -> int:
-    """Return a whole number from 1 to `maximum`, by default the largest of the database."""
+def count(text: str, *, minimum: int = 1, maximum: int = MAX_INTEGER) -> int:
+    """Return a whole number from `minimum` to `maximum`, by default the largest of the database."""
     is_number = text.isascii() and text.isdecimal() and len(text) < 20
-    if not (is_number and 1 <= int(text) <= maximum):
-        raise ArgumentTypeError(f"Invalid number {text!r}: use a whole number from 1 to {maximum}.")
+    if not (is_number and minimum <= int(text) <= maximum):
+        raise ArgumentTypeError(
+            f"Invalid number {text!r}: use a whole number from {minimum} to {maximum}."
+        )
     return int(text)
 
 

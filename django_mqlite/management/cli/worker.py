@@ -23,6 +23,7 @@ from django_mqlite.worker.claiming.queue_threads import threads_by_queue, total_
 from django_mqlite.worker.claiming.startup import check_writable, dormant_queues, served_queues
 from django_mqlite.worker.options import (
     DEFAULT_THREADS,
+    MAX_PREFETCH,
     MAX_PROCESSES,
     MAX_THREADS,
     QueueSelection,
@@ -83,6 +84,14 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         metavar="N",
         help=f"processes, up to {MAX_PROCESSES} (1; with --pool processes, one per CPU, at most "
         f"{DEFAULT_THREADS})",
+    )
+    add(
+        "--prefetch",
+        type=partial(count, minimum=0, maximum=MAX_PREFETCH),
+        default=0,
+        metavar="N",
+        help=f"claim up to N messages, at most {MAX_PREFETCH:,}, beyond the free threads while "
+        "handlers are quick; a crash then repeats more tasks (0)",
     )
     add("--burst", action="store_true", help="exit when no messages are left to claim")
     add("--max-messages", type=count, metavar="N", help="exit after N messages")
@@ -220,10 +229,19 @@ def _name_and_threads(entry: str) -> tuple[str, int | None]:
 
 def check_worker_options(options: Options) -> None:
     """Check each option and their combination, because call_command() does not parse them."""
-    _given_queues(options["queues"])
+    given = _given_queues(options["queues"])
     for name, maximum in (("threads", MAX_THREADS), ("processes", MAX_PROCESSES)):
         if options[name] is not None and not 1 <= options[name] <= maximum:
             raise CommandError(f"--{name} must be from 1 to {maximum:,}, not {options[name]:,}.")
+    if not 0 <= options["prefetch"] <= MAX_PREFETCH:
+        raise CommandError(
+            f"--prefetch must be from 0 to {MAX_PREFETCH:,}, not {options['prefetch']:,}."
+        )
+    if options["prefetch"] and any(given.values()):
+        raise CommandError(
+            "--prefetch needs threads that all queues share: leave out the numbers in --queues, or "
+            "start a separate worker for the queue with the quick tasks."
+        )
     if options["reload"] and (options["processes"] or 1) > 1:
         raise CommandError("--reload runs one process: leave out --processes.")
     if options["pool"] not in POOLS:
@@ -242,7 +260,7 @@ def _check_process_pool(options: Options) -> None:
         )
 
 
-OPTIONS = ("burst", "max_messages", "max_memory_mb", "shutdown_timeout", "reaper")
+OPTIONS = ("prefetch", "burst", "max_messages", "max_memory_mb", "shutdown_timeout", "reaper")
 """The options that are passed to WorkerOptions unchanged."""
 
 

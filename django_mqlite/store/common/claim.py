@@ -29,6 +29,7 @@ class Claim(Subject, Protocol):
     def turns(self) -> Turns: ...
 
     CLAIM: Statement
+    PREFETCH: Statement
     CLAIM_DEFERRED: Statement
     CLAIM_AND_DELETE: Statement
     HAS_LINES: Statement
@@ -62,6 +63,27 @@ class Claim(Subject, Protocol):
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
+        )
+        return in_claim_order(rows)
+
+    def prefetch(
+        self, last: MessageRow, *, now: int, limit: int, secret: str, worker: str | None
+    ) -> list[MessageRow]:
+        """Claim the messages that follow `last` in its queue and priority, while they MAY_WAIT.
+
+        Returns none from a queue that is fair or has a limit.
+        """
+        rows = self.PREFETCH.all(
+            self.connection,
+            queue=last.queue,
+            priority=last.priority,
+            after=last.id,
+            now=now,
+            limit=limit,
+            within_limits=False,
+            secret=secret,
+            worker=worker,
+            lock_duration=None,
         )
         return in_claim_order(rows)
 

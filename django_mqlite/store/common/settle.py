@@ -92,6 +92,18 @@ class Settle(Subject, Protocol):
             return result
         return self.abandon(lease, now=now, delay=delay, chance=0, error=error)
 
+    UNCLAIM: Statement = Statement("""
+        UPDATE mqlite_messages
+           SET state = 'active', delivery_count = delivery_count - 1,
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND lock_token = %(lock_token)s
+    """)
+
+    def unclaim(self, lease: Lease) -> bool:
+        """Return a message to its place as if it had not been claimed; False for a lost lease."""
+        self.lock_messages([lease.id])
+        return bool(self.UNCLAIM.run(self.connection, id=lease.id, lock_token=lease.lock_token))
+
     def _backoff(self, lease: Lease, chance: float) -> int:
         row = self.BACKOFF.one(self.connection, id=lease.id)
         if row is None:

@@ -2,7 +2,7 @@
 
 from ..common import claim as common
 from ..rows import MessageRow
-from ..rules import IS_LIMITED, UNFINISHED
+from ..rules import IS_LIMITED, MAY_WAIT, UNFINISHED
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 from .locks import ATTEMPTS, LINES, lock_names
@@ -59,6 +59,32 @@ class Claim(PostgreSQL, common.Claim):
                AND {IS_OPEN}
              ORDER BY priority DESC, id
              LIMIT %(limit)s
+               FOR NO KEY UPDATE SKIP LOCKED)
+        UPDATE mqlite_messages AS m
+           {LOCK}
+          FROM {TAKEN}
+         WHERE m.id = ANY (taken.ids) AND m.state || '' = 'active' AND NOT m.blocked
+        RETURNING {M_COLUMNS}
+    """)
+
+    # Served by mqlite_messages_active, like CLAIM; with "priority =", the primary key would also
+    # have the order. No message overtakes one that may not wait, and those behind it are not locked.
+    PREFETCH = Statement(f"""
+        WITH following AS MATERIALIZED (
+            SELECT id, bool_and({MAY_WAIT}) OVER so_far AS all_may_wait
+              FROM mqlite_messages
+             WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
+               AND priority BETWEEN %(priority)s AND %(priority)s AND id > %(after)s
+               AND (expires_at = 0 OR expires_at > %(now)s)
+               AND {IS_OPEN}
+            WINDOW so_far AS (ORDER BY priority DESC, id ROWS UNBOUNDED PRECEDING)
+             ORDER BY priority DESC, id
+             LIMIT %(limit)s),
+        taken AS MATERIALIZED (
+            SELECT id, {TAKEN_AT}
+              FROM mqlite_messages
+             WHERE id = ANY (ARRAY(SELECT id FROM following WHERE all_may_wait))
+               AND state || '' = 'active' AND NOT blocked AND {MAY_WAIT}
                FOR NO KEY UPDATE SKIP LOCKED)
         UPDATE mqlite_messages AS m
            {LOCK}

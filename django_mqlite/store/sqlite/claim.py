@@ -1,7 +1,7 @@
 """Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
 
 from ..common import claim as common
-from ..rules import IS_LIMITED, UNFINISHED
+from ..rules import IS_LIMITED, MAY_WAIT, UNFINISHED
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 
@@ -58,6 +58,23 @@ class Claim(SQLite, common.Claim):
                          AND (expires_at = 0 OR expires_at > %(now)s)
                        ORDER BY priority DESC, id
                        LIMIT {LIMIT_IF_OPEN})
+           AND state = 'active' AND blocked = 0
+        RETURNING {MESSAGE_COLUMNS}
+    """)
+
+    # Served by mqlite_messages_active, like CLAIM. No message overtakes one that may not wait.
+    PREFETCH = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           {LOCK}
+         WHERE id IN (SELECT id
+                        FROM (SELECT id, min({MAY_WAIT}) OVER so_far AS all_may_wait
+                                FROM mqlite_messages INDEXED BY mqlite_messages_active
+                               WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
+                                 AND priority = %(priority)s AND id > %(after)s
+                                 AND (expires_at = 0 OR expires_at > %(now)s)
+                              WINDOW so_far AS (ORDER BY id ROWS UNBOUNDED PRECEDING)
+                               LIMIT {LIMIT_IF_OPEN})
+                       WHERE all_may_wait)
            AND state = 'active' AND blocked = 0
         RETURNING {MESSAGE_COLUMNS}
     """)

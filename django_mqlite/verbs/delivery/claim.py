@@ -29,6 +29,7 @@ from .claim_rows import (
     claim_rows,
     delete_rows,
     most_per_statement,
+    prefetch_rows,
 )
 from .holds import without_followers
 from .round_trip import claim_from_positions, complete_and_claim, mark_handed_over
@@ -223,7 +224,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         return store.round_trip.claimable_queues(lanes, now=timing.now_ms())
 
     @verb(deletes=True)
-    def settle_and_claim(
+    def settle_and_claim(  # noqa: PLR0913
         self,
         settlements: Sequence[Settlement],
         queues: Iterable[str],
@@ -233,6 +234,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         secret: str | None = None,
         shares: Shares | None = None,
         positions: ScanPositions | None = None,
+        prefetch: int = 0,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
@@ -241,11 +243,12 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         a long transaction holds the message's group: the lease was renewed, so try again later.
         `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
         On a database server, a call may claim no more than most_per_statement() messages.
+        If there are `limit` messages, up to `prefetch` follow that may wait for their start.
 
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.
         """
-        claim = Claim(limit=limit, worker=worker, secret=secret, wait=False)
+        claim = Claim(limit=limit, worker=worker, secret=secret, wait=False, prefetch=prefetch)
         return self._settle_and_claim(
             settlements, list(queues), claim, shares or {None: limit}, positions or ScanPositions()
         )
@@ -260,7 +263,8 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         positions: ScanPositions,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         connection = self.connection
-        if for_connection(connection).round_trip and positions.declined.isdisjoint(queues):
+        is_plain = not claim.prefetch and positions.declined.isdisjoint(queues)
+        if is_plain and for_connection(connection).round_trip:
             request = _request(positions.lanes(queues), claim, shares)
             if (
                 rows := complete_and_claim(connection, settlements, request, positions)
@@ -271,6 +275,9 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         with restoring_states(settlements), write_transaction(self.database) as (_, now):
             held = settle_or_postpone(connection, settlements, now=now)
             claims = list(_claim_in_order(connection, queues, claim, shares, positions, now=now))
+            rows = [row for claimed in claims for row in claimed.rows]
+            if claim.prefetch and len(rows) == claim.limit:
+                claims.append(prefetch_rows(connection, rows[-1], claim, now=now))
         return held, self._readable(connection, *claims)
 
     def of_leases(self, leases: Sequence[Lease]) -> list[MessageT]:

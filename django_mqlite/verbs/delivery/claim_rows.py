@@ -24,7 +24,7 @@ class Claim(NamedTuple):
 
     `secret` begins the lock tokens, and is random by default. After `max_bytes` of bodies, no more
     messages are claimed. Without `wait`, nothing is claimed from a queue whose limits another
-    transaction is using.
+    transaction is using. `prefetch` is the number of messages that a worker wants beyond `limit`.
     """
 
     limit: int = 1
@@ -34,6 +34,7 @@ class Claim(NamedTuple):
     attempt_id: str | None = None
     max_bytes: int = MAX_BYTES
     wait: bool = True
+    prefetch: int = 0
 
 
 Take = Callable[..., list[MessageRow]]
@@ -118,6 +119,17 @@ def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now
         ),
     )
     return _once_per_attempt(connection, queue, claim, taking, now=now)
+
+
+def prefetch_rows(
+    connection: BaseDatabaseWrapper, last: MessageRow, claim: Claim, *, now: int
+) -> Claimed:
+    """Claim the messages that may wait for a slot, after the `last` one that has got one."""
+    secret = claim.secret or secrets.token_hex(16)
+    rows = for_connection(connection).claim.prefetch(
+        last, now=now, limit=claim.prefetch, secret=secret, worker=claim.worker
+    )
+    return Claimed(without_followers(connection, rows))
 
 
 def _skipping_followers(connection: BaseDatabaseWrapper, take: Take) -> Take:

@@ -34,6 +34,9 @@ from .progress import keep_newest_progress
 if TYPE_CHECKING:
     from ...models import Message
 
+UNSTARTED = Abandonment(delay_ms=0, counts=False)
+"""The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
+
 
 @dataclass(slots=True)
 class Settlement:
@@ -240,6 +243,8 @@ def report_completed(
 def _settle_one(
     connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
 ) -> bool:
+    if settlement.outcome is UNSTARTED:
+        return _unclaim(connection, settlement.message, lease)
     result = _settle_in_store(connection, settlement, lease, now=now)
     if result is None or result.repeated:
         return result is not None
@@ -268,6 +273,13 @@ def _settle_one(
         )
         ring_after_commit(connection)
     return True
+
+
+def _unclaim(connection: BaseDatabaseWrapper, message: "Message", lease: Lease) -> bool:
+    if is_held := for_connection(connection).settle.unclaim(lease):
+        message.state = State.ACTIVE
+        ring_after_commit(connection)
+    return is_held
 
 
 def send_dead_lettered(

@@ -42,6 +42,7 @@ class Plan:
     queues: Sequence[str] = ()
     limit: int = 0
     shares: Shares | None = None
+    prefetch: int = 0
     is_guess: bool = False
     """True if no query has shown that the queues have messages."""
 

@@ -144,6 +144,8 @@ class LeaseRenewer:
         if is_settled(message):  # the state is set before a settle is committed
             return
         self._lost.add(message.claimed_token)
+        if self._pool.prefetch.has(message):
+            self._pool.prefetch.expire()
         if not message.delivery.has_ended:  # otherwise the consumer finds out, and logs it
             self._pool.end_lease(message, discarded=discarded)
 

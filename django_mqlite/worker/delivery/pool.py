@@ -7,8 +7,8 @@ from threading import Event
 from typing import NamedTuple
 
 from ...models import Message
-from ...types import Abandonment
-from ...verbs.delivery.settle import Settlement
+from ...verbs.delivery.settle import UNSTARTED, Settlement
+from .prefetch import Prefetch
 
 
 class Unfinished(NamedTuple):
@@ -19,9 +19,8 @@ class Unfinished(NamedTuple):
 
 
 def unstarted(message: Message) -> Settlement:
-    """Return an uncounted retry. After an interruption, a Celery task would count as lost."""
-    retry = Abandonment(delay_ms=1, counts=False)
-    return Settlement(message, retry, "its worker stopped before it began")
+    """Return the undoing of a claim. After an interruption, a Celery task would count as lost."""
+    return Settlement(message, UNSTARTED)
 
 
 class Pool(ABC):
@@ -40,6 +39,7 @@ class Pool(ABC):
         """Call `on_finished`, in any thread, when take_finished() has something to return."""
         self.busy = Event()
         """Set when a message is started. The lease renewer waits for it while no handler runs."""
+        self.prefetch = Prefetch()
         self._on_finished = on_finished
         # Keyed by id(): after a lost lease two deliveries of one message may run at once.
         self._running: dict[int, Message] = {}
@@ -89,6 +89,11 @@ class Pool(ABC):
         if not self.busy.is_set():
             self.busy.set()
 
+    def start_prefetched(self) -> None:
+        """Fill the free slots. Usually, each slot passes to a prefetched message by itself."""
+        while self.prefetch.messages and self.free and (message := self.prefetch.take()):
+            self.start(message)
+
     @abstractmethod
     def _start(self, message: Message) -> None: ...
 
@@ -136,6 +141,16 @@ class Pool(ABC):
 
     @abstractmethod
     def _free_slot(self, message: Message) -> None: ...
+
+    def _pass_slot(self, ended: Settlement) -> Message | None:
+        """Give the slot to the next prefetched message, and return that for the caller to run.
+
+        If there is one, the outcome is kept without waking the main loop.
+        """
+        if successor := self.prefetch.take():
+            self._running[id(successor)] = successor  # first, so that the slot is never free
+            self._finished.append(ended)
+        return successor
 
     def _report(self, outcome: Settlement | Unfinished) -> None:
         self._finished.append(outcome)

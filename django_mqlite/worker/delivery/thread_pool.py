@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -120,8 +121,6 @@ class ThreadPool(Pool):
         return any(m.delivery.own_queries or has_open_transaction() for m in self.awaited)
 
     def _start(self, message: Message) -> None:
-        delivery = message.delivery
-        delivery.on_deadline, delivery.commit_in_batch = self._watch, self._commit_in_batch
         self._waiting.append(message)
         self._wake_thread()
 
@@ -186,8 +185,10 @@ class ThreadPool(Pool):
 
     def _begin(self, message: Message) -> None:
         """Run the handler. is_async is called here because it may import the module of a task."""
+        delivery = message.delivery
+        delivery.on_deadline, delivery.commit_in_batch = self._watch, self._commit_in_batch
         if self._parent is not None:
-            self._parent.report_start(message.delivery)
+            self._parent.report_start(delivery)
         try:
             is_async = self._loop is not None and self._is_async(message)
         except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery
@@ -195,15 +196,21 @@ class ThreadPool(Pool):
             return
         if is_async and self._loop is not None:
             self._in_loop.add(id(message))
-            self._loop.start(message, self._finish)
+            self._loop.start(message, partial(self._finish, is_in_loop=True))
         else:
             self._finish(self._run(message))
 
-    def _finish(self, finished: DeliveryResult) -> None:
+    def _finish(self, finished: DeliveryResult, *, is_in_loop: bool = False) -> None:
         finished.message.delivery.end()
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished)
-        self._report(finished.settlement())
+        settlement = finished.settlement()
+        if self.prefetch.messages and (successor := self._pass_slot(settlement)):
+            self._waiting.append(successor)
+            if is_in_loop:  # a thread goes on by itself
+                self._wake_thread()
+        else:
+            self._report(settlement)
 
 
 def _log_failed_after_settle(finished: DeliveryResult) -> None:

@@ -55,7 +55,7 @@ class WorkerEntry:
         self._tally = Tally()
         self._written: Tallies = {}
         self._tasks = TaskCounter()
-        self._ended: list[tuple[str, str, datetime | None, datetime, int, TaskMessage | None]] = []
+        self._ended: list[tuple[str, str, datetime | None, int, int, TaskMessage | None]] = []
 
     def set_queues(self, queues: tuple[str, ...]) -> None:
         """Register the worker for these queues at the next refresh()."""
@@ -74,9 +74,8 @@ class WorkerEntry:
         )
         now = ended_ms or timing.now_ms()
         state = State.SCHEDULED if message.delivery.has_retry else message.state
-        self._ended.append(
-            (message.queue, state, message.visible_at, message.claimed_at, now, task)
-        )
+        started_ms = _epoch_ms(message.claimed_at) + message.delivery.queued_ms
+        self._ended.append((message.queue, state, message.visible_at, started_ms, now, task))
         if len(self._ended) >= TALLY_BATCH:
             self._add_ended()
 
@@ -90,10 +89,9 @@ class WorkerEntry:
         self._unknown_tasks[task] = timing.now_ms()
 
     def _add_ended(self) -> None:
-        for queue, state, due_at, claimed_at, now, task in self._ended:
-            claimed_ms = _epoch_ms(claimed_at)
-            waited_ms = claimed_ms - _epoch_ms(due_at) if due_at else 0
-            ran_ms = now - claimed_ms
+        for queue, state, due_at, started_ms, now, task in self._ended:
+            waited_ms = started_ms - _epoch_ms(due_at) if due_at else 0
+            ran_ms = now - started_ms
             self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
             if task:
                 self._tasks.add(task[0] or "", queue, (now, task[1], state, waited_ms, ran_ms))
@@ -112,6 +110,7 @@ class WorkerEntry:
 
     def _write(self, in_flight: int, stacks: Stacks = dict, *, is_last: bool = False) -> None:
         options = self._options
+        slots = options.threads * options.processes
         since = timing.now_ms() - 2 * LONGEST_POSTPONEMENT_MS  # a call would have returned by now
         self._unknown_tasks = {task: at for task, at in self._unknown_tasks.items() if at > since}
         deliveries = self._recent()
@@ -125,9 +124,9 @@ class WorkerEntry:
                 pid=self._process.pid,
                 process_started_at=self._process.started_at,
                 queues=self._options.queues,
-                slots=options.threads * options.processes,
+                slots=slots,
                 queue_slots={q: n * options.processes for q, n in options.queue_threads.items()},
-                in_flight=in_flight,
+                in_flight=min(in_flight, slots),  # a slot may just have passed to another message
                 started_at=self._started_at,
                 reaps=self._options.reaper,
                 unknown_tasks=tuple(self._unknown_tasks),
