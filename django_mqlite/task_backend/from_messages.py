@@ -159,9 +159,12 @@ def _missing_function(unknown: UnknownTask) -> Callable[..., None]:
     return missing
 
 
-def task_of(message: "Message", call: CallFacts) -> AnyTask:
-    """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it."""
-    path, named = message.subject or "", named_task(message)
+def task_of(message: "Message", call: CallFacts, named: AnyTask | None = None) -> AnyTask:
+    """Return the Task as it was enqueued. Raises UnknownTask, also if TASKS no longer allows it.
+
+    `named` is the result of named_task(), if the caller has it.
+    """
+    path, named = message.subject or "", named or named_task(message)
     if call.typed_call is not None and _is_from_outside(message):
         raise UnknownTask(path, "a task that is sent over HTTP takes only plain JSON")
     properties = message.properties or {}

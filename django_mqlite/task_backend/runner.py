@@ -130,7 +130,7 @@ def _send_in_thread(message: "Message", exception: BaseException | None) -> None
 def handler_of(message: "Message") -> Handler:
     """Return the handler of a task's message: a function, or a coroutine for an async task."""
     try:
-        task = named_task(message)
+        task = message.delivery.task = named_task(message)
         stored = message.queue, (message.properties or {}).get("options")
         last_task, last_stored, handler = _last_handlers.get(task.func, (None, None, None))
         if handler is None or last_task is not task or last_stored != stored:
@@ -184,7 +184,6 @@ def run(message: "Message") -> HandlerResult:
     if is_observed("task_started"):
         send_signal("task_started", attempt.sender, attempt.result)
     value = attempt.task.func(*args, **kwargs)
-    check_has_run(value)
     return attempt.succeeded(value)
 
 
@@ -200,7 +199,6 @@ async def run_async(message: "Message") -> HandlerResult:
     if is_observed("task_started"):
         await asend_signal("task_started", attempt.sender, attempt.result)
     value = await attempt.task.func(*args, **kwargs)
-    check_has_run(value)
     return attempt.succeeded(value)
 
 
@@ -223,7 +221,7 @@ class Attempt:
         Invalid settings raise here, before the task runs.
         """
         call = call_facts(message)
-        task = task_of(message, call)
+        task = task_of(message, call, message.delivery.task)
         try:
             check_shape(task.func, len(call.args), tuple(call.kwargs), task.takes_context)
         except TypeError as error:
@@ -276,15 +274,16 @@ class Attempt:
 
     def succeeded(self, value: object) -> HandlerResult:
         """Store the return value, and send task_finished after commit."""
+        if value is None:
+            self.message.delivery.on_completed, self.message.result = send_succeeded, None
+            return _completed_with_none(self.retain_ms)
+        check_has_run(value)
         try:
             encoded = encoded_value(value, typed=self.typed_results)
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
         self.message.delivery.on_completed = send_succeeded
-        if value is None:
-            self.message.result = None
-            return _completed_with_none(self.retain_ms)
         self.message.result = json.loads(encoded)
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
 

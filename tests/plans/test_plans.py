@@ -94,6 +94,10 @@ EXPECTED = {
         "INDEX mqlite_messages_deferred (queue=? AND id=? AND state=? AND rowid=?)",
     },
     "claim.HAS_LINES": {"INDEX mqlite_messages_head (queue=? AND line>?)"},
+    "claim.PREFETCH": {
+        BY_ID,
+        "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority=? AND id>?)",
+    },
     "claim.REPLAY_ATTEMPT": {BY_ID},
     "duplicates.HOLDERS": {UNIQUE_KEY},
     "enqueue.ENQUEUE": {UNIQUE_KEY},
@@ -210,6 +214,7 @@ EXPECTED = {
     "settle.DEFER": {BY_ID},
     "settle.REJECT": {BY_ID},
     "settle.REPLACE_BODY": {BY_ID},
+    "settle.UNCLAIM": {BY_ID},
     "settle.RETRY_UNCOUNTED": {BY_ID},
     "leases.SET_PROGRESS": {BY_ID},
     "leases.KEEP_PROGRESS": {BY_ID},

@@ -20,18 +20,24 @@ from django_mqlite.worker.shutdown import Shutdown
 class SteppedWorker:
     """A worker without a reaper or a doorbell, so only its own actions lead to a claim."""
 
-    def __init__(self, *queues, threads=8):
-        executor = Executor(handlers={}, using="default")
+    def __init__(self, *queues, threads=8, handlers=None, entry=None, **options):
+        executor = Executor(handlers=handlers or {}, using="default")
         self.pool = ThreadPool(
-            executor.run, threads=threads, on_finished=lambda: None, in_main_thread=True
+            executor.run,
+            threads=threads,
+            on_finished=lambda: None,
+            is_async=executor.is_async,
+            loop=SimpleNamespace(),  # only its presence matters to handlers that are not async
+            in_main_thread=True,
         )
         self.pool._commit_in_batch = None  # no loop runs while a handler does
         self.consumer = consumer.Consumer(
-            WorkerOptions(using="default", queues=queues, threads=threads),
+            WorkerOptions(using="default", queues=queues, threads=threads, **options),
             {},
             pool=self.pool,
             wakeup=SimpleNamespace(poll_interval=1),
             shutdown=Shutdown(),
+            entry=entry,
         )
 
     @property

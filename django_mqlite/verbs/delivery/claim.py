@@ -263,12 +263,10 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         positions: ScanPositions,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         connection = self.connection
-        is_plain = not claim.prefetch and positions.declined.isdisjoint(queues)
-        if is_plain and for_connection(connection).round_trip:
+        if for_connection(connection).round_trip and positions.declined.isdisjoint(queues):
             request = _request(positions.lanes(queues), claim, shares)
-            if (
-                rows := complete_and_claim(connection, settlements, request, positions)
-            ) is not None:
+            rows = complete_and_claim(connection, settlements, request, positions, claim.prefetch)
+            if rows is not None:
                 messages = self._readable(connection, Claimed(rows))
                 mark_handed_over(messages, settlements)
                 return [True] * len(settlements), messages

@@ -31,10 +31,11 @@ def complete_and_claim(
     settlements: Sequence[Settlement],
     request: ClaimRequest,
     positions: ScanPositions,
+    prefetch: int = 0,
 ) -> list[MessageRow] | None:
     """Complete the deliveries and claim, in a statement that commits; return the claimed rows.
 
-    Only the rows of an optional app need a transaction around that statement.
+    Only the rows of an optional app and prefetching need a transaction around that statement.
     Returns None and changes nothing if the general statements are needed.
     """
     round_trip = for_connection(connection).round_trip
@@ -44,7 +45,7 @@ def complete_and_claim(
     messages = [settlement.message for settlement in settlements]
     states = [message.state for message in messages]
     timeouts, writes = service_timeouts(connection), writes_of(completions.values())
-    block = write_transaction(connection.alias) if writes else nullcontext()
+    block = write_transaction(connection.alias) if writes or prefetch else nullcontext()
     with restoring_states(settlements), block:
         _set_states(messages, [State.COMPLETED] * len(messages))  # or the renewer sees a lost lease
         with one_statement(connection) as (_, now):
@@ -59,15 +60,24 @@ def complete_and_claim(
         if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
             own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
         make_batched_writes(connection, writes, now=result.now)
+        rows = result.rows
+        if prefetch and len(rows) == request.limit:
+            rows = rows + for_connection(connection).claim.prefetch(
+                rows[-1],
+                now=result.now,
+                limit=prefetch,
+                secret=request.secret,
+                worker=request.worker,
+            )
     positions.advance(result)
     if successors := successors_of(completions.values()):
-        claimed = {row.body for row in result.rows}
+        claimed = {row.body for row in rows}
         if not all(new.body in claimed for new in successors):
             ring_after_commit(connection)
     ring_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
     try:
-        return without_followers(connection, result.rows)
+        return without_followers(connection, rows)
     except Error as error:
         raise FailedAfterCommit(*error.args) from None  # the cause would suggest a rollback
 

@@ -4,6 +4,7 @@ import math
 import time
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import repeat
 
 from django.db import connections
 
@@ -87,8 +88,9 @@ class QueueChoice:
         full = full_queues((*self.dormant.served, *self.dormant.waiting), shares)
         if not self._skipped <= full:
             self.expect_messages()
+        outcomes = [settlement.outcome for settlement in settlements]
         # Outcomes other than completions need a transaction with statements for each queue.
-        is_one_statement = all(isinstance(s.outcome, Completion) for s in settlements)
+        is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
         is_likely = free and (was_woken or settlements)
         if is_likely and is_one_statement and self._can_guess and (queues := self._guess(full)):
             limit = min(free, most_per_statement())
@@ -98,7 +100,7 @@ class QueueChoice:
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
         if not knows_commits:
             self.notice_commit()
-        expected = {new.queue for new in successors_of(s.outcome for s in settlements)}
+        expected = {new.queue for new in successors_of(outcomes)}
         if not (free and (expected or self._is_due)):
             return Plan()
         return Plan(queues=self._claimable(full, expected), limit=free, shares=shares)

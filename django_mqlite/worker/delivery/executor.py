@@ -39,18 +39,22 @@ class Executor:
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
-        extension = extension_for(message.content_type)
-        if extension and not extension.has_async_tasks:
-            return False
         if message.content_type != TASK:  # only a task may import code of the project
-            return handler_of(message, self.handlers).is_async
+            extension = extension_for(message.content_type)
+            if extension and not extension.has_async_tasks:
+                return False
+            return self._handler_of(message).is_async
         of_queue = self.handlers.get(message.queue)
         if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
             self._start(message, timeout_ms)  # the import may hang
-        is_async = self.contexts.new_context().run(handler_of, message, self.handlers).is_async
+        is_async = self.contexts.new_context().run(self._handler_of, message).is_async
         if timeout_ms:
             message.delivery.finish()
         return is_async
+
+    def _handler_of(self, message: Message) -> Handler:
+        message.delivery.handler = handler = handler_of(message, self.handlers)
+        return handler
 
     def _start(self, message: Message, timeout_ms: int | None) -> bool:
         """Start the delivery's timeout; return whether the delivery can be interrupted."""
@@ -62,7 +66,7 @@ class Executor:
         return self.contexts.new_context().run(self._run, message)
 
     def _run(self, message: Message) -> DeliveryResult:
-        handler = handler_of(message, self.handlers)
+        handler = message.delivery.handler or self._handler_of(message)
         own_thread = self.contexts.enter(message)
         message.delivery.thread = get_ident()
         close_old_connections()
@@ -96,7 +100,7 @@ class Executor:
         return result
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
-        handler = handler_of(message, self.handlers)
+        handler = message.delivery.handler or self._handler_of(message)
         message.delivery.start(timeout_of(handler, self.handlers))
         result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:

@@ -3,7 +3,6 @@
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -196,15 +195,15 @@ class ThreadPool(Pool):
             return
         if is_async and self._loop is not None:
             self._in_loop.add(id(message))
-            self._loop.start(message, partial(self._finish, is_in_loop=True))
+            self._loop.start(message, self._finish)
         else:
             self._finish(self._run(message))
 
-    def _finish(self, finished: DeliveryResult, *, is_in_loop: bool = False) -> None:
+    def _finish(self, finished: DeliveryResult) -> None:
         finished.message.delivery.end()
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished)
-        settlement = finished.settlement()
+        settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
         if self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
             if is_in_loop:  # a thread goes on by itself

@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from ... import timing
 from ...doorbell import database_path
-from ...extensions.tasks import task_content_types
+from ...extensions.tasks import extension_for
 from ...handlers.retries import LONGEST_POSTPONEMENT_MS
 from ...models import Message
 from ...timing import epoch_ms
@@ -69,9 +69,7 @@ class WorkerEntry:
         """
         if message.delivery.is_suspended:
             return
-        task = (
-            (message.subject, message.id) if message.content_type in task_content_types() else None
-        )
+        task = (message.subject, message.id) if extension_for(message.content_type) else None
         now = ended_ms or timing.now_ms()
         state = State.SCHEDULED if message.delivery.has_retry else message.state
         started_ms = _epoch_ms(message.claimed_at) + message.delivery.queued_ms

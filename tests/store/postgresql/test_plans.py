@@ -11,10 +11,11 @@ from django_mqlite.store import for_connection
 from django_mqlite.store.common.calls import ORDERS
 from django_mqlite.store.lanes import Lane
 from django_mqlite.store.postgresql.calls import Calls
+from django_mqlite.store.rows import MessageRow
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.holds import end_holds, renew_holds
-from django_mqlite.verbs.delivery.settle import Settlement
+from django_mqlite.verbs.delivery.settle import UNSTARTED, Settlement
 from django_mqlite.verbs.statistics.unfinished_calls import MAX_COUNTED
 from django_mqlite.verbs.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.worker.options import WorkerOptions
@@ -155,6 +156,20 @@ def use_statements(clock):
     entry.remove()
 
 
+def use_prefetch():
+    """Prefetch from the oldest end of the table, with other queues' messages behind it."""
+    enqueue_many("jobs", range(6))
+    _, claimed = messages.settle_and_claim([], ["jobs"], limit=2, worker="w", prefetch=64)
+    assert len(claimed) == 6
+    unstarted = [Settlement(message, UNSTARTED) for message in claimed]
+    assert all(messages.settle_and_claim(unstarted, [], limit=0, worker="w")[0])
+    with write_transaction("default") as (_, now):
+        first = MessageRow(id=0, queue="unique", state="locked")
+        store = for_connection(connection)
+        assert not store.claim.prefetch(first, now=now, limit=64, secret="s", worker="w")
+    assert len(messages.claim_and_delete("jobs", limit=6)) == 6
+
+
 def use_holds():
     """Discard a running call, and let the next one of its group wait for it."""
     for _ in range(2):
@@ -200,6 +215,7 @@ def test_statements_read_few_rows(queues, clock, history):
 
     with reads() as statements:
         use_functions()
+        use_prefetch()
         use_holds()
         use_statements(clock)
 
