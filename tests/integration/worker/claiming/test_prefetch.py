@@ -284,7 +284,7 @@ def test_crash_costs_a_waiting_message_one_attempt_at_most(start, make_queue):
 
 
 def test_suspect_runs_without_prefetched_messages_beside_it(start, queue, handled):
-    first, suspect, *_ = enqueue_many("jobs", range(9))
+    _, suspect, *_ = enqueue_many("jobs", range(9))
     deaths = [{"class": "django_mqlite.exceptions.WorkerDied"}] * 2
     overwrite(Message.objects.filter(pk=suspect.pk), delivery_count=2, errors=deaths)
     worker = start("jobs", threads=1)
