@@ -202,7 +202,7 @@ class DatabaseCollector(Collector):
         yield _gauge(
             "django_mqlite_worker_slots_busy",
             "Messages that the live workers are handling.",
-            sum(busy.values()),
+            sum(min(busy.get(worker.worker, 0), worker.slots) for worker in workers),
         )
         yield _queue_gauges(
             "django_mqlite_queue_workers",

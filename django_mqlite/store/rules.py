@@ -1,6 +1,7 @@
 """The numbers, conditions and column lists that every store uses."""
 
 from ..message import CELERY, TASK
+from ..message.task_properties import REPLY_TO
 from ..types import TEXT_OPTIONS, WORKER_TOKEN
 
 SCHEMA = "1"
@@ -20,13 +21,14 @@ MAY_WAIT = f"""(delivery_count = 0
         AND coalesce(nullif(max_delivery_count, 0),
                      (SELECT max_delivery_count FROM mqlite_queues WHERE name = %(queue)s)) > 1
         AND coalesce(content_type, '') <> '{CELERY}'
+        AND substr(coalesce(reply_to, ''), 1, {len(REPLY_TO)}) <> '{REPLY_TO}'
         AND (expires_at = 0 OR expires_at > %(now)s + 1000)
         AND length(body) <= 65536)"""
 """The condition that a worker may prefetch an active message.
 
-A crash counts as an attempt of the waiting messages too. It must not be their last one, as any is
-for Celery by default, nor the second that they lose in this way. The other conditions keep a
-message from starting after its time to live, and limit the worker's memory.
+A crash costs waiting messages an attempt, so only first attempts wait, and only if another one can
+follow; a Celery task has none by default. Cancelling a workflow would miss its waiting children.
+The last two conditions prevent a start after the time to live, and limit the worker's memory.
 """
 
 CRASHED_AGAIN = "m.delivery_count > 1 AND m.error_class = 'WorkerDied'"

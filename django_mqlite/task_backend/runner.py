@@ -140,6 +140,8 @@ def handler_of(message: "Message") -> Handler:
     except BaseException as error:
         if is_interrupt(error):
             raise
+        if message.delivery.task is None:  # if another import succeeded, it would lack its options
+            message.delivery.task = error
         # run() raises what is wrong.
         handler = Handler(queue=message.queue, function=run, timeout_ms=timeout_ms_of(message))
     if message.properties and WORKFLOW_ROLE in message.properties:
@@ -221,6 +223,8 @@ class Attempt:
         Invalid settings raise here, before the task runs.
         """
         call = call_facts(message)
+        if isinstance(message.delivery.task, BaseException):
+            raise message.delivery.task
         task = task_of(message, call, message.delivery.task)
         try:
             check_shape(task.func, len(call.args), tuple(call.kwargs), task.takes_context)

@@ -10,6 +10,7 @@ from ...types import Completion, Lease
 from ..rows import SettleResult
 from ..rules import MAX_UNCOUNTED_RETRIES
 from ..statement import Statement
+from .leases import NO_LEASE
 from .subject import Subject
 
 
@@ -92,17 +93,16 @@ class Settle(Subject, Protocol):
             return result
         return self.abandon(lease, now=now, delay=delay, chance=0, error=error)
 
-    UNCLAIM: Statement = Statement("""
+    UNCLAIM: Statement = Statement(f"""
         UPDATE mqlite_messages
-           SET state = 'active', delivery_count = delivery_count - 1,
-               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND lock_token = %(lock_token)s
+           SET state = 'active', delivery_count = delivery_count - 1, {NO_LEASE}
+         WHERE id = %(id)s AND queue || '' = %(queue)s AND lock_token = %(lock_token)s
     """)
 
     def unclaim(self, lease: Lease) -> bool:
         """Return a message to its place as if it had not been claimed; False for a lost lease."""
         self.lock_messages([lease.id])
-        return bool(self.UNCLAIM.run(self.connection, id=lease.id, lock_token=lease.lock_token))
+        return bool(self.UNCLAIM.run(self.connection, **lease._asdict()))
 
     def _backoff(self, lease: Lease, chance: float) -> int:
         row = self.BACKOFF.one(self.connection, id=lease.id)

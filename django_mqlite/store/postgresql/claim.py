@@ -68,7 +68,7 @@ class Claim(PostgreSQL, common.Claim):
     """)
 
     # Served by mqlite_messages_active, like CLAIM; with "priority =", the primary key would also
-    # have the order. No message overtakes one that may not wait, or is even locked behind it.
+    # have the order. It stops at the first message that may not wait, and locks no later row.
     PREFETCH = Statement(f"""
         WITH following AS MATERIALIZED (
             SELECT id, bool_and({MAY_WAIT}) OVER so_far AS all_may_wait

@@ -265,7 +265,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         connection = self.connection
         if for_connection(connection).round_trip and positions.declined.isdisjoint(queues):
             request = _request(positions.lanes(queues), claim, shares)
-            rows = complete_and_claim(connection, settlements, request, positions, claim.prefetch)
+            rows = complete_and_claim(connection, settlements, request, positions, claim)
             if rows is not None:
                 messages = self._readable(connection, Claimed(rows))
                 mark_handed_over(messages, settlements)
@@ -273,9 +273,11 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         with restoring_states(settlements), write_transaction(self.database) as (_, now):
             held = settle_or_postpone(connection, settlements, now=now)
             claims = list(_claim_in_order(connection, queues, claim, shares, positions, now=now))
-            rows = [row for claimed in claims for row in claimed.rows]
-            if claim.prefetch and len(rows) == claim.limit:
-                claims.append(prefetch_rows(connection, rows[-1], claim, now=now))
+            if claim.prefetch:
+                rows = prefetch_rows(
+                    connection, [r for c in claims for r in c.rows], claim, now=now
+                )
+                claims.append(Claimed(without_followers(connection, rows)))
         return held, self._readable(connection, *claims)
 
     def of_leases(self, leases: Sequence[Lease]) -> list[MessageT]:

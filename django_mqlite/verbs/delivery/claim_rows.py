@@ -122,14 +122,18 @@ def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now
 
 
 def prefetch_rows(
-    connection: BaseDatabaseWrapper, last: MessageRow, claim: Claim, *, now: int
-) -> Claimed:
-    """Claim the messages that may wait for a slot, after the `last` one that has got one."""
+    connection: BaseDatabaseWrapper, rows: Sequence[MessageRow], claim: Claim, *, now: int
+) -> list[MessageRow]:
+    """Claim the messages that may wait for a slot, if `rows` have filled all from one queue.
+
+    Otherwise, the next message of an earlier queue could be waiting for one of these to end.
+    """
+    if not claim.prefetch or len(rows) < claim.limit or rows[0].queue != rows[-1].queue:
+        return []
     secret = claim.secret or secrets.token_hex(16)
-    rows = for_connection(connection).claim.prefetch(
-        last, now=now, limit=claim.prefetch, secret=secret, worker=claim.worker
+    return for_connection(connection).claim.prefetch(
+        rows[-1], now=now, limit=claim.prefetch, secret=secret, worker=claim.worker
     )
-    return Claimed(without_followers(connection, rows))
 
 
 def _skipping_followers(connection: BaseDatabaseWrapper, take: Take) -> Take:

@@ -16,6 +16,7 @@ from ...store.rows import MessageRow
 from ...transactions import one_statement, service_timeouts, write_transaction
 from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
+from .claim_rows import Claim, prefetch_rows
 from .hand_overs import make_batched_writes
 from .holds import without_followers
 from .progress import has_unwritten
@@ -31,11 +32,11 @@ def complete_and_claim(
     settlements: Sequence[Settlement],
     request: ClaimRequest,
     positions: ScanPositions,
-    prefetch: int = 0,
+    claim: Claim | None = None,
 ) -> list[MessageRow] | None:
     """Complete the deliveries and claim, in a statement that commits; return the claimed rows.
 
-    Only the rows of an optional app and prefetching need a transaction around that statement.
+    Only the rows of an optional app, and a `claim` that prefetches, need a transaction around it.
     Returns None and changes nothing if the general statements are needed.
     """
     round_trip = for_connection(connection).round_trip
@@ -45,7 +46,8 @@ def complete_and_claim(
     messages = [settlement.message for settlement in settlements]
     states = [message.state for message in messages]
     timeouts, writes = service_timeouts(connection), writes_of(completions.values())
-    block = write_transaction(connection.alias) if writes or prefetch else nullcontext()
+    prefetches = claim is not None and claim.prefetch > 0
+    block = write_transaction(connection.alias) if writes or prefetches else nullcontext()
     with restoring_states(settlements), block:
         _set_states(messages, [State.COMPLETED] * len(messages))  # or the renewer sees a lost lease
         with one_statement(connection) as (_, now):
@@ -61,14 +63,8 @@ def complete_and_claim(
             own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
         make_batched_writes(connection, writes, now=result.now)
         rows = result.rows
-        if prefetch and len(rows) == request.limit:
-            rows = rows + for_connection(connection).claim.prefetch(
-                rows[-1],
-                now=result.now,
-                limit=prefetch,
-                secret=request.secret,
-                worker=request.worker,
-            )
+        if claim is not None and prefetches:
+            rows = rows + prefetch_rows(connection, rows, claim, now=result.now)
     positions.advance(result)
     if successors := successors_of(completions.values()):
         claimed = {row.body for row in rows}

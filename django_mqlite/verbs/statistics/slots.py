@@ -23,8 +23,12 @@ def _competes(queue: str, held: HeldLease, worker: WorkerRecord) -> bool:
 def leases_in_slots(using: str, queue: str, serving: Sequence[WorkerRecord]) -> list[HeldLease]:
     """Return the live leases that occupy the queue's slots in these workers. Reads only."""
     workers = {worker.worker: worker for worker in serving}
-    leases = held_leases(using, list(workers))
-    return [held for held in leases if _competes(queue, held, workers[held.worker])]
+    leases: dict[str, list[HeldLease]] = {name: [] for name in workers}
+    for held in sorted(held_leases(using, list(workers)), key=lambda held: -held.ran_ms):
+        if _competes(queue, held, workers[held.worker]):
+            leases[held.worker].append(held)
+    # A worker's other leases are those of prefetched messages.
+    return [held for name, own in leases.items() for held in own[: workers[name].slots]]
 
 
 class BusySlots:
@@ -44,7 +48,7 @@ class BusySlots:
     def of(self, queue: str, serving: Iterable[WorkerRecord]) -> int:
         """Return how many of the queue's slots in these workers are occupied."""
         return sum(
-            self._counts.get(worker.worker, 0)
+            min(self._counts.get(worker.worker, 0), worker.slots)  # the rest is prefetched
             + sum(_competes(queue, held, worker) for held in self._leases.get(worker.worker, ()))
             for worker in serving
         )

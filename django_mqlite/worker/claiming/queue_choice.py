@@ -148,7 +148,12 @@ class QueueChoice:
     @property
     def is_exhausted(self) -> bool:
         """True if no message is claimable or waits for a limit."""
-        return not self._may_have_work and self._limits_open_at == math.inf
+        return not (self._may_have_work or self.waits_for_limits)
+
+    @property
+    def waits_for_limits(self) -> bool:
+        """True if a queue with messages had reached a limit at the last query."""
+        return self._limits_open_at < math.inf
 
     def waits_for_keys(self) -> bool:
         """Query whether a message of a served queue waits for a slot or a token of its key."""

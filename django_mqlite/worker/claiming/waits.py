@@ -32,7 +32,7 @@ class Waits:
 
     def wait(self, seconds: float, *, for_messages: bool) -> None:
         gather, self._gather_seconds = self._gather_seconds, 0.0
-        if self._pool.prefetch.messages:  # handlers only wake the loop once none is left
+        if self._pool.prefetch.messages:  # handlers wake the loop once none is left
             self.was_woken = self.wakeup.wait(seconds, for_messages=False)
             if not self._pool.prefetch.messages:
                 self._pool.wait_for_all(gather)

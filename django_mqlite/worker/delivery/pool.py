@@ -145,11 +145,13 @@ class Pool(ABC):
     def _pass_slot(self, ended: Settlement) -> Message | None:
         """Give the slot to the next prefetched message, and return that for the caller to run.
 
-        If there is one, the outcome is kept without waking the main loop.
+        If there is one, the outcome is kept, and only the last of them wakes the main loop.
         """
         if successor := self.prefetch.take():
             self._running[id(successor)] = successor  # first, so that the slot is never free
             self._finished.append(ended)
+            if not self.prefetch.messages:
+                self._on_finished()
         return successor
 
     def _report(self, outcome: Settlement | Unfinished) -> None:

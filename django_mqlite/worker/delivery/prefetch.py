@@ -24,7 +24,7 @@ class Prefetch:
 
     @property
     def is_worthwhile(self) -> bool:
-        """True if the last claim has filled every slot, and one is already free again."""
+        """True if a claim has just filled every slot, so that handlers seem to be quick."""
         return self._paused_until <= timing.monotonic_ms() < self._claimed_at + PATIENCE_MS
 
     @property

@@ -12,6 +12,8 @@ from django_mqlite.managers import MessageManager
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
+from django_mqlite.verbs.statistics.slots import BusySlots, leases_in_slots
+from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
 from django_mqlite.worker.delivery.prefetch import PATIENCE_MS, PAUSE_MS
 from django_mqlite.worker.options import WorkerOptions
@@ -179,9 +181,10 @@ def test_worker_pauses_prefetching_after_giving_messages_back(worker, handled, c
         {"max_delivery_count": 1},
         {"delivery_count": 1},
         {"content_type": CELERY},
+        {"reply_to": "workflow:1"},
         {"body": b" " * 65_536 + b"6"},
     ],
-    ids=["only attempt", "retry", "celery", "large"],
+    ids=["only attempt", "retry", "celery", "child", "large"],
 )
 def test_message_that_must_not_wait_is_neither_claimed_nor_overtaken(start, queue, columns):
     messages = enqueue_many("jobs", range(20))
@@ -222,7 +225,7 @@ def test_queue_with_a_limit_or_one_attempt_is_not_prefetched(start, make_queue, 
     assert locked() == [2, 3]
 
 
-def test_vain_attempt_is_not_repeated_with_each_claim(start, make_queue, monkeypatch):
+def test_empty_prefetch_is_not_repeated_with_each_claim(start, make_queue, monkeypatch):
     make_queue("jobs", max_delivery_count=1)
     enqueue_many("jobs", range(20))
     worker = start("jobs")
@@ -243,6 +246,58 @@ def test_priorities_and_the_order_of_queues_are_kept(start, queue, make_queue, h
     drain(start("jobs", "later"))
 
     assert handled == [*range(2, 27, 3), *range(1, 27, 3), *range(0, 27, 3), *range(100, 109)]
+
+
+@pytest.mark.parametrize("threads", [1, 2])
+@pytest.mark.parametrize(
+    "options", [{"max_in_flight": 1}, {"ordering_mode": "strict_fifo"}], ids=["limit", "line"]
+)
+def test_earlier_queue_gets_its_turns_as_without_prefetching(
+    start, queue, make_queue, handled, options, threads
+):
+    make_queue("urgent", **options)
+
+    def order(prefetch):
+        enqueue_many("urgent", range(100, 105))
+        enqueue_many("jobs", range(40))
+        handled.clear()
+        drain(start("urgent", "jobs", threads=threads, prefetch=prefetch))
+        return handled.copy()
+
+    assert order(prefetch=16) == order(prefetch=0)
+
+
+def test_nothing_is_prefetched_while_an_earlier_queue_waits_for_its_group(start, queue, make_queue):
+    make_queue("urgent", ordering_mode="strict_fifo")
+    enqueue_many("urgent", [100, 101])
+    enqueue_many("jobs", range(20))
+    worker = start("urgent", "jobs")
+
+    worker.pool._deliver(worker.pool._waiting.pop())
+    worker.poll()
+
+    assert locked() == [100, 1]
+
+
+def test_last_prefetched_message_wakes_the_loop_when_it_starts(worker, handled):
+    woken_after = []
+    worker.pool._on_finished = lambda: woken_after.append(handled[-1])
+
+    worker.run_handlers()
+
+    assert woken_after == [5, 6, 7]
+
+
+def test_prefetched_messages_occupy_no_slots_in_monitoring(start, queue):
+    enqueue_many("jobs", range(20))
+    entry = WorkerEntry(WorkerOptions(using="default", queues=("jobs",), threads=2, name="w"))
+    start("jobs", name="w", entry=entry).step()
+
+    workers = registered_workers("default")
+
+    assert len(locked()) == 6
+    assert BusySlots("default", workers).of("jobs", workers) == 2
+    assert len(leases_in_slots("default", "jobs", workers)) == 2
 
 
 def test_only_the_head_of_each_group_is_prefetched(start, group_queue, handled, clock):
@@ -290,7 +345,6 @@ def test_suspect_runs_without_prefetched_messages_beside_it(start, queue, handle
     worker = start("jobs", threads=1)
 
     worker.step()
-    worker.poll()
 
     assert locked() == [1]
 
