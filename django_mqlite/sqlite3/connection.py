@@ -4,22 +4,26 @@ SQLite's own wait sleeps longer and longer between attempts, up to 0.1 s, so it 
 writers. Here, a thread first waits for its turn among the threads of its process. It then retries
 more often the longer it has waited. SQLite's own wait is turned off.
 
+A connection keeps the turn for as long as it holds SQLite's lock, so only other processes cause
+retries.
+
 A transaction waits at BEGIN IMMEDIATE, or, if it is deferred, at its first statement. Once it has
 read, it cannot wait. `executescript()`, checkpoints and `executemany()` outside a transaction
 cannot be retried in part, so they take their turn and then use SQLite's own wait. The turn times
 out too, so threads that lock two databases in opposite order get an error instead of a deadlock.
 """
 
-import re
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from random import uniform
 from typing import Any, TypeVar
 from weakref import WeakSet
 
 from .driver import Database, compiled_limit
+from .returning import ReturningCursor
+from .statements import CHECKPOINT, NEUTRAL, TEMPORARY, WRITE
 from .writer_queue import CHECK_INTERVAL, writer_queue_for
 
 T = TypeVar("T")
@@ -35,17 +39,6 @@ SQLITE_BUSY = 5
 SQLITE_BUSY_SNAPSHOT = 517
 """Another connection has written since this transaction read; retry the whole transaction."""
 
-# These statements need the write lock, so they wait for their turn first. A statement that is not
-# recognized, because of a leading comment for example, waits only if the lock is held.
-WRITE = re.compile(
-    r"\s*(INSERT|UPDATE|DELETE|REPLACE|CREATE|DROP|ALTER|BEGIN\s+(IMMEDIATE|EXCLUSIVE))\b",
-    re.IGNORECASE,
-)
-# These neither read nor write, so a transaction that has executed nothing else can still wait.
-NEUTRAL = re.compile(r"\s*(SAVEPOINT|RELEASE|ROLLBACK|PRAGMA)\b", re.IGNORECASE)
-# A checkpoint waits for readers inside SQLite; without SQLite's own wait it returns busy.
-CHECKPOINT = re.compile(r"\s*PRAGMA\s+(\w+\.)?wal_checkpoint\b", re.IGNORECASE)
-
 
 class Connection(Database.Connection):  # type: ignore[misc]
     """A connection that waits up to `timeout` seconds for the write lock.
@@ -56,6 +49,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
     def __init__(self, database: Any, *, timeout: float = 5.0, **options: Any) -> None:
         self.timeout = timeout
         self.writer_queue = writer_queue_for(database)
+        self.has_turn = False
         self.is_waiting = False
         self.is_interrupted = False
         self.on_wait: Callable[[float], None] = lambda seconds: None
@@ -96,9 +90,9 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
     def fetch(self, sql: str, parameters: Any) -> tuple[list[Any], int]:
         """Execute a statement; return all its rows and its row count."""
-        cannot_wait = self.in_transaction and not self.may_wait
+        is_writer = self.has_turn and self.in_transaction
         # Not Cursor(self): only cursor() makes the driver forget the cursors that have ended.
-        cursor = super().cursor(Database.Cursor if cannot_wait else Cursor)
+        cursor = super().cursor(Database.Cursor if is_writer else Cursor)
         try:
             return cursor.execute(sql, parameters).fetchall(), cursor.rowcount
         except BaseException:
@@ -124,10 +118,13 @@ class Connection(Database.Connection):  # type: ignore[misc]
             self.leave_if_ended()
 
     def close(self) -> None:
+        """Roll back and close. Otherwise SQLite keeps the lock while a cursor has unread rows."""
         try:
+            with suppress(Database.Error):  # it may be closed already
+                super().rollback()
             super().close()
         finally:
-            self.writer_queue.leave(self)
+            self._leave()
 
     def interrupt(self) -> None:
         """End the running statement, or the wait for the write lock, from another thread."""
@@ -138,7 +135,34 @@ class Connection(Database.Connection):  # type: ignore[misc]
         """Give the turn to the next writer, unless a transaction is still open."""
         if not self.in_transaction:
             self.may_wait = False
-            self.writer_queue.leave(self)
+            self._leave()
+
+    def _leave(self) -> None:
+        self.has_turn = False
+        self.writer_queue.leave(self)
+
+    def writes_to_main(self, sql: str) -> bool:
+        """Return whether a write can only be to the main database, and so takes its lock.
+
+        A transaction that writes only to temporary or attached tables must not block other writers.
+        """
+        if TEMPORARY.search(sql):
+            return False
+        return len(super().execute("PRAGMA database_list").fetchall()) == 1
+
+    def run_first_write(self, operation: Callable[[], T]) -> T:
+        """Call `operation` in a deferred transaction, which then keeps the turn until it ends."""
+        return self._run_in_turn(operation, timeout=self.timeout if self.may_wait else 0)
+
+    def run_checkpoint(self, operation: Callable[[], T]) -> T:
+        """Call `operation` in turn, or after the timeout: a busy checkpoint is not an error."""
+        try:
+            has_turn = self.writer_queue.enter(self, deadline=time.monotonic() + self.timeout)
+            self.set_busy_timeout(self.timeout if has_turn else 0)
+            return operation()
+        finally:
+            self._leave()
+            self.set_busy_timeout(self._usual_busy_timeout)
 
     def run_as_writer(self, operation: Callable[[], T], *, once: bool = False) -> T:
         """Call `operation` when it is this connection's turn to write; with `once`, never retry.
@@ -147,35 +171,38 @@ class Connection(Database.Connection):  # type: ignore[misc]
         """
         if self.readers and not (once or self.in_transaction):
             try:
-                return self._run_in_turn(operation, once=True)
+                return self._run_in_turn(operation, timeout=self.timeout, once=True)
             except Database.OperationalError as error:
                 if not is_locked(error):
                     raise
             self.read_ahead()  # without the turn, because it may take long
-        return self._run_in_turn(operation, once=once)
+        return self._run_in_turn(operation, timeout=self.timeout, once=once)
 
     def read_ahead(self) -> None:
         """Read the remaining rows of each `iterator()`, which ends the connection's snapshot."""
         for reader in list(self.readers):
             reader.read_ahead()
 
-    def _run_in_turn(self, operation: Callable[[], T], *, once: bool) -> T:
-        deadline = time.monotonic() + self.timeout
+    def _run_in_turn(self, operation: Callable[[], T], *, timeout: float, once: bool = False) -> T:
+        deadline, keeps_turn = time.monotonic() + timeout, False
         self.is_waiting, self.is_interrupted = True, False
         try:
-            if self.writer_queue.enter(self, deadline=deadline):
+            self.has_turn = self.writer_queue.enter(self, deadline=deadline)
+            if self.has_turn:
                 result = self._retry_until(0 if once else deadline, operation)
             elif once or self.is_interrupted:
                 raise _locked()
             else:
                 result = self._run_out_of_turn(operation)
-        except BaseException:
-            self.is_waiting = False
-            self.writer_queue.leave(self)
+            keeps_turn = self.in_transaction
+        except BaseException as error:
+            # After a violated constraint, for example, the transaction still holds the lock.
+            keeps_turn = self.has_turn and self.in_transaction and not is_locked(error)
             raise
-        self.is_waiting = False
-        if not self.in_transaction:
-            self.writer_queue.leave(self)
+        finally:
+            self.is_waiting = False
+            if not keeps_turn:
+                self._leave()
         return result
 
     def _run_out_of_turn(self, operation: Callable[[], T]) -> T:
@@ -190,6 +217,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
         finally:
             self.set_busy_timeout(self._usual_busy_timeout)
         self.writer_queue.take_turn(self)
+        self.has_turn = True
         return result
 
     def _retry_until(self, deadline: float, operation: Callable[[], T]) -> T:
@@ -227,19 +255,18 @@ class Connection(Database.Connection):  # type: ignore[misc]
         super().execute(f"PRAGMA busy_timeout = {int(seconds * 1000)}").fetchall()
 
 
-class Cursor(Database.Cursor):  # type: ignore[misc]
+class Cursor(ReturningCursor):
     """A cursor that waits for the write lock before a statement that needs it."""
 
     def execute(self, sql: str, *parameters: Any) -> Any:
-        connection = self.connection
+        connection, self._returned = self.connection, None
         if connection.in_transaction:
             return self._execute_inside(sql, *parameters)
         run = super().execute
         if WRITE.match(sql):
-            return connection.run_as_writer(partial(run, sql, *parameters))
+            return connection.run_as_writer(partial(self.run_to_end, run, sql, *parameters))
         if CHECKPOINT.match(sql):
-            with connection.with_busy_timeout():
-                return run(sql, *parameters)
+            return connection.run_checkpoint(partial(run, sql, *parameters))
         try:
             result = run(sql, *parameters)
         except Database.OperationalError as error:
@@ -252,10 +279,16 @@ class Cursor(Database.Cursor):  # type: ignore[misc]
     def _execute_inside(self, sql: str, *parameters: Any) -> Any:
         connection = self.connection
         run = super().execute
+        needs_turn = False
         try:
+            if WRITE.match(sql):
+                run = partial(self.run_to_end, run)
+                needs_turn = not connection.has_turn and connection.writes_to_main(sql)
+            if needs_turn:
+                return connection.run_first_write(partial(run, sql, *parameters))
             return run(sql, *parameters)
         except Database.OperationalError as error:
-            if not (is_busy(error) and connection.may_wait):
+            if needs_turn or not (is_busy(error) and connection.may_wait):
                 raise
             return connection.run_as_writer(partial(run, sql, *parameters))
         finally:
@@ -266,13 +299,15 @@ class Cursor(Database.Cursor):  # type: ignore[misc]
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Any:
         """Execute without retries: outside a transaction each row is a separate commit."""
-        run = partial(super().executemany, sql, parameters)
-        if self.connection.may_wait or not self.connection.in_transaction:
+        connection, self._returned = self.connection, None
+        run = partial(self.run_to_end, super().executemany, sql, parameters)
+        if connection.may_wait or not connection.in_transaction:
             return self._run_once(run)
         try:
-            return run()
+            needs_turn = not connection.has_turn and connection.writes_to_main(sql)
+            return connection.run_first_write(run) if needs_turn else run()
         finally:
-            self.connection.leave_if_ended()
+            connection.leave_if_ended()
 
     def executescript(self, script: str) -> Any:
         return self._run_once(partial(super().executescript, script))

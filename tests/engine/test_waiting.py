@@ -438,7 +438,8 @@ def test_commit_does_not_wait_for_its_own_half_read_write(engine, monkeypatch):
         "django_mqlite.sqlite3.connection.retry_interval", lambda _: pytest.fail("it has waited")
     )
     engine.connection.begin()
-    cursor = engine.connection.execute("INSERT INTO t VALUES (1), (2), (3) RETURNING a")
+    cursor = Database.Cursor(engine.connection)  # the engine's own cursors finish their writes
+    cursor.execute("INSERT INTO t VALUES (1), (2), (3) RETURNING a")
 
     with closing(cursor), pytest.raises(Database.OperationalError, match="statements in progress"):
         engine.connection.commit()

@@ -1,0 +1,43 @@
+"""Patterns that recognize the statements that take the write lock.
+
+The driver does not report whether a statement writes. A write that no pattern matches is still
+correct, but other threads then wait for it as they do for another process. A read must never match,
+because it would wait for writers.
+"""
+
+import re
+
+_GAP = r"(?> \s+ | \ufeff | --[^\n]* | /\*.*?\*/ )"
+"""White space or a comment."""
+
+_TOKEN = rf"""(?> {_GAP} | '[^']*' | "[^"]*" | `[^`]*` | \[[^]]*] | [:@]?[\w$]+ | . )"""
+"""A token, so that a keyword is not found inside a string, a name or a comment."""
+
+_PRAGMA = rf"PRAGMA {_GAP}+ (?: \w+\. )?"
+
+
+def _beginning_with(pattern: str) -> re.Pattern[str]:
+    return re.compile(rf"(?: {_GAP} | ; )* (?: {pattern} )", re.IGNORECASE | re.DOTALL | re.VERBOSE)
+
+
+WRITE = _beginning_with(
+    rf"""
+      (?: INSERT | UPDATE | DELETE | REPLACE | CREATE | DROP | ALTER | ANALYZE | REINDEX ) \b
+    | BEGIN {_GAP}+ (?: IMMEDIATE | EXCLUSIVE ) \b
+    | WITH \b {_TOKEN}*? (?: INSERT | UPDATE | DELETE | REPLACE {_GAP}+ INTO ) (?! [\w$] )
+    | VACUUM \b (?! {_TOKEN}*? INTO \b )
+    | {_PRAGMA} (?: incremental_vacuum \b | (?: user_version | application_id ) \s* [=(] )
+    """
+)
+"""These need the write lock, so they wait for their turn first."""
+
+NEUTRAL = _beginning_with(r"(?: SAVEPOINT | RELEASE | ROLLBACK | PRAGMA ) \b")
+"""These neither read nor write, so a transaction that has executed nothing else can still wait."""
+
+CHECKPOINT = _beginning_with(
+    rf"""{_PRAGMA} wal_checkpoint [\s=('"]+ (?: FULL | RESTART | TRUNCATE ) \b"""
+)
+"""These checkpoints take the write lock and wait for readers, but only with SQLite's own wait."""
+
+TEMPORARY = re.compile(r"\bTEMP(ORARY)?\b", re.IGNORECASE)
+"""A statement that contains this word may create the connection's first temporary table."""
