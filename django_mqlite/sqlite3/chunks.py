@@ -20,7 +20,8 @@ class ReadsAhead(Cursor):
         self._error: BaseException | None = None
         self._has_read_ahead = False
 
-    def fetchmany(self, size: int = 1) -> list[Any]:
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        size = self.arraysize if size is None else size
         if not self._has_read_ahead:
             self.connection.readers.add(self)
             rows: list[Any] = super().fetchmany(size)

@@ -156,11 +156,13 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
     def run_checkpoint(self, operation: Callable[[], T]) -> T:
         """Call `operation` in turn, or after the timeout: a busy checkpoint is not an error."""
+        self.is_waiting, self.is_interrupted = True, False
         try:
             has_turn = self.writer_queue.enter(self, deadline=time.monotonic() + self.timeout)
             self.set_busy_timeout(self.timeout if has_turn else 0)
             return operation()
         finally:
+            self.is_waiting = False
             self._leave()
             self.set_busy_timeout(self._usual_busy_timeout)
 

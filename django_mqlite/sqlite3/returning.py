@@ -8,6 +8,7 @@ unfinished write also outlives a rollback, and then keeps later writes from comm
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import repeat
 from typing import Any
 
 from .driver import Database
@@ -55,7 +56,7 @@ class ReturningCursor(Database.Cursor):  # type: ignore[misc]
 
     def __iter__(self) -> Iterator[Any]:
         """Return an iterator that calls no Python code for the rows of a query."""
-        return self if self._returned else iter(super().__next__, object())
+        return self if self._returned else map(Database.Cursor.__next__, repeat(self))
 
     def _take(self, size: int) -> list[Any]:
         """Remove and return up to `size` rows; a negative size means all, as for the driver."""

@@ -24,7 +24,8 @@ WRITE = _beginning_with(
     rf"""
       (?: INSERT | UPDATE | DELETE | REPLACE | CREATE | DROP | ALTER | ANALYZE | REINDEX ) \b
     | BEGIN {_GAP}+ (?: IMMEDIATE | EXCLUSIVE ) \b
-    | WITH \b {_TOKEN}*? (?: INSERT | UPDATE | DELETE | REPLACE {_GAP}+ INTO ) (?! [\w$] )
+    | WITH \b (?= .* (?: INSERT | UPDATE | DELETE | REPLACE ) \b )  # a quick test, for long reads
+      {_TOKEN}*? (?: INSERT | UPDATE | DELETE | REPLACE {_GAP}+ INTO ) (?! [\w$] )
     | VACUUM \b (?! {_TOKEN}*? INTO \b )
     | {_PRAGMA} (?: incremental_vacuum \b | (?: user_version | application_id ) \s* [=(] )
     """

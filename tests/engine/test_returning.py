@@ -75,6 +75,18 @@ def test_row_factory_of_the_connection_applies_once(engine):
     assert [row["id"] for row in engine.connection.execute(INSERT)] == [1, 2, 3]
 
 
+def test_loop_does_not_compare_the_rows_of_a_row_factory(engine):
+    class Row:
+        __hash__ = None
+
+        def __eq__(self, other):
+            pytest.fail("it was compared")
+
+    engine.connection.row_factory = lambda cursor, row: Row()
+
+    assert len(list(engine.connection.execute("VALUES (1), (2)"))) == 2
+
+
 def test_execute_raises_the_error_of_a_deferred_foreign_key(engine):
     execute(engine, "CREATE TABLE u (id PRIMARY KEY, u REFERENCES u DEFERRABLE INITIALLY DEFERRED)")
 
