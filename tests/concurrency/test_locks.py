@@ -1,6 +1,7 @@
 """No verb leaves a transaction open, and each reads the time with the write lock held."""
 
 import sys
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -265,7 +266,8 @@ def test_enqueue_that_cannot_commit_raises(busy, monkeypatch, verb, sql):
     """A single statement in autocommit would join the unfinished write and report success."""
     if hasattr(connection.connection, "timeout"):  # the engine retries the commit for so long
         monkeypatch.setattr(connection.connection, "timeout", 0)
-    with connection.cursor() as cursor:
+    # The driver's own cursor, because those of the engine finish their writes.
+    with closing(connection.Database.Cursor(connection.connection)) as cursor:
         cursor.execute(sql)
         with pytest.raises(OperationalError):
             verb("empty", [1])
