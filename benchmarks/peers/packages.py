@@ -1,4 +1,4 @@
-"""The peers: their packages, notes on the comparison, and their virtual environments."""
+"""The virtual environments of the peers, and the peers on SQLite that run without Django."""
 
 import os
 import platform
@@ -58,44 +58,6 @@ PEERS = (
         packages=("huey",),
         jobs=(6_000, 6_000, 15_000),
         note="separate file; deletes a job before it runs, so a crash loses it",
-    ),
-    Peer(
-        name="dj-queue, 1 worker process",
-        script="dj_queue_runtime",
-        packages=("dj-queue", "Django~=6.1.0"),
-        jobs=(150, 1_000, 1_000),
-        note="no automatic retries; jobs of a dead worker fail; keeps each result",
-        min_python=(3, 12),
-    ),
-    Peer(
-        name="django-ox, ox_worker",
-        script="django_ox_worker",
-        packages=("django-ox", "Django~=6.1.0"),
-        jobs=(400, 400, 400),
-        note="fenced leases that are renewed, retries; keeps each result",
-        min_python=(3, 12),
-    ),
-    Peer(
-        name="steady-queue, 1 worker process",
-        script="steady_queue_supervisor",
-        packages=("steady-queue", "Django~=6.1.0"),
-        jobs=(300, 400, 400),
-        note="no automatic retries; jobs of a dead worker fail; opens a connection for each job",
-        min_python=(3, 12),
-    ),
-    Peer(
-        name="django-tasks-db, db_worker",
-        script="django_tasks_db_worker",
-        packages=("django-tasks-db", "django-tasks", "Django~=5.2.0"),
-        jobs=(500, 1_000, 1_500),
-        note="no leases, no retries: a dead worker's task stays RUNNING; keeps each result",
-    ),
-    Peer(
-        name="django-q2, ORM broker, 1 worker",
-        script="django_q2_orm",
-        packages=("django-q2", "Django~=5.2.0"),
-        jobs=(200, 1_000, 1_500),
-        note="no leases: a job is delivered again after its retry time; keeps each result",
     ),
     Peer(
         name="litequeue, a loop of pop and done",

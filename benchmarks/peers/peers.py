@@ -1,37 +1,63 @@
-"""How fast do other packages drain no-op jobs on SQLite, each in its own virtual environment?
+"""How do real and no-op tasks on SQLite compare with Huey, the Django queues and other packages?
 
-The level "default" uses the settings of a package's documentation, or else Django's. The Django
-workers are timed from their first job to their last; each job appends a byte to a file, so that
-their database is not queried. Ours is timed until its table is empty. "failed" means that jobs
-remained which no worker would run, and a dash that the level cannot be set or was not measured.
+`new_project.py` describes the parts "real" and "prefetch". The part "noop" drains no-op jobs at
+three levels; "default" uses the settings of a package's documentation. The other Django workers are
+timed from their first job to their last, and ours until its table is empty. "failed" means that
+jobs were lost or repeated, and a dash that the level cannot be set or was not measured.
+
+To repeat one pair, set MQLITE_BENCHMARK_PARTS=real, MQLITE_BENCHMARK_CONTENDERS=tasks,huey and
+MQLITE_BENCHMARK_ROUNDS=1.
 """
 
-import os
-import signal
-import statistics
+import json
 import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from django.db import connection
 
-from benchmarks.measure import Row, spread
+from benchmarks.measure import Row
+from benchmarks.peers import contenders, new_project
+from benchmarks.peers.contenders import ENVIRONMENT, read_figures, run_script
 from benchmarks.peers.packages import PEERS, SCRIPTS, Peer, prepare, versions
+from benchmarks.peers.rounds import ROUNDS, cell, selected_keys
 from benchmarks.verbs.limits import claim_and_complete
 from benchmarks.workers.worker import drain, drain_tasks
 from django_mqlite.models import Message, Queue
 
-ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "3"))
+# django-mqlite runs between the two contenders that matter most, at nearly the same time.
+BACKLOGS = {
+    "real": {
+        "loop": 3_000,
+        "tasks": 1_500,
+        "huey": 1_200,
+        "django-tasks-db": 400,
+        "django-ox": 300,
+        "dj-queue": 300,
+        "django-q2": 300,
+        "steady-queue": 200,
+    },
+    "prefetch": {"huey": 4_000, "prefetch": 10_000, "tasks": 6_000},
+}
+"""The tasks of each contender, enough for a few seconds."""
+
+DJANGO_PEERS = {
+    "dj-queue": (8, (150, 1_000, 1_000)),
+    "django-ox": (8, (400, 400, 400)),
+    "steady-queue": (8, (300, 400, 400)),
+    "django-tasks-db": (1, (500, 1_000, 1_500)),
+    "django-q2": (1, (200, 1_000, 1_500)),
+}
+"""The concurrency in the part "noop", and the jobs at each level."""
+
 LEVELS = ("default", "FULL", "NORMAL")
 """The package's own settings, then tuned settings at a level of `synchronous`, if possible."""
-TIMEOUT = 120.0
-"""Seconds that a peer has to drain its jobs."""
 LOOP = 12_800
 """Messages drained by the loop of claim and complete."""
 
@@ -68,28 +94,41 @@ class Contender:
 
     def row(self) -> Row:
         locked = f"; {self.locked} × “database is locked”" if self.locked else ""
-        cells = {f"{level}, jobs/s": cell(self.rates.get(level, [])) for level in LEVELS}
+        cells = {f"{level}, jobs/s": rate_cell(self.rates.get(level, [])) for level in LEVELS}
         return {"name": self.name, "version": self.version, **cells, "notes": self.note + locked}
 
 
-def cell(rates: list[float]) -> str:
-    """Return the median and the spread of the rounds."""
-    if not rates:
-        return "–"
-    if 0.0 in rates:
-        return "failed"
-    return f"{statistics.median(rates):.0f} ({spread(rates)})"
+def rate_cell(rates: list[float]) -> str:
+    return "failed" if 0.0 in rates else cell(rates, 0)
 
 
 def run() -> list[Row]:
+    keys = selected_keys([*new_project.CONTENDERS, *(peer.packages[0] for peer in PEERS)])
+    if reason := prepare(ENVIRONMENT):
+        raise SystemExit(f"The environment of the peers {reason}.")
+    rows = new_project.rows(BACKLOGS, keys, measure_on_sqlite)
+    if "noop" in new_project.selected_parts():
+        rows += noop_rows(keys)
+    return new_project.as_one_table(rows)
+
+
+def measure_on_sqlite(contender: contenders.Contender) -> dict[str, Any]:
+    return read_figures(contender.name, run_script(contender.command()))
+
+
+def noop_rows(keys: list[str]) -> list[Row]:
     for name in ("noop", "claim", "default"):
         Queue.objects.create_queue(name)
-    contenders = [*own_contenders(), *map(peer_contender, PEERS)]
+    selected = [
+        *(own_contenders() if "tasks" in keys else []),
+        *(django_contender(key) for key in DJANGO_PEERS if key in keys),
+        *(peer_contender(peer) for peer in PEERS if peer.packages[0] in keys),
+    ]
     for _ in range(ROUNDS):
         for level in LEVELS:
-            for contender in contenders:
+            for contender in selected:
                 contender.measure(level)
-    return [contender.row() for contender in contenders]
+    return [contender.row() for contender in selected]
 
 
 def own_contenders() -> list[Contender]:
@@ -104,6 +143,16 @@ def own_contenders() -> list[Contender]:
         Contender(name=f"django-mqlite, {name}", drain=drain, version=version)
         for name, drain in drains.items()
     ]
+
+
+def django_contender(key: str) -> Contender:
+    concurrency, jobs = DJANGO_PEERS[key]
+    return Contender(
+        name=f"{key}, {concurrency} at a time",
+        drain=lambda level: drain_django_peer(key, jobs[LEVELS.index(level)], level),
+        note="",
+        version=versions(ENVIRONMENT.python, key),
+    )
 
 
 def peer_contender(peer: Peer) -> Contender:
@@ -138,40 +187,29 @@ def loop(level: str) -> Drained:
     return Drained(rate=done / spent)
 
 
+def drain_django_peer(key: str, jobs: int, level: str) -> Drained:
+    peer = new_project.contender(key, "noop", jobs)
+    command = replace(peer, concurrency=DJANGO_PEERS[key][0], level=level).command()
+    return run_drain(f"{key} at {level}", command, lambda line: json.loads(line)["jobs/s"])
+
+
 def drain_peer(peer: Peer, level: str) -> Drained:
-    """Run the peer's script, which prints the rate last and its worker's log to standard error."""
     jobs = peer.jobs[LEVELS.index(level)]
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("DJANGO_")}
     with TemporaryDirectory(prefix="mqlite-benchmark-peer-") as directory:
         command = [peer.python, SCRIPTS / f"{peer.script}.py", directory, str(jobs), level]
-        try:
-            done = run_and_kill_children(command, environment)
-        except subprocess.TimeoutExpired:
-            print(f"{peer.script} at {level} took too long", file=sys.stderr)
-            return Drained(rate=0.0)
+        return run_drain(f"{peer.script} at {level}", command, float)
+
+
+def run_drain(name: str, command: list[str | Path], read_rate: Callable[[str], float]) -> Drained:
+    """Run a script that prints the rate last, and its worker's log to standard error."""
+    try:
+        done = run_script(command)
+    except subprocess.TimeoutExpired:
+        print(f"{name} took too long", file=sys.stderr)
+        return Drained(rate=0.0)
     locked = done.stderr.count("sqlite3.OperationalError: database is locked")
     if done.returncode:
         if not locked:  # the table reports that reason
-            print(f"{peer.script} at {level} failed:\n{done.stderr[-2000:]}", file=sys.stderr)
+            print(f"{name} failed:\n{done.stderr[-2000:]}", file=sys.stderr)
         return Drained(rate=0.0, locked=locked)
-    return Drained(rate=float(done.stdout.splitlines()[-1]), locked=locked)
-
-
-def run_and_kill_children(
-    command: list[str | Path], environment: dict[str, str], *, timeout: float = TIMEOUT
-) -> subprocess.CompletedProcess[str]:
-    """Run a command and return its output; kill all processes that it has started."""
-    with subprocess.Popen(
-        command,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        env=environment,
-        start_new_session=True,
-    ) as script:
-        try:
-            output, log = script.communicate(timeout=timeout)
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(script.pid, signal.SIGKILL)
-    return subprocess.CompletedProcess(command, script.returncode, output, log)
+    return Drained(rate=read_rate(done.stdout.splitlines()[-1]), locked=locked)

@@ -18,10 +18,9 @@ To repeat one pair, set MQLITE_BENCHMARK_CONTENDERS=celery,sqlite and MQLITE_BEN
 """
 
 from benchmarks.measure import Row
-from benchmarks.peers.peers import ROUNDS
-from benchmarks.peers.postgresql_contenders import running_servers, selected_keys
-from benchmarks.peers.postgresql_peers import Rounds, cells
+from benchmarks.peers.postgresql_contenders import running_servers
 from benchmarks.peers.postgresql_workflows import ENVIRONMENT
+from benchmarks.peers.rounds import ROUNDS, Rounds, cells, selected_keys
 
 CELERY, RUNWORKER = "celery --app=celery_project worker", "django runworker"
 

@@ -6,11 +6,10 @@ The databases sync every commit, and Redis syncs nothing. Ratios are calculated 
 """
 
 from benchmarks.measure import Row
-from benchmarks.peers.peers import ROUNDS
 from benchmarks.peers.postgresql_celery import CELERY, RUNWORKER
 from benchmarks.peers.postgresql_contenders import Servers, running_servers
-from benchmarks.peers.postgresql_peers import Rounds, cells, ratios
 from benchmarks.peers.postgresql_workflows import ENVIRONMENT
+from benchmarks.peers.rounds import ROUNDS, Rounds, cells, ratios
 
 DATABASES = {"postgresql": "PostgreSQL", "sqlite": "SQLite"}
 

@@ -12,7 +12,7 @@ from itertools import product
 
 from benchmarks.measure import Row
 from benchmarks.peers.postgresql_contenders import running_servers, select
-from benchmarks.peers.postgresql_peers import cell
+from benchmarks.peers.rounds import cell
 
 ROUNDS = int(os.environ.get("MQLITE_BENCHMARK_ROUNDS", "1"))
 LIMITS = {"tasks": (1, 3), "dj-queue": (1, 3), "procrastinate": (1,)}

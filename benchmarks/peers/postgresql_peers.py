@@ -1,20 +1,33 @@
-"""How do messages and tasks on PostgreSQL compare with PgQueuer, Celery and the Django queues?
+"""How do real and no-op tasks on PostgreSQL compare with Celery, PgQueuer and the Django queues?
 
-Each contender enqueues one job per commit, and then runs one worker over loopback TCP. A cell has
-the median and the spread of the rounds. A row named "a / b" has ratios, calculated within rounds.
-`scripts/postgresql/measure.py` describes the timing, and `floor.py` beside it the floor.
+`new_project.py` describes the parts "real" and "prefetch". In the part "noop", each contender has
+persistent connections, enqueues one job per commit, and then runs one worker. A row named "a / b"
+has ratios. `scripts/measure.py` describes the timing, and `scripts/postgresql/floor.py` the floor.
 
-To repeat one pair, set MQLITE_BENCHMARK_CONTENDERS=messages,pgqueuer and MQLITE_BENCHMARK_ROUNDS=1.
+The servers use loopback TCP. A cell has the median and the spread of the rounds, and ratios are
+calculated within rounds. To repeat one pair, set MQLITE_BENCHMARK_PARTS=real,
+MQLITE_BENCHMARK_CONTENDERS=tasks,celery and MQLITE_BENCHMARK_ROUNDS=1.
 """
 
-import statistics
-
 from benchmarks.measure import Row
-from benchmarks.peers.peers import ROUNDS
-from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
+from benchmarks.peers import new_project
+from benchmarks.peers.postgresql_contenders import CONTENDERS, Servers, running_servers
+from benchmarks.peers.rounds import ROUNDS, Rounds, cells, ratios, selected_keys
 
-Rounds = list[dict[str, float]]
-"""The figures of each round, by column."""
+# django-mqlite runs between the two contenders that matter most, at nearly the same time.
+BACKLOGS = {
+    "real": {
+        "loop": 2_000,
+        "tasks": 1_200,
+        "celery": 600,
+        "django-tasks-db": 400,
+        "procrastinate": 400,
+        "django-ox": 400,
+        "dj-queue": 300,
+    },
+    "prefetch": {"pgqueuer": 10_000, "prefetch": 10_000, "tasks": 6_000},
+}
+"""The tasks of each contender, enough for a few seconds."""
 
 DECIMALS = {"enqueues/s": 0, "jobs/s": 0, "call to start, ms": 1}
 """The columns, with the decimal places of their figures."""
@@ -32,12 +45,20 @@ RATIOS = {
 
 
 def run() -> list[Row]:
-    contenders = select(CONTENDERS)
+    keys = selected_keys([*new_project.CONTENDERS, *CONTENDERS])
+    with running_servers(redis="celery" in keys) as servers:
+        rows = new_project.rows(BACKLOGS, keys, servers.measure)
+        if "noop" in new_project.selected_parts():
+            rows += noop_rows(keys, servers)
+    return new_project.as_one_table(rows)
+
+
+def noop_rows(keys: list[str], servers: Servers) -> list[Row]:
+    contenders = {key: contender for key, contender in CONTENDERS.items() if key in keys}
     measured: dict[str, Rounds] = {key: [] for key in contenders}
-    with running_servers(redis="celery" in contenders) as servers:
-        for _ in range(ROUNDS):
-            for key, contender in contenders.items():
-                measured[key].append(servers.measure(contender))
+    for _ in range(ROUNDS):
+        for key, contender in contenders.items():
+            measured[key].append(servers.measure(contender))
     rows = [
         {"name": contender.name, "version": contender.version(), **cells(measured[key], DECIMALS)}
         for key, contender in contenders.items()
@@ -53,25 +74,3 @@ def ratio_rows(measured: dict[str, Rounds]) -> list[Row]:
         for name, (ours, theirs) in RATIOS.items()
         if ours in measured and theirs in measured
     ]
-
-
-def ratios(our_rounds: Rounds, their_rounds: Rounds) -> Rounds:
-    return [
-        {column: ours[column] / theirs[column] for column in ours.keys() & theirs.keys()}
-        for ours, theirs in zip(our_rounds, their_rounds, strict=True)
-    ]
-
-
-def cells(rounds: Rounds, decimals: dict[str, int]) -> dict[str, str]:
-    return {
-        column: cell([figures[column] for figures in rounds if column in figures], places)
-        for column, places in decimals.items()
-    }
-
-
-def cell(values: list[float], places: int) -> str:
-    """Return the median and the spread, or a dash without values."""
-    if not values:
-        return "–"
-    median, low, high = (f"{pick(values):.{places}f}" for pick in (statistics.median, min, max))
-    return f"{median} ({low}–{high})"

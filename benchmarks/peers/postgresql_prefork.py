@@ -21,10 +21,9 @@ tasks (1500), and MQLITE_BENCHMARK_STATEMENTS names a file for a listing of the 
 """
 
 from benchmarks.measure import Row
-from benchmarks.peers.peers import ROUNDS
-from benchmarks.peers.postgresql_contenders import Servers, running_servers, selected_keys
-from benchmarks.peers.postgresql_peers import Rounds, cell, ratios
+from benchmarks.peers.postgresql_contenders import Servers, running_servers
 from benchmarks.peers.postgresql_workflows import ENVIRONMENT
+from benchmarks.peers.rounds import ROUNDS, Rounds, cell, ratios, selected_keys
 
 STORES = {"redis": "Celery on Redis", "postgresql": "django-mqlite"}
 

@@ -20,10 +20,10 @@ import sys
 from typing import NamedTuple
 
 from benchmarks.measure import Row
+from benchmarks.peers.contenders import TIMEOUT
 from benchmarks.peers.packages import Peer, versions
-from benchmarks.peers.peers import ROUNDS, TIMEOUT
-from benchmarks.peers.postgresql_contenders import running_servers, selected_keys
-from benchmarks.peers.postgresql_peers import Rounds, cells
+from benchmarks.peers.postgresql_contenders import running_servers
+from benchmarks.peers.rounds import ROUNDS, Rounds, cells, selected_keys
 
 SECONDS = float(os.environ.get("MQLITE_BENCHMARK_SECONDS", "45"))
 CONCURRENCY = 8

@@ -13,15 +13,17 @@ from pathlib import Path
 from django.conf import settings
 
 from benchmarks.measure import Row
-from benchmarks.peers.packages import PEERS, Peer, prepare
-from benchmarks.peers.peers import ROUNDS, cell, drain_peer
+from benchmarks.peers.contenders import ENVIRONMENT
+from benchmarks.peers.packages import PEERS, prepare
+from benchmarks.peers.peers import DJANGO_PEERS, drain_django_peer, drain_peer, rate_cell
+from benchmarks.peers.rounds import ROUNDS
 from benchmarks.workers.worker import drain, drain_tasks
 from django_mqlite.models import Queue
 
 JOBS = {2: 200, 10: 80}
 """The jobs of a peer, and of each of our threads, by the milliseconds of a sync."""
 
-WITH_WORKERS = PEERS[:6]
+HUEY = PEERS[0]
 
 
 def run() -> list[Row]:
@@ -30,24 +32,24 @@ def run() -> list[Row]:
     library = settings.DIRECTORY / "slow_sync.so"
     source = Path(__file__).with_name("slow_sync.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
-    peers = [peer for peer in WITH_WORKERS if not prepare(peer)]
+    if reason := prepare(HUEY) or prepare(ENVIRONMENT):
+        raise SystemExit(f"The environment of the peers {reason}.")
     measured = defaultdict(lambda: defaultdict(list))
     for _, (ms, jobs) in product(range(ROUNDS), JOBS.items()):
         os.environ.update(LD_PRELOAD=str(library), MQLITE_BENCHMARK_SYNC_MS=str(ms))
-        for name, rate in rates(peers, jobs).items():
+        for name, rate in rates(jobs).items():
             measured[name][f"{ms} ms, jobs/s"].append(rate)
     return [
-        {"name": name, **{column: cell(rounds) for column, rounds in columns.items()}}
+        {"name": name, **{column: rate_cell(rounds) for column, rounds in columns.items()}}
         for name, columns in measured.items()
     ]
 
 
-def rates(peers: list[Peer], jobs: int) -> dict[str, float]:
+def rates(jobs: int) -> dict[str, float]:
     ours = {
         f"django-mqlite, {threads} threads": drain(1, threads, "FULL", backlog=jobs * threads)[0]
         for threads in (8, 64)
     }
     ours["django-mqlite, 8 threads, tasks with results"] = drain_tasks(8, "FULL", backlog=jobs * 8)
-    return ours | {
-        peer.name: drain_peer(replace(peer, jobs=(0, jobs, 0)), "FULL").rate for peer in peers
-    }
+    huey = {HUEY.name: drain_peer(replace(HUEY, jobs=(0, jobs, 0)), "FULL").rate}
+    return ours | huey | {key: drain_django_peer(key, jobs, "FULL").rate for key in DJANGO_PEERS}

@@ -22,9 +22,17 @@ from benchmarks.__main__ import (
     run_all,
     scenarios,
 )
-from benchmarks.peers import postgresql_celery, postgresql_hand_overs, postgresql_prefork
+from benchmarks.peers import (
+    new_project,
+    peers,
+    postgresql_celery,
+    postgresql_hand_overs,
+    postgresql_peers,
+    postgresql_prefork,
+)
+from benchmarks.peers.contenders import run_and_kill_children, run_script
 from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
-from benchmarks.peers.peers import Contender, Drained, peer_contender, run_and_kill_children
+from benchmarks.peers.peers import Contender, Drained, measure_on_sqlite, peer_contender
 from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
 from benchmarks.peers.postgresql_peers import RATIOS, ratio_rows
 from benchmarks.peers.postgresql_workflows import DECIMALS
@@ -33,7 +41,7 @@ from tests.releases.releases import FORMAT_3
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
-SHARED = {"django_drain", "django_jobs", "django_project"}
+SHARED = {"measure", "starts", "with_django"}
 CELLS = ("default, jobs/s", "FULL, jobs/s", "NORMAL, jobs/s")
 
 
@@ -278,21 +286,99 @@ def test_unknown_contender_is_refused(monkeypatch):
 @pytest.mark.parametrize("limit", [0, 1])
 def test_postgresql_contenders_have_valid_settings(settings, monkeypatch, limit):
     environment = {"APP": "django_mqlite", "BACKEND": "", "CONCURRENCY": 8, "LIMIT": limit}
-    for name, value in environment.items():
+    for name, value in {**environment, "LEVEL": "FULL", "DIRECTORY": ""}.items():
         monkeypatch.setenv(f"PEER_{name}", str(value))
     monkeypatch.setenv("PGDATABASE", "peer")
 
-    settings.MQLITE = runpy.run_path(SCRIPTS / "postgresql/peer_app/settings.py")["MQLITE"]
+    settings.MQLITE = runpy.run_path(SCRIPTS / "peer_app/settings.py")["MQLITE"]
 
     assert get_settings().queues["default"].max_in_flight_per_key == limit
 
 
-@pytest.mark.exhaustive
-def test_postgresql_floor_enqueues_and_drains(subprocesses, monkeypatch):
-    module = "benchmarks.peers.postgresql_contenders"
-    monkeypatch.setattr(f"{module}.ENVIRONMENT", SimpleNamespace(python=sys.executable))
-    monkeypatch.setattr(f"{module}.prepare", lambda _: "")
+@pytest.fixture
+def this_environment(subprocesses, monkeypatch):
+    """Measure contenders with this interpreter, without installing the peers."""
+    environment = SimpleNamespace(python=sys.executable)
+    monkeypatch.setattr("benchmarks.peers.contenders.ENVIRONMENT", environment)
+    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
 
+
+@pytest.mark.parametrize("scenario", [peers, postgresql_peers])
+def test_real_task_is_measured_first_with_default_settings(monkeypatch, scenario):
+    monkeypatch.setattr("benchmarks.peers.contenders.Contender.version", lambda _: "")
+    monkeypatch.delenv("MQLITE_BENCHMARK_PARTS", raising=False)
+    measured = []
+
+    def measure(contender):
+        measured.append((contender.measurement, contender.level))
+        return {"jobs/s": 1.0, "durability": ""}
+
+    rows = new_project.rows(scenario.BACKLOGS, ["loop", "tasks", "prefetch"], measure)
+
+    assert list(dict.fromkeys(measured)) == [("real", "default"), ("noop", "default")]
+    assert [row["name"] for row in rows[:2]] == ["real: a plain loop", "real: django-mqlite"]
+
+
+def test_real_task_has_paired_ratios_and_flags_a_failure(monkeypatch):
+    monkeypatch.setattr("benchmarks.peers.contenders.Contender.version", lambda _: "")
+    monkeypatch.setattr(new_project, "ROUNDS", 3)
+    rates = {"django-mqlite": [10, 20, 90], "huey": [20, 80, 30], "celery": [5]}
+
+    def measure(contender):
+        if not rates[contender.package]:
+            raise SystemExit("a row is missing")
+        return {"jobs/s": rates[contender.package].pop(0), "durability": ""}
+
+    rows = new_project.part_rows("real", {"tasks": 1, "huey": 1, "celery": 1}, measure)
+
+    assert [(row[new_project.RATE], row[new_project.RATIO]) for row in rows] == [
+        ("20 (10–90)", "–"),
+        ("30 (20–80)", "0.50 (0.25–3.00)"),
+        ("failed", "–"),
+    ]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("key", ["tasks", "loop"])
+def test_real_task_drains_on_sqlite_with_equal_durability(this_environment, key):
+    figures = measure_on_sqlite(new_project.contender(key, "real", 20))
+
+    assert figures["jobs/s"] > 0
+    assert figures["durability"].endswith("WAL, FULL")
+
+
+@pytest.mark.exhaustive
+def test_real_task_drains_on_postgresql(this_environment):
+    with running_servers(redis=False) as servers:
+        figures = servers.measure(new_project.contender("tasks", "real", 20))
+
+    assert figures["jobs/s"] > 0
+
+
+FAULTY_LOOP = """
+import measure, with_django
+
+class Faulty(with_django.Loop):
+    def written_numbers(self):
+        from peer_app.models import Order
+
+        Order.objects.filter(number=3).update(number=4)
+        return super().written_numbers()
+
+measure.main("real", "__main__.Faulty", "1", "20", "0", "default")
+"""
+
+
+@pytest.mark.exhaustive
+def test_real_task_fails_with_a_missing_and_a_doubled_row(subprocesses):
+    process = run_script([sys.executable, "-c", FAULTY_LOOP])
+
+    assert process.returncode == 1
+    assert "1 of 20 rows are missing, and 1 are duplicates" in process.stderr
+
+
+@pytest.mark.exhaustive
+def test_postgresql_floor_enqueues_and_drains(this_environment):
     with running_servers(redis=False) as servers:
         figures = servers.measure(replace(CONTENDERS["floor"], backlog=100))
 

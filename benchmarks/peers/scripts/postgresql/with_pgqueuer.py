@@ -48,3 +48,14 @@ class Jobs:
 
     def count_unfinished(self):
         return self.run(self.connection.fetchval("SELECT count(*) FROM pgqueuer"))
+
+
+class Defaults(Jobs):
+    """The default batch size, which is 10."""
+
+    def __init__(self, concurrency):
+        super().__init__(concurrency)
+        self.worker = "pgqueuer run with_pgqueuer:create_worker"
+
+    def durability(self):
+        return "synchronous_commit=" + self.run(self.connection.fetchval("SHOW synchronous_commit"))

@@ -2,6 +2,7 @@
 
 A job makes no system call and keeps the GIL. Each process maps a file of its own.
 Only a job with a key also sleeps, and appends its times to a file.
+A real task counts itself after its commit, so that its time is that of its effect.
 """
 
 import mmap

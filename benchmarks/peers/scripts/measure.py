@@ -1,11 +1,13 @@
 """Measure one contender on an empty database, and print its figures as JSON.
 
 The arguments are the measurement, the contender's class as `module.Class`, its concurrency, its
-backlog, and its limit per key. libpq's environment variables name the database. A contender has:
+backlog, its limit per key, and its level of tuning. libpq's environment variables name the
+database; without them, it is a SQLite file. A contender has:
 
-- `worker`: the module and the arguments of its worker;
+- `worker`: the module and the arguments of its worker, and optionally a number of `processes`;
 - `enqueue(count)`, which commits each job, and `fill(count)`, which may commit all at once;
-- `count_unfinished()`: the number of jobs whose completion is not yet stored.
+- `count_unfinished()`: the number of jobs whose completion is not yet stored;
+- for `real` and `noop`, `durability()`; for `real`, `fill_real(count)` and `written_numbers()`.
 """
 
 import json
@@ -16,6 +18,7 @@ import statistics
 import subprocess
 import sys
 import time
+from collections import Counter
 from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
 
@@ -40,9 +43,10 @@ def wait_until(condition):
 
 @contextmanager
 def running_worker(contender, processes=1):
-    with psycopg.connect(autocommit=True) as connection:
-        connection.execute("VACUUM ANALYZE")
-        connection.execute("CHECKPOINT")
+    if "PGDATABASE" in os.environ:
+        with psycopg.connect(autocommit=True) as connection:
+            connection.execute("VACUUM ANALYZE")
+            connection.execute("CHECKPOINT")
     command = [sys.executable, "-m", *contender.worker.split()]
     # The caller of this script kills the worker's children. They must not inherit its pipes.
     with TemporaryFile("w+") as log, ExitStack() as stack:
@@ -92,6 +96,37 @@ def call_to_start(contender):
     time.sleep(0.02)
     wait_until(lambda: read_starts().count > before)
     return (read_starts().last - called) * 1_000
+
+
+def real(contender, backlog):
+    """Drain tasks that read a row and write one; exit unless each has written exactly one."""
+    contender.fill_real(backlog)
+    figures = first_to_last(contender, backlog)
+    written, expected = Counter(contender.written_numbers()), Counter(range(backlog))
+    if written != expected:
+        missing, extra = (expected - written).total(), (written - expected).total()
+        raise SystemExit(f"{missing} of {backlog} rows are missing, and {extra} are duplicates")
+    return figures
+
+
+def noop(contender, backlog):
+    """Drain tasks that do nothing."""
+    contender.fill(backlog)
+    return first_to_last(contender, backlog)
+
+
+def first_to_last(contender, backlog):
+    """Return the rate from the first job to the last, which leaves out the worker's startup."""
+    durability = contender.durability()
+    with running_worker(contender, getattr(contender, "processes", 1)):
+        while (count := read_starts().count) < backlog:
+            wait_until(lambda: read_starts().count > count)
+            time.sleep(0.05)
+        wait_until(lambda: contender.count_unfinished() == 0)
+    count, first, last = read_starts()
+    if count != backlog:
+        raise SystemExit(f"{count:.0f} jobs have run instead of {backlog}")
+    return {"jobs/s": (backlog - 1) / (last - first), "durability": durability}
 
 
 def enqueues(contender, _):
@@ -155,10 +190,11 @@ def keyed(contender, backlog):
     return {"jobs/s": rate, "peak": read_peak()}
 
 
-def main(measurement, class_name, concurrency, backlog, limit):
-    os.environ["PEER_LIMIT"] = limit
+def main(measurement, class_name, concurrency, backlog, limit, level):
+    os.environ.update(PEER_LIMIT=limit, PEER_LEVEL=level)
     contender = pkgutil.resolve_name(class_name)(int(concurrency))
-    measurements = {f.__name__: f for f in (enqueues, throughput, basics, large, blocked, keyed)}
+    functions = (real, noop, enqueues, throughput, basics, large, blocked, keyed)
+    measurements = {function.__name__: function for function in functions}
     print(json.dumps(measurements[measurement](contender, int(backlog))))
 
 
