@@ -34,7 +34,7 @@ from django_mqlite.models import Message, Queue
 # django-mqlite runs between the two contenders that matter most, at nearly the same time.
 BACKLOGS = {
     "real": {
-        "loop": 3_000,
+        "loop": 2_000,
         "tasks": 1_500,
         "huey": 1_200,
         "django-tasks-db": 400,
@@ -43,7 +43,7 @@ BACKLOGS = {
         "django-q2": 300,
         "steady-queue": 200,
     },
-    "prefetch": {"huey": 4_000, "prefetch": 10_000, "tasks": 6_000},
+    "prefetch": {"huey": 4_000, "prefetch": 10_000, "tasks": 5_000},
 }
 """The tasks of each contender, enough for a few seconds."""
 

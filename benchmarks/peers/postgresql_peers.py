@@ -17,15 +17,15 @@ from benchmarks.peers.rounds import ROUNDS, Rounds, cells, ratios, selected_keys
 # django-mqlite runs between the two contenders that matter most, at nearly the same time.
 BACKLOGS = {
     "real": {
-        "loop": 2_000,
-        "tasks": 1_200,
-        "celery": 600,
-        "django-tasks-db": 400,
+        "loop": 1_500,
+        "tasks": 800,
+        "celery": 400,
+        "django-tasks-db": 250,
         "procrastinate": 400,
         "django-ox": 400,
         "dj-queue": 300,
     },
-    "prefetch": {"pgqueuer": 10_000, "prefetch": 10_000, "tasks": 6_000},
+    "prefetch": {"pgqueuer": 10_000, "prefetch": 10_000, "tasks": 5_000},
 }
 """The tasks of each contender, enough for a few seconds."""
 
