@@ -97,6 +97,7 @@ class Settings:
     admin_body: Callable[..., Any] | None = None
     admin_masked_keys: tuple[str, ...] = ()
     listen: bool | Mapping[str, Any] = True
+    reuse_sessions: bool = True
     tokens: tuple[str, ...] = ()
     cors: str | None = None
     mail_backend: str | None = None
@@ -460,6 +461,7 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
+    "REUSE_SESSIONS": ("reuse_sessions", read_flag),
     "SCHEDULES": ("schedules", _schedules),
     "TASK_MODULES": ("task_modules", partial(_modules, "tasks")),
 }

@@ -13,11 +13,11 @@ IDLE_AFTER = 5.0
 A firewall, or a machine that reboots, drops a connection without closing its socket."""
 
 
-def is_readable(driver: Any) -> bool:
+def is_readable(driver: Any, timeout: float = 0) -> bool:
     """Return whether an idle connection has received something, such as the end of its session."""
     with selectors.DefaultSelector() as selector:
         selector.register(driver.fileno(), selectors.EVENT_READ)
-        return bool(selector.select(0))
+        return bool(selector.select(timeout))
 
 
 def install_pool_checks() -> None:

@@ -18,6 +18,7 @@ from django.db.models import Q
 from django.dispatch import receiver
 
 from ...connection_state import state_of
+from ...delivery import Delivery
 from ...exceptions import TransactionLeftOpen
 from ...handlers import Handler
 from ...models import Message
@@ -38,6 +39,8 @@ IDLE_AFTER = 0.1
 def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResult:
     """Clean up the connections of this thread and return the result of the delivery."""
     clear_frame_locals(result.error)
+    if result.error is not None:
+        _end_sessions_if_stopped(result.message.delivery)
     rolled_back = clean_up_connections()
     is_certain = handler.atomic or result.message.delivery.is_settled
     if result.settled and (rolled_back or not is_certain):
@@ -50,6 +53,14 @@ def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResul
         # Everything that the handler wrote was rolled back, so the delivery has failed.
         return failed(handler, result.message, TransactionLeftOpen(rolled_back))
     return result
+
+
+def _end_sessions_if_stopped(delivery: Delivery) -> None:
+    """Keep the sessions of a handler that was stopped at an arbitrary point from being reused."""
+    if delivery.is_overdue or delivery.is_interrupted or delivery.is_lost:
+        for connection in connections.all(initialized_only=True):
+            if hasattr(driver := connection.connection, "end_reuse"):
+                driver.end_reuse()
 
 
 def clear_frame_locals(error: BaseException | None) -> None:

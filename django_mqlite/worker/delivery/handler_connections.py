@@ -2,15 +2,19 @@
 
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from threading import get_ident
 from weakref import WeakSet
 
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.db.utils import load_backend
 from django.dispatch import receiver
 
+from ...conf import get_settings
 from ...connection_state import state_of
 from ...libsql import is_libsql
 from ...logs import current_message
@@ -39,9 +43,26 @@ def handler_thread(using: str) -> Iterator[None]:
     _threads[get_ident()] = using, WeakSet()
     install_pool_checks()  # a coroutine can query without close_old_connections(), in to_thread()
     try:
-        yield
+        with _reusing_sessions():
+            yield
     finally:
         del _threads[get_ident()]
+
+
+def _reusing_sessions() -> AbstractContextManager[None]:
+    if not (get_settings().reuse_sessions and any(map(_uses_psycopg3, list(connections)))):
+        return nullcontext()
+    from .spare_sessions import reusing_sessions  # noqa: PLC0415 - psycopg is optional
+
+    return reusing_sessions()
+
+
+def _uses_psycopg3(alias: str) -> bool:
+    """Do not create the alias's wrapper, which each delivery would then have to clean up."""
+    with suppress(ImproperlyConfigured):  # this process may never use the alias
+        wrapper = load_backend(connections.settings[alias]["ENGINE"]).DatabaseWrapper
+        return bool(wrapper.vendor == "postgresql" and wrapper.Database.__name__ == "psycopg")
+    return False
 
 
 @receiver(connection_created)

@@ -1,0 +1,28 @@
+"""The SQL with which a worker resets a session for another delivery. It runs on libpq directly."""
+
+CUSTOM_SETTING = (
+    r"""set(\s+(local\s+|session\s+)?"?(?!mqlite\.)\w+"?\."""
+    r"""|_config"?\s*\((?!\s*'(mqlite\.)?\w+'))"""
+)
+"""A pattern, for Python and PostgreSQL, of SQL that may define a setting such as `app.tenant`.
+
+No reset removes such a setting: it reads '' instead of NULL for the rest of the session, and the
+server does not list it. The package's own settings treat both values alike."""
+
+# The steps of DISCARD ALL, which cannot share a round trip with the time zone that follows.
+RESET = b"""
+    SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; DEALLOCATE ALL; UNLISTEN *;
+    SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD PLANS; DISCARD TEMP; DISCARD SEQUENCES;
+    SET TIME ZONE """
+
+# $1 is the pid that the client was given, which a pooler invents. $2 is CUSTOM_SETTING.
+# Objects from oid 16384 on were created after initdb.
+CAN_RESET = rb"""
+    SELECT pg_backend_pid() = $1
+       AND NOT EXISTS (SELECT FROM pg_policy)
+       AND NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtevent = 'login')
+       AND NOT EXISTS (SELECT FROM pg_proc
+                        WHERE oid >= 16384
+                          AND concat(prosrc, pg_get_function_sqlbody(oid),
+                                     ' set ' || array_to_string(proconfig, ' set ')) ~* $2)
+"""
