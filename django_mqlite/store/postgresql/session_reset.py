@@ -1,7 +1,7 @@
 """The SQL with which a worker resets a session for another delivery. It runs on libpq directly."""
 
 CUSTOM_SETTING = (
-    r"""set(\s+(local\s+|session\s+)?"?(?!mqlite\.)\w+"?\."""
+    r"""set(\s+(local\s+|session\s+)?"?(?!mqlite\.)\w+"?\.\S"""
     r"""|_config"?\s*\((?!\s*'(mqlite\.)?\w+'))"""
 )
 """A pattern, for Python and PostgreSQL, of SQL that may define a setting such as `app.tenant`.

@@ -19,6 +19,7 @@ from django.db.backends.postgresql.base import DatabaseWrapper
 from psycopg import pq, sql
 from psycopg.adapt import AdaptersMap
 
+from ...logs import current_message
 from ...platforms import system
 from ...store.postgresql.session_reset import CAN_RESET, CUSTOM_SETTING, RESET
 from ...transactions.stale_connections import is_readable
@@ -109,7 +110,7 @@ class WatchedCursor:
         return self._watch(super().executemany, query, *args, **options)  # type: ignore[misc]
 
     def _watch(self, execute: Any, query: Any, /, *args: Any, **options: Any) -> Any:
-        text = query.as_string(self) if isinstance(query, sql.Composable) else query
+        text = query.as_string(self.connection) if isinstance(query, sql.Composable) else query
         if not isinstance(text, str) or _CUSTOM_SETTING.search(text):
             self.connection.end_reuse()
         try:
@@ -279,7 +280,8 @@ def _get_new_connection(wrapper: Any, conn_params: dict[str, Any]) -> Any:
     if may_reuse and (session := _spares.take(key)):
         wrapper.isolation_level = session.isolation_level
         return Connection(session)
-    _spares.close_oldest()  # so that spares never raise the peak number of sessions
+    if _of_thread.reuses_sessions or current_message.get() is not None:
+        _spares.close_oldest()  # so that spares never raise the handlers' peak number of sessions
     opened_at = time.monotonic()
     driver = _open_connection(wrapper, conn_params)
     if may_reuse and _can_copy(driver) and _can_reset(driver.pgconn):
