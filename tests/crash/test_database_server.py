@@ -11,6 +11,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from django.core.management import call_command
 from django.db import connections
 
 from django_mqlite.checks import checking
@@ -27,7 +28,9 @@ from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening
 from tests.http.serving import Client, free_port, lease_of, start_server
 from tests.support import postgresql
+from tests.support.engines import execute
 from tests.support.proxy import Proxy
+from tests.support.steps import run_handler
 from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.workers import ALIAS, WorkerDatabase, at_alias
@@ -216,6 +219,27 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
     assert "ERROR" not in worker.output
     worker.stop()
     assert state_of_sessions(database, pooler) == []
+
+
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+@pytest.mark.parametrize("pooler", ["transaction", "session"], indirect=True)
+def test_handlers_keep_no_spare_session_behind_a_pooler(database, pooler, monkeypatch):
+    """A reset would reach another client's session, or undo the settings of the pooler."""
+    monkeypatch.setattr("django_mqlite.worker.delivery.spare_sessions.MAX_IDLE", HOUR)
+    settings = {"HOST": "127.0.0.1", "PORT": pooler, "OPTIONS": {"application_name": "shop"}}
+    monkeypatch.setitem(connections.settings, "pooled", connections.settings[ALIAS] | settings)
+    for app in ("mqlite_workflows", "mqlite_celery"):  # this process has them
+        call_command("migrate", app, database=ALIAS, verbosity=0)
+    database.enqueue_many("jobs", 3)
+    names, clients = [], set()
+
+    def work(message):
+        names.extend(execute(connections["pooled"], "SHOW application_name"))
+        clients.add(connections["pooled"].connection.info.backend_pid)
+
+    run_handler(work, using=ALIAS)
+
+    assert (names, len(clients)) == ([("shop",)] * 3, 3)
 
 
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")

@@ -190,3 +190,20 @@ def test_opentelemetry_keeps_its_provider_in_tracer_provider(monkeypatch):
     monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
 
     assert trace.get_tracer_provider() is provider
+
+
+# worker/delivery/spare_sessions.py
+
+
+def test_psycopg_connection_can_be_built_around_a_connection_of_libpq():
+    psycopg = pytest.importorskip("psycopg")
+    pgconn, adapters = psycopg.pq.PGconn.connect_start(b"invalid"), psycopg.adapt.AdaptersMap()
+    driver = psycopg.Connection(pgconn, psycopg.rows.dict_row)
+    assert (driver.pgconn, driver.row_factory) == (pgconn, psycopg.rows.dict_row)
+    assert driver.broken
+    assert not driver.lock.locked()
+
+    driver._adapters, driver._closed = adapters, True
+
+    assert driver.adapters is adapters
+    assert not driver.broken

@@ -1,13 +1,13 @@
 """Two tenants place orders with the same keys; each task must change its own tenant's order."""
 
-from django.db import connection
+from django.db import connection, transaction
 from django.test import Client
 from django_tenants.utils import schema_context
 
 from django_mqlite.models import Message, Queue, Schedule
 from tests.neighbors.customers.models import Customer, Domain
 from tests.neighbors.shop.models import Order
-from tests.neighbors.shop.tasks import current_schema, ship
+from tests.neighbors.shop.tasks import current_schema, session, ship
 from tests.support.waiting import wait_until
 
 from .common import admin_pages, logged_in, wait_for_worker
@@ -24,6 +24,7 @@ def run():
         cursor.execute("SELECT schemaname FROM pg_tables WHERE tablename = 'mqlite_messages'")
         assert cursor.fetchall() == [("public",)]
     place_orders()
+    check_reused_sessions()
     check_schedule()
     check_schedule_of_tenant()
     client = logged_in("north.localhost")
@@ -45,6 +46,23 @@ def place_orders():
         assert orders == [(name, task) for task in tasks], orders
     calls = Message.objects.filter(subject__contains=".ship")
     assert calls.count() == sum(map(len, ORDERS.values()))
+
+
+def check_reused_sessions():
+    """Tasks of both tenants take turns on one session, and each sees only its own orders."""
+    results = []
+    with transaction.atomic():
+        for name in [*ORDERS] * 20:
+            with schema_context(name):
+                results.append((name, session.enqueue()))
+    wait_for_worker()
+    tenants_by_pid = {}
+    for name, result in results:
+        pid, path, names = session.get_result(result.id).return_value
+        assert names == [name], names
+        assert not any(other in path for other in ORDERS if other != name), path
+        tenants_by_pid.setdefault(pid, set()).add(name)
+    assert set(ORDERS) in tenants_by_pid.values(), tenants_by_pid
 
 
 def check_schedule():

@@ -28,6 +28,16 @@ def ship_from_async_view(pk):
 
 
 @task
+def session():
+    """Return the pid, the path that the session came with, and the names of the visible orders."""
+    connection.ensure_connection()
+    ((pid, path),) = connection.connection.execute(
+        "SELECT pg_backend_pid(), current_setting('search_path')"
+    )
+    return [pid, path, sorted(set(Order.objects.values_list("name", flat=True)))]
+
+
+@task
 def current_schema():
     with connection.cursor() as cursor:
         cursor.execute("SELECT current_schema()")
