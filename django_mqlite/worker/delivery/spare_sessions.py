@@ -30,8 +30,8 @@ MAX_IDLE = 0.1
 MAX_AGE = 10.0
 """Seconds in which a session is reused. Changes such as ALTER ROLE reach only new sessions."""
 
-RESET_TIMEOUT = 1.0
-"""Seconds that a handler waits for the reset of a spare before it opens a new session."""
+ANSWER_TIMEOUT = 1.0
+"""Seconds that a handler waits for a reset or for CAN_RESET before it opens a new session."""
 
 _CUSTOM_SETTING = re.compile(CUSTOM_SETTING, re.IGNORECASE)
 _SUCCESS = (pq.ExecStatus.COMMAND_OK, pq.ExecStatus.TUPLES_OK)
@@ -79,15 +79,8 @@ class Session:
         """Wait for the reset; return whether it has succeeded and the session is still alive."""
         pgconn = self.pgconn
         with suppress(psycopg.Error):
-            while True:
-                while pgconn.is_busy():
-                    pgconn.consume_input()
-                    if pgconn.is_busy() and not is_readable(self.original, RESET_TIMEOUT):
-                        return False
-                if (result := pgconn.get_result()) is None:
-                    break
-                if result.status not in _SUCCESS:
-                    return False
+            if not _results(self.original):
+                return False
             pgconn.consume_input()  # raises if the server has closed the socket
             while pgconn.notifies():
                 pass
@@ -284,9 +277,14 @@ def _get_new_connection(wrapper: Any, conn_params: dict[str, Any]) -> Any:
         _spares.close_oldest()  # so that spares never raise the handlers' peak number of sessions
     opened_at = time.monotonic()
     driver = _open_connection(wrapper, conn_params)
-    if may_reuse and _can_copy(driver) and _can_reset(driver.pgconn):
+    if not (may_reuse and _can_copy(driver)):
+        return driver
+    if _can_reset(driver):
         return Connection(Session(wrapper, driver, key=key, opened_at=opened_at))
-    return driver
+    if driver.pgconn.transaction_status == pq.TransactionStatus.IDLE:
+        return driver
+    driver.close()  # the check got no answer, for example from a pooler without a free session
+    return _open_connection(wrapper, conn_params)
 
 
 def _can_copy(driver: Any) -> bool:
@@ -294,13 +292,32 @@ def _can_copy(driver: Any) -> bool:
     return type(driver) is psycopg.Connection and isinstance(driver.cursor_factory, type)
 
 
-def _can_reset(pgconn: Any) -> bool:
+def _can_reset(driver: Any) -> bool:
     """Return whether a reset makes a session of this database as good as a new one."""
+    pgconn = driver.pgconn
     address = pgconn.host, pgconn.port, pgconn.db
     valid_until, can_reset = _databases.get(address, (-math.inf, False))
     if time.monotonic() >= valid_until:
-        arguments = [b"%d" % pgconn.backend_pid, CUSTOM_SETTING.encode()]
-        result = pgconn.exec_params(CAN_RESET, arguments)
-        can_reset = result.status in _SUCCESS and result.get_value(0, 0) == b"t"
+        can_reset = False
+        with suppress(psycopg.Error):
+            arguments = [b"%d" % pgconn.backend_pid, CUSTOM_SETTING.encode()]
+            pgconn.send_query_params(CAN_RESET, arguments)
+            can_reset = [result.get_value(0, 0) for result in _results(driver)] == [b"t"]
         _databases[address] = time.monotonic() + MAX_AGE, can_reset
     return can_reset
+
+
+def _results(driver: Any) -> list[Any]:
+    """Return the results of the statements that were sent, or none if one fails or is late."""
+    pgconn = driver.pgconn
+    results: list[Any] = []
+    while True:
+        while pgconn.is_busy():
+            pgconn.consume_input()
+            if pgconn.is_busy() and not is_readable(driver, ANSWER_TIMEOUT):
+                return []
+        if (result := pgconn.get_result()) is None:
+            return results
+        if result.status not in _SUCCESS:
+            return []
+        results.append(result)

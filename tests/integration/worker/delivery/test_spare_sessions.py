@@ -21,6 +21,7 @@ from django.db import (
 from django.db.backends.signals import connection_created
 
 from django_mqlite.models import Message
+from django_mqlite.transactions.stale_connections import is_readable
 from tests.support import postgresql, runs
 from tests.support.engines import Running, execute
 from tests.support.steps import function_of, run_handler, run_worker
@@ -40,7 +41,7 @@ pytestmark = [
 
 @pytest.fixture(autouse=True)
 def _no_time_limits(queue, monkeypatch):
-    for name in ("MAX_IDLE", "MAX_AGE", "RESET_TIMEOUT"):
+    for name in ("MAX_IDLE", "MAX_AGE", "ANSWER_TIMEOUT"):
         monkeypatch.setattr(spare_sessions, name, HOUR)
     monkeypatch.setattr(spare_sessions, "_databases", {})
     monkeypatch.setattr(spare_sessions, "_spares", spare_sessions.Spares())  # a thread may sleep
@@ -237,7 +238,10 @@ def test_next_delivery_finds_the_state_of_a_new_driver():
 
     def change():
         used = driver()
-        used.execute("LISTEN news; NOTIFY news")
+        used.execute("LISTEN news")
+        with another_connection() as other:
+            other.execute("NOTIFY news")
+        assert is_readable(used, PATIENCE)
         used.add_notice_handler(heard.append)
         used.adapters.register_loader("numeric", psycopg.types.string.TextLoader)
         used.row_factory, used.prepare_threshold = psycopg.rows.dict_row, 0
@@ -456,12 +460,22 @@ def test_session_that_was_killed_while_spare_fails_no_delivery():
     assert second != pids[0]
 
 
-def test_session_whose_reset_hangs_is_replaced(monkeypatch):
-    monkeypatch.setattr(spare_sessions, "RESET_TIMEOUT", 0.01)
+def test_delivery_does_not_wait_for_a_check_of_the_database_that_hangs(monkeypatch):
+    monkeypatch.setattr(spare_sessions, "ANSWER_TIMEOUT", 0.01)
 
+    def query():
+        with another_connection() as other:
+            other.execute("BEGIN; LOCK TABLE pg_policy")
+            return sql("SELECT 1")
+
+    assert deliver(query) == [[(1,)]]
+
+
+def test_session_whose_reset_hangs_is_replaced(monkeypatch):
     with another_connection() as other:
 
         def block_reset():
+            monkeypatch.setattr(spare_sessions, "ANSWER_TIMEOUT", 0.01)
             sql("CREATE TEMP TABLE scratch ()")
             ((schema,),) = sql("SELECT pg_my_temp_schema()::regnamespace::text")
             other.execute(f"BEGIN; LOCK TABLE {schema}.scratch")
