@@ -181,9 +181,9 @@ class Spares:
                     self.close()
 
     def take(self, key: object) -> Session | None:
-        """Return the newest spare with this key, unless its reset has failed."""
+        """Return the oldest spare with this key, unless its reset has failed."""
         with self._guard:
-            session = next((spare for spare in reversed(self._sessions) if spare.key == key), None)
+            session = next((spare for spare in self._sessions if spare.key == key), None)
             if session is None:
                 return None
             self._sessions.remove(session)

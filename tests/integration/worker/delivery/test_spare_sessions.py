@@ -547,3 +547,16 @@ def test_threads_use_no_more_sessions_than_run_at_once():
     pids = deliver(*[work] * 12, threads=3)
 
     assert (len(pids), len(set(pids))) == (12, 3)
+
+
+def test_spares_take_turns_so_that_none_expires_in_a_busy_worker():
+    def connect_twice():
+        wrappers = [connections["default"].copy() for _ in range(2)]
+        pids = [execute(wrapper, "SELECT pg_backend_pid()") for wrapper in wrappers]
+        for wrapper in wrappers:
+            wrapper.close()
+        return pids
+
+    first, second = deliver(connect_twice, connect_twice)
+
+    assert first == second
