@@ -1,16 +1,19 @@
 """Store messages under the rules of their queue."""
 
 import json
+from collections import deque
 from collections.abc import Sequence
+from typing import Any
+from weakref import WeakKeyDictionary
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..common import enqueue as common
 from ..common.enqueue import INSERT_MESSAGES
 from ..rows import Stored
-from ..rules import NEW_TURN, TAKES_TURNS, TEXTS
+from ..rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS
 from ..statement import Statement
 from .base import PostgreSQL
-from .locks import GATE, LINES
+from .locks import GATE, LINES, LISTENERS
 
 DRAFT_COLUMNS = (
     "priority",
@@ -30,20 +33,82 @@ NUMBERS = ("delay_ms", "ttl_ms", "priority", "max_delivery_count", "now")
 
 TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
 
+CLOCK = "floor(date_part('epoch', clock_timestamp()) * '1000')::bigint"
+"""The server's time in milliseconds. extract() returns NUMERIC, which costs a new session more."""
+
+FIRST_ENQUEUES = 8
+"""The enqueues on a connection that may use INSERT_PLAIN. Later, the function's plans pay off."""
+
+_enqueues: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+"""The plain inserts of each connection of the driver; FIRST_ENQUEUES once it uses the function."""
+
+_function_queues: deque[str] = deque(maxlen=100)
+"""The queues for which INSERT_PLAIN has saved nothing, so that new connections do not try it."""
+
 
 class Enqueue(PostgreSQL, common.Enqueue):
-    ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
-
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False
     ) -> Stored | None:
-        """Call the function of migration 0007. `now` 0 means the time of the server."""
+        """Store the message as the base class describes. `now` 0 means the time of the server.
+
+        A session's first call of mqlite_enqueue() loads PL/pgSQL and compiles the function. With
+        CONN_MAX_AGE=0, every request would pay for that, so a new connection tries an INSERT first.
+        """
         params = message._asdict()
         params.update(now=now, deduplicated=deduplicated)
         for name in NUMBERS:
             params[name] = str(params[name])
-        ((stored,),) = self.ENQUEUE.rows(self.connection, params)
-        return None if stored is None else Stored._make(json.loads(stored))
+        driver = self.connection.connection
+        is_new = driver is None or _enqueues.get(driver, 0) < FIRST_ENQUEUES
+        if is_new and _is_plain(message) and (stored := self._insert_plain(params)):
+            return stored
+        ((result,),) = self.ENQUEUE.rows(self.connection, params)
+        if is_new:
+            _enqueues[self.connection.connection] = FIRST_ENQUEUES
+        return None if result is None else Stored._make(json.loads(result))
+
+    ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
+
+    # Does what mqlite_enqueue() does for a plain message in a queue without rules for senders:
+    # the gate, the queue's row, the time, the insert, and the check for waiting workers. Otherwise
+    # it returns no row. SERIALIZABLE is left to the function, which avoids sequential scans: one
+    # of mqlite_meta would conflict with every transaction that writes to that table.
+    INSERT_PLAIN = Statement(f"""
+        INSERT INTO mqlite_messages (
+            queue, priority, visible_at, enqueued_at, max_delivery_count, {TEXTS}, content_type,
+            properties, body)
+        SELECT %(queue)s, %(priority)s, now, now, %(max_delivery_count)s, {TEXT_VALUES},
+               %(content_type)s, %(properties)s, %(body)s
+          FROM (SELECT coalesce(nullif(%(now)s::bigint, '0'), {CLOCK}) AS now
+                  FROM (SELECT FROM mqlite_queues
+                         WHERE name = %(queue)s AND ordering_mode = 'standard'
+                           AND dedup_window_ms = 0 AND default_ttl_ms = 0 AND NOT {TAKES_TURNS}
+                           AND current_setting('transaction_isolation') <> 'serializable'
+                           AND {GATE}
+                           FOR KEY SHARE) AS locked) AS timed
+        RETURNING id, enqueued_at, pg_backend_pid(),
+                  NOT mqlite_is_free({LISTENERS})
+                  OR EXISTS (SELECT FROM mqlite_meta
+                              WHERE key > 'worker:' AND key < 'worker;'
+                                AND value NOT LIKE '%%"mutes": true%%')
+    """)
+
+    def _insert_plain(self, params: dict[str, Any]) -> Stored | None:
+        """Store a plain message, or return None if the function has to decide."""
+        queue = params["queue"]
+        if queue in _function_queues:
+            return None
+        rows = self.INSERT_PLAIN.rows(self.connection, params)
+        if not rows:
+            _function_queues.append(queue)
+            return None
+        ((id, enqueued_at, session, is_awaited),) = rows
+        driver = self.connection.connection
+        _enqueues[driver] = _enqueues.get(driver, 0) + 1
+        if session != driver.info.backend_pid:  # a pooler, whose sessions keep the function
+            _function_queues.append(queue)
+        return Stored(id, "active", None, enqueued_at, 0, is_awaited)
 
     # Stores a whole batch. ORDER BY assigns the ids in the order of the batch. The locks of its
     # lines are taken before the first row is read.
@@ -107,3 +172,9 @@ class Enqueue(PostgreSQL, common.Enqueue):
          WHERE name = %(queue)s AND {GATE}
            FOR KEY SHARE
     """)
+
+
+def _is_plain(message: NewMessage) -> bool:
+    """Return whether the message is due at once, never expires, and has no group or key."""
+    options = message.visible_at, message.group_id, message.unique_key, message.limit_key
+    return options == (None, None, None, None) and message.delay_ms == message.ttl_ms == 0

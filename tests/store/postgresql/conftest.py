@@ -6,7 +6,14 @@ import pytest
 from django.db import connection, connections
 
 from django_mqlite.cursor_instrumentation import is_unobserved
+from django_mqlite.store.postgresql import enqueue
 from tests.support.sessions import Session
+
+
+@pytest.fixture(autouse=True)
+def _unknown_queues() -> None:
+    """Let new connections try the plain insert, whatever queues earlier tests have had."""
+    enqueue._function_queues.clear()
 
 
 @pytest.fixture

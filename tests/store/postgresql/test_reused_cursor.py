@@ -136,7 +136,7 @@ def test_observers_see_the_statements_after_the_cursor_was_reused():
     with connection.execute_wrapper(wrapper):
         round_trip()
 
-    assert ["mqlite_enqueue" in query["sql"] for query in logged] == [True]
+    assert ["'jobs'" in query["sql"] for query in logged] == [True]
     assert ["mqlite_complete_and_claim" in sql for sql in wrapped] == [True]
 
 
