@@ -43,7 +43,7 @@ _POSTGRESQL = f"""
         SELECT 1, tablename, indexname, indexdef FROM pg_indexes
          WHERE tablename LIKE 'mqlite!_%' ESCAPE '!'
          UNION ALL
-        SELECT 2, proname, '', pg_get_functiondef(oid) FROM pg_proc
+        SELECT 2, proname, pronargs::text, pg_get_functiondef(oid) FROM pg_proc
          WHERE proname LIKE 'mqlite!_%' ESCAPE '!'
          UNION ALL
         SELECT 3, tgname, '', pg_get_triggerdef(oid) FROM pg_trigger
