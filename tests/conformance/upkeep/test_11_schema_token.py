@@ -86,9 +86,9 @@ def test_current_older_or_missing_version_is_accepted(write_version, token):
 
 def test_version_is_read_once(write_version):
     write_version(SCHEMA)
-    enqueue("jobs", None)
 
     with CaptureQueriesContext(connection) as captured:
         enqueue("jobs", None)
+        enqueue("jobs", None)
 
-    assert {"mqlite_meta" in query["sql"] for query in captured} == {False}
+    assert sum("'schema'" in query["sql"] for query in captured) == 1
