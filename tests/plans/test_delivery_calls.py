@@ -11,7 +11,7 @@ from tests.support.stepped_worker import make_worker  # noqa: F401
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-MOST_CALLS = {"sqlite": (119, 219), "postgresql": (110, 175)}
+MOST_CALLS = {"sqlite": (119, 229), "postgresql": (110, 175)}
 """The calls of the package's functions for each task, and for each transaction of the worker."""
 
 

@@ -110,8 +110,8 @@ class Pool(ABC):
         for message in self.running:
             message.delivery.is_worker_stopping = True
 
-    def wait_for_all(self, seconds: float) -> bool:
-        """Wait until all running handlers have ended, at most this long; return whether any has.
+    def wait_for_all(self, seconds: float) -> int:
+        """Wait until all running handlers have ended, at most this long; return how many have.
 
         `on_finished` is not called for those that end meanwhile.
         """
@@ -120,7 +120,7 @@ class Pool(ABC):
         if not self._have_all_finished:
             self._all_finished.wait(seconds)
         self._is_gathering = False  # before the result is read, so that no handler is missed
-        return bool(self._finished)
+        return len(self._finished)
 
     @property
     def _have_all_finished(self) -> bool:

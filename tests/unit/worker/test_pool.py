@@ -167,7 +167,7 @@ def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, se
     if ending == 2:
         handlers.end.release()
 
-    assert pool.wait_for_all(seconds) == bool(ending)
+    assert pool.wait_for_all(seconds) == ending
 
     assert len(pool.take_finished()) == ending
     handlers.finish(2 - ending)  # later ends are reported again

@@ -63,7 +63,7 @@ class FakePool(Pool):
         self._report(DeliveryResult(message=message, error=error).settlement())
 
     def wait_for_all(self, seconds):
-        return bool(self._finished)
+        return len(self._finished)
 
     def end_lease(self, message, *, discarded):
         message.delivery.is_lost = True
