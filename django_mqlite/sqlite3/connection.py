@@ -23,7 +23,7 @@ from weakref import WeakSet
 
 from .driver import Database, compiled_limit
 from .returning import ReturningCursor
-from .statements import CHECKPOINT, NEUTRAL, TEMPORARY, WRITE
+from .statements import CHECKPOINT, MAY_NOT_LOCK, NEUTRAL, WRITE
 from .writer_queue import CHECK_INTERVAL, writer_queue_for
 
 T = TypeVar("T")
@@ -146,7 +146,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
 
         A transaction that writes only to temporary or attached tables must not block other writers.
         """
-        if TEMPORARY.search(sql):
+        if MAY_NOT_LOCK.search(sql):
             return False
         return len(super().execute("PRAGMA database_list").fetchall()) == 1
 
@@ -198,8 +198,9 @@ class Connection(Database.Connection):  # type: ignore[misc]
                 result = self._run_out_of_turn(operation)
             keeps_turn = self.in_transaction
         except BaseException as error:
-            # After a violated constraint, for example, the transaction still holds the lock.
-            keeps_turn = self.has_turn and self.in_transaction and not is_locked(error)
+            # A violated constraint proves that the transaction holds the lock; other errors do not.
+            is_writer = isinstance(error, Database.IntegrityError) and self.in_transaction
+            keeps_turn = self.has_turn and is_writer
             raise
         finally:
             self.is_waiting = False

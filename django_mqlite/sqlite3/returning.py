@@ -6,9 +6,8 @@ unfinished write also outlives a rollback, and then keeps later writes from comm
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
-from itertools import repeat
 from typing import Any
 
 from .driver import Database
@@ -53,10 +52,6 @@ class ReturningCursor(Database.Cursor):  # type: ignore[misc]
 
     def __next__(self) -> Any:
         return self.fetchone() if self._returned else super().__next__()
-
-    def __iter__(self) -> Iterator[Any]:
-        """Return an iterator that calls no Python code for the rows of a query."""
-        return self if self._returned else map(Database.Cursor.__next__, repeat(self))
 
     def _take(self, size: int) -> list[Any]:
         """Remove and return up to `size` rows; a negative size means all, as for the driver."""

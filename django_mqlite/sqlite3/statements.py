@@ -40,5 +40,5 @@ CHECKPOINT = _beginning_with(
 )
 """These checkpoints take the write lock and wait for readers, but only with SQLite's own wait."""
 
-TEMPORARY = re.compile(r"\bTEMP(ORARY)?\b", re.IGNORECASE)
-"""A statement that contains this word may create the connection's first temporary table."""
+MAY_NOT_LOCK = re.compile(r"\b(TEMP(ORARY)?|IF\s+(NOT\s+)?EXISTS)\b", re.IGNORECASE)
+"""A write with these words may create the connection's first temporary table, or do nothing."""

@@ -1,6 +1,5 @@
 """The rows of RETURNING are read early, but callers get them as they do from Django's engine."""
 
-import sys
 from contextlib import closing
 
 import pytest
@@ -96,15 +95,17 @@ def test_execute_raises_the_error_of_a_deferred_foreign_key(engine):
     assert execute(engine, "SELECT id FROM u") == []
 
 
-def test_loop_over_a_query_calls_no_python_for_its_rows(engine):
+def test_leaving_a_loop_over_a_query_ends_its_snapshot(engine):
     execute(engine, INSERT)
-    cursor, events = engine.connection.execute("SELECT a FROM t"), []
-    rows, previous = iter(cursor), sys.getprofile()
 
-    sys.setprofile(lambda frame, event, _: events.append(frame.f_globals["__name__"]))
-    try:
-        count = len(list(rows))
-    finally:
-        sys.setprofile(previous)
+    with (
+        engine.cursor() as cursor,
+        closing(Database.connect(engine.settings_dict["NAME"])) as other,
+    ):
+        cursor.execute("SELECT a FROM t")
+        for _ in cursor:
+            break
+        with other:
+            other.execute("DELETE FROM t")
 
-    assert (count, [name for name in events if name.startswith("django_mqlite")]) == (3, [])
+        assert execute(engine, "SELECT count(*) FROM t") == [(0,)]

@@ -314,3 +314,16 @@ def test_threads_of_one_process_never_sleep(driver, sleeps, write):
 
     assert [thread.end() for thread in threads] == [None] * 8
     assert (len(sleeps), Group.objects.using("engine").count()) == (0, 200)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    ["CREATE TABLE IF NOT EXISTS t (a)", "DROP TABLE IF EXISTS u", "INSERT INTO u VALUES (1)"],
+)
+def test_deferred_transaction_has_no_turn_after_a_write_without_effect(driver, sql):
+    driver.execute("BEGIN")
+
+    with suppress(Database.OperationalError):
+        driver.execute(sql)
+
+    assert state_of(driver) == FREE
