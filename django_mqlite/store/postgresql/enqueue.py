@@ -43,7 +43,7 @@ _enqueues: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
 """The plain inserts of each connection of the driver; FIRST_ENQUEUES once it uses the function."""
 
 _function_queues: deque[str] = deque(maxlen=100)
-"""The queues for which INSERT_PLAIN has saved nothing, so that new connections do not try it."""
+"""The queues for which INSERT_PLAIN was refused or no faster, so that it is not tried again."""
 
 
 class Enqueue(PostgreSQL, common.Enqueue):
@@ -61,9 +61,12 @@ class Enqueue(PostgreSQL, common.Enqueue):
             params[name] = str(params[name])
         driver = self.connection.connection
         is_new = driver is None or _enqueues.get(driver, 0) < FIRST_ENQUEUES
-        if is_new and _is_plain(message) and (stored := self._insert_plain(params)):
+        is_tried = is_new and _is_plain(message) and message.queue not in _function_queues
+        if is_tried and (stored := self._insert_plain(params)):
             return stored
         ((result,),) = self.ENQUEUE.rows(self.connection, params)
+        if is_tried and result is not None:  # otherwise the queue may not exist yet
+            _function_queues.append(message.queue)
         if is_new:
             _enqueues[self.connection.connection] = FIRST_ENQUEUES
         return None if result is None else Stored._make(json.loads(result))
@@ -96,18 +99,14 @@ class Enqueue(PostgreSQL, common.Enqueue):
 
     def _insert_plain(self, params: dict[str, Any]) -> Stored | None:
         """Store a plain message, or return None if the function has to decide."""
-        queue = params["queue"]
-        if queue in _function_queues:
-            return None
         rows = self.INSERT_PLAIN.rows(self.connection, params)
         if not rows:
-            _function_queues.append(queue)
             return None
         ((id, enqueued_at, session, is_awaited),) = rows
         driver = self.connection.connection
         _enqueues[driver] = _enqueues.get(driver, 0) + 1
         if session != driver.info.backend_pid:  # a pooler, whose sessions keep the function
-            _function_queues.append(queue)
+            _function_queues.append(params["queue"])
         return Stored(id, "active", None, enqueued_at, 0, is_awaited)
 
     # Stores a whole batch. ORDER BY assigns the ids in the order of the batch. The locks of its

@@ -244,3 +244,12 @@ def test_serializable_first_enqueue_does_not_lock_whole_tables():
         )
 
     assert locked == []
+
+
+def test_missing_queue_is_not_remembered_as_one_with_rules():
+    connection.close()
+
+    with pytest.raises(QueueNotFound):
+        enqueue("later", None)
+
+    assert "later" not in store._function_queues
