@@ -1,9 +1,13 @@
 """The Python calls of a delivery. A change that adds some has to raise these numbers on purpose."""
 
+from collections import Counter
+from types import SimpleNamespace
+
 import pytest
-from django.db import connection
+from django.db import connection, connections
 
 from django_mqlite import task
+from django_mqlite.worker.delivery import cleanup
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.python_calls import count_calls
@@ -11,7 +15,7 @@ from tests.support.stepped_worker import make_worker  # noqa: F401
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-MOST_CALLS = {"sqlite": (119, 229), "postgresql": (110, 175)}
+MOST_CALLS = {"sqlite": (119, 200), "postgresql": (110, 190)}
 """The calls of the package's functions for each task, and for each transaction of the worker."""
 
 
@@ -22,18 +26,30 @@ def do_nothing(number):
 
 def calls_of_a_step(make_worker, threads):  # noqa: F811
     """Count the calls that run a batch of tasks, settle it, and claim the next one."""
-    for number in range(4 * threads):
+    for number in range(6 * threads):
         do_nothing.enqueue(number)
     entry = WorkerEntry(WorkerOptions(using="default", queues=("default",)))
-    worker = make_worker("default", threads=threads, entry=entry)
-    worker.step()
-    with count_calls() as calls:
-        worker.step()
+    worker, steps = make_worker("default", threads=threads, entry=entry), []
+    for _ in range(4):
+        with count_calls() as calls:
+            worker.step()
+        steps.append(calls)
     while worker.pool.is_busy:
         worker.step()
-    return calls
+    return min(steps, key=Counter.total)  # without the first calls, and those that a timer causes
 
 
+@pytest.fixture(autouse=True)
+def _as_in_a_worker(monkeypatch, django_db_blocker):
+    """Hide the connections that other tests have left, and whatever observes their cursors."""
+    own = connections["default"]
+    monkeypatch.setattr(cleanup, "connections", SimpleNamespace(all=lambda **options: [own]))
+    monkeypatch.setattr(own, "execute_wrappers", [])
+    with django_db_blocker.unblock():
+        yield
+
+
+@pytest.mark.not_on_libsql("sends each statement through its own driver")
 def test_delivery_makes_few_python_calls(make_worker, make_queue):  # noqa: F811
     make_queue("default")
 

@@ -1,18 +1,21 @@
 """The SQL with which a worker resets a session for another delivery. It runs on libpq directly."""
 
 CUSTOM_SETTING = (
-    r"""set(\s+(local\s+|session\s+)?"?(?!mqlite\.)\w+"?\.\S"""
-    r"""|_config"?\s*\((?!\s*'(mqlite\.)?\w+'))"""
+    r"""set(\s+(local\s+|session\s+)?("?(?!mqlite\.)\w+"?\.\S|seed\s|/\*)|seed\s*\("""
+    r"""|_config"?\s*\((?!\s*'(mqlite\.)?\w+'\s*,))"""
 )
 """A pattern, for Python and PostgreSQL, of SQL that may define a setting such as `app.tenant`.
 
 No reset removes such a setting: it reads '' instead of NULL for the rest of the session, and the
-server does not list it. The package's own settings treat both values alike."""
+server does not list it. The package's own settings treat both values alike. The pattern also
+matches setseed(), whose effect outlasts a reset too."""
 
-# The steps of DISCARD ALL, which cannot share a round trip with the time zone that follows.
+# DISCARD ALL cannot run in a query with several statements, so its steps are listed.
+# A session that has had a temporary schema is not reused, because it refuses SET temp_buffers.
 RESET = b"""
     SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; DEALLOCATE ALL; UNLISTEN *;
-    SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD PLANS; DISCARD TEMP; DISCARD SEQUENCES;
+    SELECT pg_catalog.pg_my_temp_schema(), pg_catalog.pg_advisory_unlock_all();
+    DISCARD PLANS; DISCARD TEMP; DISCARD SEQUENCES;
     SET TIME ZONE """
 
 # $1 is the pid that the client was given, which a pooler invents. $2 is CUSTOM_SETTING.

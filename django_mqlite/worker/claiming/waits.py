@@ -58,6 +58,7 @@ class Waits:
         while (ended := self._pool.wait_for_all(seconds)) < self._started:
             elapsed = time.monotonic() - began_at
             is_busy = time.process_time() - cpu_time > BUSY_SHARE * elapsed
-            if not (is_busy and 0 < seconds <= elapsed <= MAX_BUSY_GATHER - seconds):
+            if not (is_busy and 0 < seconds <= elapsed < MAX_BUSY_GATHER):
                 break
+            seconds = min(seconds, MAX_BUSY_GATHER - elapsed)
         return ended > 0

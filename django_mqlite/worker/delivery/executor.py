@@ -53,6 +53,7 @@ class Executor:
         return is_async
 
     def _handler_of(self, message: Message) -> Handler:
+        """Look the handler up, and keep it for the run that follows."""
         message.delivery.handler = handler = handler_of(message, self.handlers)
         return handler
 
@@ -66,7 +67,7 @@ class Executor:
         return self.contexts.new_context().run(self._run, message)
 
     def _run(self, message: Message) -> DeliveryResult:
-        handler = message.delivery.handler or self._handler_of(message)
+        handler = message.delivery.handler or handler_of(message, self.handlers)
         own_thread = self.contexts.enter(message)
         message.delivery.thread = get_ident()
         close_old_connections()
@@ -100,7 +101,7 @@ class Executor:
         return result
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
-        handler = message.delivery.handler or self._handler_of(message)
+        handler = message.delivery.handler or handler_of(message, self.handlers)
         message.delivery.start(timeout_of(handler, self.handlers))
         result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:

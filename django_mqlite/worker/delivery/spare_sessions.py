@@ -41,7 +41,7 @@ _CLOSED.finish()
 
 
 class Session:
-    """A session on the server, and the unused connection of psycopg that has opened it."""
+    """A session on the server, and the psycopg connection that opened it, which is never used."""
 
     def __init__(self, wrapper: Any, original: Any, *, key: object, opened_at: float) -> None:
         self.original, self.pgconn = original, original.pgconn
@@ -55,7 +55,7 @@ class Session:
         self._reset = RESET + (sql.quote(zone, original).encode() if zone else b"DEFAULT")
 
     def _read_access(self) -> tuple[bytes | None, bytes | None]:
-        """Return the facts by which libpq has chosen this server from several hosts."""
+        """Return the server's values that `target_session_attrs` depends on."""
         status = self.pgconn.parameter_status
         return status(b"in_hot_standby"), status(b"default_transaction_read_only")
 
@@ -79,7 +79,8 @@ class Session:
         """Wait for the reset; return whether it has succeeded and the session is still alive."""
         pgconn = self.pgconn
         with suppress(psycopg.Error):
-            if not _results(self.original):
+            temporary_schemas = [r.get_value(0, 0) for r in _results(self.original) if r.ntuples]
+            if temporary_schemas != [b"0"]:
                 return False
             pgconn.consume_input()  # raises if the server has closed the socket
             while pgconn.notifies():

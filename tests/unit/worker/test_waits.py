@@ -9,13 +9,13 @@ from django_mqlite.worker.claiming import waits
 
 @pytest.fixture
 def wait_after_claim(monkeypatch):
-    """Return the milliseconds of the wait after a claim that took 2 ms."""
+    """Return the milliseconds of the wait after a claim, which took 2 ms by default."""
 
-    def wait(*, ends_at, cpu_share, started=None):
+    def wait(*, ends_at, cpu_share, started=None, claim_seconds=0.002):
         clock = SimpleNamespace(ms=0)
 
         def wait_for_all(seconds):
-            clock.ms = min(clock.ms + round(seconds * 1_000), max(ends_at))
+            clock.ms = min(clock.ms + max(1, round(seconds * 1_000)), max(ends_at))
             return sum(end <= clock.ms for end in ends_at)
 
         time = SimpleNamespace(
@@ -24,7 +24,7 @@ def wait_after_claim(monkeypatch):
         monkeypatch.setattr(waits, "time", time)
         pool = SimpleNamespace(wait_for_all=wait_for_all, prefetch=SimpleNamespace(messages=()))
         loop = waits.Waits(SimpleNamespace(wait=lambda seconds, for_messages: True), pool)
-        loop.gather(0.002, started=started or len(ends_at))
+        loop.gather(claim_seconds, started=started or len(ends_at))
         loop.wait(1, for_messages=False)
         return clock.ms
 
@@ -39,8 +39,9 @@ def test_loop_refills_slots_soon_while_handlers_wait_for_others(wait_after_claim
     assert wait_after_claim(ends_at=range(1, 9), cpu_share=0.2) == 2
 
 
-def test_busy_wait_is_limited(wait_after_claim):
-    assert wait_after_claim(ends_at=[1, 60_000], cpu_share=1) in (18, 20)
+@pytest.mark.parametrize("claim_seconds", [0.002, 0.009, 0.05])
+def test_busy_wait_is_limited(wait_after_claim, claim_seconds):
+    assert wait_after_claim(ends_at=[1, 60_000], cpu_share=1, claim_seconds=claim_seconds) == 20
 
 
 def test_long_computation_of_an_earlier_claim_delays_no_quick_handlers(wait_after_claim):

@@ -21,6 +21,7 @@ from django_mqlite.worker.delivery.lease_renewal import (
     MIN_CHECK_INTERVAL,
     LeaseRenewer,
 )
+from django_mqlite.worker.delivery.prefetch import Prefetch
 from django_mqlite.worker.delivery.result import DeliveryResult
 from django_mqlite.worker.delivery.thread_pool import ThreadPool
 from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS, Watcher
@@ -57,7 +58,8 @@ def renewer(running, watcher, seconds):
         watcher.end_lease(message, discarded=discarded)
         watcher.poll()
 
-    yield LeaseRenewer("default", SimpleNamespace(running=running, end_lease=end_lease))
+    pool = SimpleNamespace(running=running, end_lease=end_lease, prefetch=Prefetch())
+    yield LeaseRenewer("default", pool)
     for message in running:
         message.delivery.end()
 

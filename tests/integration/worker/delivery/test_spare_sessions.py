@@ -1,4 +1,4 @@
-"""With CONN_MAX_AGE=0, busy handlers reuse PostgreSQL sessions, and cannot tell them from new."""
+"""With CONN_MAX_AGE=0, busy handlers reuse PostgreSQL sessions, which behave like new ones."""
 
 import os
 from collections.abc import Callable
@@ -185,7 +185,6 @@ SERVER_STATE = {
     "SET ROLE clerk": "SELECT current_user",
     "SET SESSION AUTHORIZATION clerk": "SELECT session_user",
     "SELECT pg_advisory_lock(7)": "SELECT objid FROM pg_locks WHERE objid = 7",
-    "CREATE TEMP TABLE scratch ()": "SELECT to_regclass('scratch')",
     "DECLARE held CURSOR WITH HOLD FOR SELECT 1": "SELECT name FROM pg_cursors",
     "LISTEN news": "SELECT pg_listening_channels()",
     "PREPARE one AS SELECT 1": "SELECT name FROM pg_prepared_statements",
@@ -193,15 +192,24 @@ SERVER_STATE = {
 
 
 def test_next_delivery_finds_the_state_of_a_new_session(role):
-    def look():
+    def read_state():
         return pid(), *map(sql, SERVER_STATE.values())
 
-    steps = [step for change in SERVER_STATE for step in (partial(sql, change), look)]
-    before, *results = deliver(look, *steps)
+    steps = [step for change in SERVER_STATE for step in (partial(sql, change), read_state)]
+    before, *results = deliver(read_state, *steps)
 
     assert dict(zip(SERVER_STATE, results[1::2], strict=True)) == dict.fromkeys(
         SERVER_STATE, before
     )
+
+
+def test_temporary_table_neither_reaches_nor_restricts_the_next_delivery():
+    def use_own():
+        return sql("SET temp_buffers = '64MB'") or sql("SELECT to_regclass('scratch')")
+
+    _, tables = deliver(lambda: sql("CREATE TEMP TABLE scratch AS SELECT 1"), use_own)
+
+    assert tables == [(None,)]
 
 
 def test_next_delivery_has_no_last_value_of_a_sequence(create):
@@ -228,9 +236,9 @@ def test_lock_is_released_although_no_later_delivery_connects():
 
 
 def test_next_delivery_finds_the_state_of_a_new_driver():
-    heard = []
+    notices = []
 
-    def look():
+    def read_state():
         new = driver()
         new.execute("DO $$ BEGIN RAISE NOTICE 'hello'; END $$")
         flags = new.isolation_level, new.read_only, new.deferrable, new.prepare_threshold
@@ -242,15 +250,15 @@ def test_next_delivery_finds_the_state_of_a_new_driver():
         with another_connection() as other:
             other.execute("NOTIFY news")
         assert is_readable(used, PATIENCE)
-        used.add_notice_handler(heard.append)
+        used.add_notice_handler(notices.append)
         used.adapters.register_loader("numeric", psycopg.types.string.TextLoader)
         used.row_factory, used.prepare_threshold = psycopg.rows.dict_row, 0
         used.isolation_level, used.read_only, used.deferrable = 4, True, True
 
-    before, _, after = deliver(look, change, look)
+    before, _, after = deliver(read_state, change, read_state)
 
     assert after == before
-    assert heard == []
+    assert notices == []
 
 
 def test_options_apply_to_a_reused_session(role, monkeypatch):
@@ -263,13 +271,13 @@ def test_options_apply_to_a_reused_session(role, monkeypatch):
     }
     monkeypatch.setitem(connection.settings_dict, "OPTIONS", options)
 
-    def look():
+    def read_state():
         with transaction.atomic():
             names = ["role", "transaction_isolation", "work_mem", "TimeZone"]
             values = [sql("SELECT current_setting(%s)", [name])[0][0] for name in names]
         return pid(), values, sql("SELECT count(*) > 0 FROM pg_prepared_statements")
 
-    first, second = deliver(look, look)
+    first, second = deliver(read_state, read_state)
 
     assert first == second == (first[0], [role, "serializable", "7MB", "UTC"], [(True,)])
 
@@ -277,10 +285,10 @@ def test_options_apply_to_a_reused_session(role, monkeypatch):
 def test_role_of_the_login_survives_the_reset(role, monkeypatch):
     monkeypatch.setitem(connection.settings_dict, "OPTIONS", {"options": f"-c role={role}"})
 
-    def look():
+    def read_state():
         return pid(), sql("SELECT current_user")
 
-    first, second = deliver(look, look)
+    first, second = deliver(read_state, read_state)
 
     assert first == second == (first[0], [(role,)])
 
@@ -289,12 +297,12 @@ def test_connection_created_is_sent_for_each_delivery():
     def configure(connection, **_):
         execute(connection, "SET work_mem = '7MB'")
 
-    def look():
+    def read_state():
         return pid(), sql("SHOW work_mem")
 
     connection_created.connect(configure)
     try:
-        first, second = deliver(look, look)
+        first, second = deliver(read_state, read_state)
     finally:
         connection_created.disconnect(configure)
 
@@ -342,6 +350,8 @@ DEFINITIONS = {
     "quoted": lambda: sql('set session "app"."tenant" to 1'),
     "SET LOCAL": lambda: sql("BEGIN; SET LOCAL app.tenant = 1; COMMIT"),
     "set_config": lambda: sql("SELECT set_config('app.tenant', '1', true)"),
+    "comment": lambda: sql("SET /* of this task */ app.tenant = 1"),
+    "computed name": lambda: sql("SELECT set_config('app' || '.tenant', '1', true)"),
     "parameters": lambda: sql("SELECT set_config(%s, %s, false)", ["app.tenant", "1"]),
     "callproc": lambda: connection.cursor().callproc("set_config", ["app.tenant", "1", False]),
     "executemany": lambda: connection.cursor().executemany("SET app.tenant = %s", [[1]]),
@@ -408,6 +418,7 @@ STEPS = {
     "data error": (lambda: fail("SELECT 1 / 0"), True),
     "enqueue": (lambda: Message.objects.enqueue("jobs", None, delay=HOUR), True),
     "other error": (lambda: fail("SELECT nothing"), False),
+    "seed": (lambda: sql("SELECT setseed(0.5)"), False),
     "cancel": (lambda: driver().cancel(), False),
     "cancel_safe": (lambda: driver().cancel_safe(), False),
     "transaction": (lambda: sql("BEGIN") or connection.close(), False),
