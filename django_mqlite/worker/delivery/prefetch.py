@@ -14,23 +14,32 @@ PATIENCE_MS = 250
 PAUSE_MS = 2_000
 """The time without prefetching after that, because other workers cannot claim waiting messages."""
 
+QUICK_MS = 100
+"""A worker prefetches only if its last handler has ended within this time."""
+
 
 class Prefetch:
     """The waiting messages, in claim order. Only the main loop adds them; any thread takes one."""
 
     def __init__(self) -> None:
         self.messages: deque[Message] = deque()
+        self._was_quick = False
         self._claimed_at = self._start_by = self._paused_until = -math.inf
 
     @property
     def is_worthwhile(self) -> bool:
-        """True if a claim has just filled every slot, so that handlers seem to be quick."""
-        return self._paused_until <= timing.monotonic_ms() < self._claimed_at + PATIENCE_MS
+        """True if a claim has just filled every slot, and the last handler was quick."""
+        now = timing.monotonic_ms()
+        return self._was_quick and self._paused_until <= now < self._claimed_at + PATIENCE_MS
 
     @property
     def seconds_left(self) -> float:
         """The time until the waiting messages are overdue."""
         return (self._start_by - timing.monotonic_ms()) / 1_000
+
+    def record_end(self, message: Message, ended_ms: int) -> None:
+        started_ms = timing.epoch_ms(message.claimed_at) + message.delivery.queued_ms
+        self._was_quick = ended_ms - started_ms < QUICK_MS
 
     def record_full_claim(self, prefetched: Sequence[Message], *, wanted: int) -> None:
         """Add the messages of a claim that has filled every slot, and has asked for more."""

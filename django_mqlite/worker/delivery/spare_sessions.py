@@ -23,6 +23,9 @@ from ...logs import current_message
 from ...platforms import system
 from ...store.postgresql.session_reset import CAN_RESET, CUSTOM_SETTING, RESET
 from ...transactions.stale_connections import is_readable
+from ...utils.foreign_code import get_logger
+
+logger = get_logger("django_mqlite.worker")
 
 MAX_IDLE = 0.1
 """Seconds that a spare waits for a handler."""
@@ -32,6 +35,11 @@ MAX_AGE = 10.0
 
 ANSWER_TIMEOUT = 1.0
 """Seconds that a handler waits for a reset or for CAN_RESET before it opens a new session."""
+
+NOT_REUSED = (
+    "sessions of database %r are not reused, because of a pooler, a row-level security policy, a "
+    "login trigger or a function that sets a custom setting"
+)
 
 _CUSTOM_SETTING = re.compile(CUSTOM_SETTING, re.IGNORECASE)
 _SUCCESS = (pq.ExecStatus.COMMAND_OK, pq.ExecStatus.TUPLES_OK)
@@ -297,13 +305,16 @@ def _can_reset(driver: Any) -> bool:
     """Return whether a reset makes a session of this database as good as a new one."""
     pgconn = driver.pgconn
     address = pgconn.host, pgconn.port, pgconn.db
-    valid_until, can_reset = _databases.get(address, (-math.inf, False))
+    valid_until, can_reset = _databases.get(address, (-math.inf, True))
     if time.monotonic() >= valid_until:
-        can_reset = False
+        could_reset, can_reset = can_reset, False
         with suppress(psycopg.Error):
             arguments = [b"%d" % pgconn.backend_pid, CUSTOM_SETTING.encode()]
             pgconn.send_query_params(CAN_RESET, arguments)
-            can_reset = [result.get_value(0, 0) for result in _results(driver)] == [b"t"]
+            answer = [result.get_value(0, 0) for result in _results(driver)]
+            can_reset = answer == [b"t"]
+            if could_reset and answer == [b"f"]:
+                logger.info(NOT_REUSED, driver.info.dbname)
         _databases[address] = time.monotonic() + MAX_AGE, can_reset
     return can_reset
 

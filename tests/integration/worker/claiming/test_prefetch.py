@@ -96,6 +96,18 @@ def test_worker_with_slow_handlers_does_not_prefetch(start, queue, clock):
     assert locked() == [2, 3]
 
 
+def test_slow_handlers_that_end_together_cause_no_prefetching(start, queue, clock):
+    enqueue_many("jobs", range(20))
+    worker = start("jobs")
+    clock.advance(1)
+
+    for _ in range(2):
+        worker.pool._deliver(worker.pool._waiting.popleft())
+        worker.poll()
+
+    assert locked() == [2, 3]
+
+
 def test_prefetched_messages_run_in_order_and_share_one_transaction(worker, handled):
     with counted_statements(sqlite=0, postgresql=0):
         worker.run_handlers()

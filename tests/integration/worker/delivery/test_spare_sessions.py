@@ -385,7 +385,8 @@ def test_custom_setting_of_a_function_is_null_in_the_next_delivery(create, body)
     assert value is None
 
 
-def test_policy_shows_no_rows_to_a_delivery_without_a_tenant(create, role):
+def test_policy_shows_no_rows_to_a_delivery_without_a_tenant(create, role, caplog):
+    caplog.set_level("INFO", "django_mqlite.worker")
     create("CREATE TABLE orders AS SELECT generate_series(1, 2) AS tenant", "DROP TABLE orders")
     sql("ALTER TABLE orders ENABLE ROW LEVEL SECURITY")
     sql("CREATE POLICY own ON orders USING (tenant = current_setting('app.tenant', true)::int)")
@@ -398,6 +399,7 @@ def test_policy_shows_no_rows_to_a_delivery_without_a_tenant(create, role):
         return read()
 
     assert deliver(read_as_tenant, read) == [[(2,)], []]
+    assert caplog.text.count("are not reused") == 1
 
 
 # Sessions that are not reused
