@@ -10,7 +10,7 @@ from django_mqlite import task
 from django_mqlite.worker.delivery import cleanup
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
-from tests.support.python_calls import count_calls
+from tests.support.python_calls import count_calls, unobserved_tasks  # noqa: F401
 from tests.support.stepped_worker import make_worker  # noqa: F401
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -50,6 +50,7 @@ def _as_in_a_worker(monkeypatch, django_db_blocker):
 
 
 @pytest.mark.not_on_libsql("sends each statement through its own driver")
+@pytest.mark.usefixtures("unobserved_tasks")
 def test_delivery_makes_few_python_calls(make_worker, make_queue):  # noqa: F811
     make_queue("default")
 

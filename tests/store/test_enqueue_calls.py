@@ -8,7 +8,7 @@ from django.db import connection, connections
 from django_mqlite import enqueue
 from django_mqlite.cursor_instrumentation import is_unobserved
 from django_mqlite.store.postgresql.enqueue import FIRST_ENQUEUES
-from tests.support.python_calls import count_calls
+from tests.support.python_calls import count_calls, unobserved_tasks  # noqa: F401
 from tests.support.worker_app.tasks import double_async
 
 LOCKING = ("django_mqlite.sqlite3.connection.", "django_mqlite.sqlite3.writer_queue.")
@@ -25,6 +25,7 @@ LOCKING = ("django_mqlite.sqlite3.connection.", "django_mqlite.sqlite3.writer_qu
     ],
     ids=["task", "message"],
 )
+@pytest.mark.usefixtures("unobserved_tasks")
 def test_enqueue_makes_few_calls(make_queue, django_db_blocker, monkeypatch, action, limits):
     make_queue("default")
     monkeypatch.setattr(connections["default"], "execute_wrappers", [])  # loaddata leaves one
