@@ -6,19 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-import pytest
-
-from django_mqlite.task_backend.compat import signals
-
 # Python 3.12 inlines these, so they would make a count depend on the version.
 COMPREHENSIONS = {"<listcomp>", "<dictcomp>", "<setcomp>"}
-
-
-@pytest.fixture
-def unobserved_tasks(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    """Turn off the framework's log, and hide the backport if another test has imported it."""
-    caplog.set_level("WARNING", signals.logger.name)
-    monkeypatch.setitem(sys.modules, "django_tasks.signals", signals)
 
 
 @contextmanager

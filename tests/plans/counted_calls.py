@@ -1,22 +1,26 @@
-"""The Python calls of a delivery. A change that adds some has to raise these numbers on purpose."""
+"""The Python calls of an enqueue and of a delivery. test_python_calls.py runs these tests."""
 
 from collections import Counter
-from types import SimpleNamespace
+from functools import partial
 
 import pytest
-from django.db import connection, connections
+from django.db import connection
 
-from django_mqlite import task
-from django_mqlite.worker.delivery import cleanup
+from django_mqlite import enqueue, task
+from django_mqlite.store.postgresql.enqueue import FIRST_ENQUEUES
+from django_mqlite.task_backend.compat import signals
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
-from tests.support.python_calls import count_calls, unobserved_tasks  # noqa: F401
+from tests.support.python_calls import count_calls
 from tests.support.stepped_worker import make_worker  # noqa: F401
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 MOST_CALLS = {"sqlite": (119, 200), "postgresql": (110, 190)}
 """The calls of the package's functions for each task, and for each transaction of the worker."""
+
+LOCKING = ("django_mqlite.sqlite3.connection.", "django_mqlite.sqlite3.writer_queue.")
+"""The modules of SQLite's write lock, whose calls depend on other writers."""
 
 
 @task
@@ -40,17 +44,13 @@ def calls_of_a_step(make_worker, threads):  # noqa: F811
 
 
 @pytest.fixture(autouse=True)
-def _as_in_a_worker(monkeypatch, django_db_blocker):
-    """Hide the connections that other tests have left, and whatever observes their cursors."""
-    own = connections["default"]
-    monkeypatch.setattr(cleanup, "connections", SimpleNamespace(all=lambda **options: [own]))
-    monkeypatch.setattr(own, "execute_wrappers", [])
+def _as_in_production(django_db_blocker, caplog):
+    """Let nothing observe the cursors, or log each task, as pytest does."""
+    caplog.set_level("WARNING", signals.logger.name)
     with django_db_blocker.unblock():
         yield
 
 
-@pytest.mark.not_on_libsql("sends each statement through its own driver")
-@pytest.mark.usefixtures("unobserved_tasks")
 def test_delivery_makes_few_python_calls(make_worker, make_queue):  # noqa: F811
     make_queue("default")
 
@@ -61,3 +61,23 @@ def test_delivery_makes_few_python_calls(make_worker, make_queue):  # noqa: F811
     most_per_task, most_per_batch = MOST_CALLS[connection.vendor]
     assert 0 < per_task <= most_per_task, nine - eight
     assert per_batch <= most_per_batch, eight
+
+
+@pytest.mark.parametrize(
+    ("action", "limits"),
+    [
+        (partial(do_nothing.enqueue, 1), {"sqlite": 74, "postgresql": 67}),
+        (partial(enqueue, "default", {"a": 1}), {"sqlite": 59, "postgresql": 52}),
+    ],
+    ids=["task", "message"],
+)
+def test_enqueue_makes_few_python_calls(make_queue, action, limits):
+    make_queue("default")
+    for _ in range(FIRST_ENQUEUES + 1):
+        action()
+
+    with count_calls() as calls:
+        action()
+
+    counted = {name: count for name, count in calls.items() if not name.startswith(LOCKING)}
+    assert 0 < sum(counted.values()) <= limits[connection.vendor], counted
