@@ -15,7 +15,7 @@ from django.utils.module_loading import import_string
 
 from .exceptions import MqliteError, Restorable
 from .limits import read_rate
-from .message.mail import MAIL_QUEUE
+from .message.mail import is_mail_queue
 from .message.size_limits import DEFAULT_MAX_BODY_BYTES
 from .schedules import Schedule, read_schedule
 from .timing import Duration, milliseconds
@@ -141,9 +141,10 @@ def _queues(raw: Any, where: str) -> dict[str, QueueConfig]:
 
 
 def declared_config(name: str, options: Any, where: str) -> QueueConfig:
-    """Return the configuration that `migrate` stores. Mail is retried for about three days."""
-    if name == MAIL_QUEUE and isinstance(options, Mapping):
-        options = {"max_delivery_count": 100, "backoff_base": 10, **options}
+    """Return the configuration that `migrate` stores."""
+    if is_mail_queue(name) and isinstance(options, Mapping):
+        # Retry for about three days, and use no more connections than Exchange Online allows.
+        options = {"max_delivery_count": 100, "backoff_base": 10, "max_in_flight": 3, **options}
     return queue_config(options, where)
 
 

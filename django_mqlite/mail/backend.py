@@ -1,8 +1,10 @@
-"""The email backend, and the real backend behind it."""
+"""The email backend, which stores mail in the caller's transaction."""
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import nullcontext
 from email.utils import unquote
 from inspect import currentframe
 from traceback import walk_stack
@@ -12,32 +14,42 @@ from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
 from django.core.mail import EmailMessage
 from django.core.mail.backends.base import BaseEmailBackend
-from django.db import Error
-from django.utils.module_loading import import_string
+from django.db import Error, transaction
 
-from ..conf import get_settings
-from ..exceptions import MqliteError
-from ..extensions.mail import MAIL_BACKEND, mailers, uses_mail
+from ..exceptions import MqliteError, PriorityRefused
+from ..extensions.mail import MAIL_BACKEND, uses_mail
 from ..extensions.tasks import extension_for
 from ..formatting import printable
 from ..libsql import OutcomeUnknown
 from ..message.mail import MAIL, MAIL_QUEUE, read_envelope
+from ..models import Message
 from ..shortcuts import enqueue_many
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from ..utils.validation import MAX_TEXT
-from .stored import StoredEmail, body_of
+from .mailers import (
+    PRIORITY,
+    QUEUE,
+    ROUTING,
+    QueueingBackend,
+    checked_priority,
+    checked_queue,
+    configured_options,
+    real_backend,
+)
+from .stored import StoredEmail, body_of, credentials_of
 
 logger = get_logger("django_mqlite")
 
-SMTP_BACKEND = "django.core.mail.backends.smtp.EmailBackend"
+MANY = 10
+"""The mails of a call with more than this number also yield to those of smaller calls."""
 
 
-class EmailBackend(BaseEmailBackend):
+class EmailBackend(QueueingBackend):
     """Store each mail in the caller's transaction; a worker sends it through the real backend.
 
     A mail is sent at once instead if it is an error report, if the caller is an event loop, or if
-    the caller passes connection options such as a password, which must not be stored.
+    the real backend needs a password or another option from the caller, which must not be stored.
     """
 
     def __init__(
@@ -46,13 +58,20 @@ class EmailBackend(BaseEmailBackend):
         super().__init__()
         self.alias, self.fail_silently = alias, fail_silently
         configured = configured_options(alias)
-        own = {
+        self._overrides = {
             name: value
             for name, value in options.items()
-            if value not in (None, configured.get(name)) and not name.startswith("_")
+            if value not in (None, configured.get(name))
         }
-        self._options = own | ({"fail_silently": True} if fail_silently else {})
-        self._direct = real_backend(alias, self._options) if own else None
+        self._options = configured | self._overrides
+        is_direct = any(name not in ROUTING and name[0] != "_" for name in self._overrides)
+        self._direct = self._real_backend() if is_direct else None
+
+    def _real_backend(self) -> BaseEmailBackend:
+        backend = real_backend(self.alias, self._overrides)
+        if self.fail_silently:  # not as an argument, which some of Django's backends refuse
+            backend.fail_silently = True
+        return backend
 
     def open(self) -> bool | None:
         return self._direct.open() if self._direct else False
@@ -68,9 +87,19 @@ class EmailBackend(BaseEmailBackend):
             return 0
         if any(isinstance(email, StoredEmail) for email in emails):
             raise ImproperlyConfigured(f"The real backend must not send through {MAIL_BACKEND}.")
-        if self._direct or _must_bypass_queue():
-            return (self._direct or real_backend(self.alias, self._options)).send_messages(emails)
+        if self._direct or _must_bypass_queue() or any(map(self._needs_credential, emails)):
+            return (self._direct or self._real_backend()).send_messages(emails)
         return self._enqueue(emails)
+
+    def _needs_credential(self, email: EmailMessage) -> bool:
+        """Return whether the real backend may read an attribute that must not be stored."""
+        package = self._options["backend"].partition(".")[0]
+        if package in ("django", "django_ses"):
+            return False
+        names = [n for n in credentials_of(email) if package != "anymail" or n == "esp_extra"]
+        if names:
+            logger.warning("a mail bypasses the queue, because its %r has a credential", names[0])
+        return bool(names)
 
     def _enqueue(self, emails: list[EmailMessage]) -> int:
         if extension_for(MAIL) is None and not uses_mail():
@@ -78,9 +107,20 @@ class EmailBackend(BaseEmailBackend):
                 f"No worker would send this mail, because the settings do not name {MAIL_BACKEND}. "
                 "To use it indirectly, set MQLITE['MAIL_BACKEND'] to the real backend."
             )
-        messages = [new_mail(body_of(email, self.alias)) for email in emails]
+        by_queue = defaultdict(list)
+        for email in emails:
+            message = new_mail(
+                checked_queue(self._choice(email, QUEUE)), body_of(email, self.alias)
+            )
+            chosen = self._choice(email, PRIORITY)
+            priority = None if chosen is None else checked_priority(chosen)
+            by_queue[message.queue].append((message, priority))
+        default = 0 if len(emails) == 1 else -1 if len(emails) <= MANY else -2
         try:
-            return len(enqueue_many(MAIL_QUEUE, messages))
+            with (
+                transaction.atomic(Message.objects.database) if len(by_queue) > 1 else nullcontext()
+            ):
+                return sum(_store(queue, by_queue[queue], default) for queue in sorted(by_queue))
         except (Error, MqliteError) as error:
             if not self.fail_silently:
                 raise
@@ -89,48 +129,28 @@ class EmailBackend(BaseEmailBackend):
             logger.error("mail with fail_silently %s queued: %s", outcome, type(error).__name__)
             return 0
 
+    def _choice(self, email: EmailMessage, name: str) -> object:
+        """Return the mail's queue or priority, or else that of the mailer, or else the default."""
+        choices = (getattr(email, name, None), self._options.get(name))
+        default = MAIL_QUEUE if name == QUEUE else None
+        return next((choice for choice in choices if choice is not None), default)
 
-def new_mail(body: bytes) -> NewMessage:
+
+def _store(queue: str, mails: list[tuple[NewMessage, int | None]], default: int) -> int:
+    """Enqueue the messages with their priorities, or else the default; return their number."""
+    messages = [new._replace(priority=default if own is None else own) for new, own in mails]
+    try:
+        return len(enqueue_many(queue, messages))
+    except PriorityRefused:
+        if not default:
+            raise
+    return _store(queue, mails, 0)  # a strict_fifo queue has no priorities
+
+
+def new_mail(queue: str, body: bytes) -> NewMessage:
     """Return the message for a mail. Its subject is logged, and so is not that of the mail."""
     message_id = printable(unquote(read_envelope(body)["message_id"]))[:MAX_TEXT]
-    return NewMessage(MAIL_QUEUE, body, MAIL, subject="mail", correlation_id=message_id or None)
-
-
-def configured_options(alias: str | None) -> dict[str, Any]:
-    """Return the options of the real backend, with its path as `backend`."""
-    own = get_settings()
-    options = {"backend": own.mail_backend or SMTP_BACKEND, **own.mail_options}
-    if not mailers():
-        return options
-    if (mailer := mailers().get(alias or "default")) is None:
-        raise ImproperlyConfigured(f"MAILERS has no entry {alias or 'default'!r}.")
-    if not issubclass(import_string(path := mailer.get("BACKEND", SMTP_BACKEND)), EmailBackend):
-        options = {"backend": path}  # the entry has changed since the mail was queued
-    return {**options, **mailer.get("OPTIONS", {})}
-
-
-def real_backend(alias: str | None, overrides: Mapping[str, Any] | None = None) -> BaseEmailBackend:
-    """Create the backend that sends the mail of this entry of MAILERS, or of EMAIL_BACKEND."""
-    options = configured_options(alias)
-    options.pop("fail_silently", None)  # a worker needs the error to retry the mail
-    options |= overrides or {}
-    kind = real_backend_class(options.pop("backend"))
-    return kind(alias=alias or "default", **options) if mailers() else kind(**options)
-
-
-def real_backend_class(path: str) -> type[BaseEmailBackend]:
-    """Import a real backend. Raises ImproperlyConfigured."""
-    try:
-        kind: type[BaseEmailBackend] = import_string(path)
-    except Exception as error:  # an import can raise anything
-        raise ImproperlyConfigured(
-            f"The real mail backend {path!r} cannot be imported: {error}"
-        ) from error
-    if EmailBackend in getattr(kind, "__mro__", ()):
-        raise ImproperlyConfigured(
-            f"The real mail backend {path!r} would queue each mail again instead of sending it."
-        )
-    return kind
+    return NewMessage(queue, body, MAIL, subject="mail", correlation_id=message_id or None)
 
 
 def _must_bypass_queue() -> bool:

@@ -1,145 +1,180 @@
-"""Send a stored mail through the real backend, and decide what its errors mean."""
+"""Send a stored mail, and turn the answer for each recipient into the outcome of its delivery."""
 
 import json
-from contextlib import suppress
-from email.utils import parseaddr
-from functools import partial
-from smtplib import SMTP, SMTPRecipientsRefused, SMTPResponseException
+from collections.abc import Mapping
+from email.headerregistry import HeaderRegistry
+from operator import attrgetter
 from typing import Any
 
-from django.core.mail.backends import smtp
+from django.core.exceptions import ValidationError
+from django.core.validators import validate_email
 
 from ..exceptions import Reject
-from ..message.mail import MAIL_QUEUE, read_envelope
+from ..formatting import printable
+from ..message.mail import MAIL_QUEUE, is_mail_queue, read_envelope
 from ..models import Message
-from ..types import Completion, HandlerResult
+from ..types import Abandonment, Completion, HandlerResult, Rejection
+from ..utils.error_text import RedactedError, is_interruption, stored_failures
 from ..utils.foreign_code import get_logger
-from ..verbs.delivery.settle import Settlement
-from ..verbs.delivery.under_lease import commit, settle_in_transaction
-from .backend import new_mail, real_backend
-from .stored import StoredEmail, with_recipients
+from ..verbs.delivery.hand_overs import replacing_completion
+from .attempt import MAX_ID, Attempt
+from .backend import new_mail
+from .failures import Failure, Verdict
+from .mailers import real_backend
+from .servers import Servers
+from .stored import StoredEmail, record_of, remainder_of
 
 logger = get_logger("django_mqlite.worker")
 
-CONNECT_TIMEOUT, SEND_TIMEOUT = 30.0, 600.0
-"""Seconds to wait for an SMTP server if the project sets no timeout.
+REFUSED, UNCONFIRMED = "MailRefused", "MailUnconfirmed"
+"""The reasons of a dead letter that was not sent, and of one that may have arrived."""
 
-The second is from RFC 5321: giving up while the server checks a mail would send it twice."""
+UNCONFIRMED_DELAYS_MS = (60_000, 600_000)
+"""The waits after attempts that may have sent the mail. One more such attempt is the last."""
 
-REFUSED = "MailRefused"
-"""The reason of a dead letter that a retry would not help."""
+MAY_HAVE_SENT = (UNCONFIRMED, "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted")
+"""The errors of deliveries whose outcome is unknown."""
 
-SENT = Completion(retain_ms=0)
+MIN_ROUND_SIZE = 100
+
+servers = Servers()
 
 
-class MailNotSent(Exception):
-    """The real backend failed, and may succeed later."""
+class MailUnconfirmed(Exception):
+    """The server may have accepted the mail, so a retry can send another copy."""
 
 
 def send_stored_mail(message: Message) -> HandlerResult:
-    """Send the mail, and delete it even if its queue retains completed messages."""
-    if message.queue != MAIL_QUEUE:  # the right to send to another queue must not allow mail
-        raise Reject(REFUSED, f"mail is sent only from the queue {MAIL_QUEUE}")
+    """Send the mail. A queue that retains completed messages keeps only its envelope."""
+    if not is_mail_queue(message.queue):  # the right to send to another queue must not allow mail
+        raise Reject(REFUSED, f"mail is sent only from the queues {MAIL_QUEUE} and {MAIL_QUEUE}-*")
     body = bytes(message.body)
-    attempt = MailAttempt(StoredEmail(body), real_backend(read_envelope(body)["mailer"]))
+    if "sent" in (envelope := read_envelope(body)):
+        raise Reject(REFUSED, "this is the record of a sent mail, whose content has been deleted")
+    if (doubts := _unknown_outcomes(message)) > len(UNCONFIRMED_DELAYS_MS):
+        return _unconfirmed(f"{doubts} attempts may have sent the mail", None, doubts)
+    attempt = _send(message, body, envelope)
+    if attempt.failure is not None:
+        return _failed(attempt.failure, doubts)
+    if not attempt.sent:
+        logger.info("mail #%s was cancelled by the project, and not sent", message.pk)
+        return HandlerResult(outcome=Completion(retain_ms=0))
+    _log_sent(message, attempt)
+    return _completed(message, body, envelope, attempt)
+
+
+def _unknown_outcomes(message: Message) -> int:
+    """Count the earlier attempts that may have sent the mail. A redrive starts afresh."""
+    count, following = 0, message.delivery_count
+    for error in reversed(stored_failures(message.errors)):
+        number = error.get("delivery", 0)  # an interrupted delivery is repeated under its number
+        if number > following or (number == following and not is_interruption(error)):
+            break
+        count += error.get("class", "").rpartition(".")[2] in MAY_HAVE_SENT
+        following = number
+    return count
+
+
+def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt:
+    """Offer the mail to its next recipients. If some of them stop it, offer it to the others."""
+    candidates = recipients = envelope["recipients"]
+    failures = []
+    while True:
+        offered = candidates[: envelope.get("round_size")]
+        is_whole = len(offered) == len(recipients) and not envelope.get("is_remainder")
+        email = StoredEmail(body, None if is_whole else offered)
+        backend = real_backend(envelope["mailer"])
+        attempt = servers.of(backend).send(message, email, backend)
+        attempt.unanswered += candidates[len(offered) :]
+        if attempt.failure is None:
+            kept = set(candidates)
+            attempt.refused += [recipient for recipient in recipients if recipient not in kept]
+            return attempt
+        failures.append(attempt.failure)
+        others = _not_to_blame(attempt, attempt.failure.verdict, candidates)
+        if not 0 < len(others) < len(candidates):
+            return Attempt(failure=max(failures, key=attrgetter("verdict")))
+        candidates = others
+
+
+def _not_to_blame(attempt: Attempt, verdict: Verdict, candidates: list[str]) -> list[str]:
+    """Return the recipients whose mail may have failed only because of the others."""
+    if attempt.has_sent_data or verdict > Verdict.DEFERRED:
+        return []
+    if verdict == Verdict.REFUSED:  # backends and providers refuse all for one malformed address
+        valid = list(filter(_is_well_formed, candidates))
+        if 0 < len(valid) < len(candidates):
+            return valid
+    return attempt.unanswered if attempt.refused else []
+
+
+def _is_well_formed(recipient: str) -> bool:
+    """Return whether every backend takes the address. The others are offered on their own."""
     try:
-        attempt.send()
-    except Reject:
-        raise
-    except Exception as error:
-        if not attempt.is_accepted:
-            raise _failure(error) from error
-        logger.warning("mail #%s was sent, then %s was raised", message.pk, type(error).__name__)
-    if attempt.refused:
-        _replace(message, with_recipients(body, attempt.refused))
-    return HandlerResult(outcome=SENT)
+        header: Any = HeaderRegistry()("to", recipient)
+        (address,) = header.addresses
+        validate_email(address.addr_spec)
+    except (AttributeError, LookupError, TypeError, ValidationError, ValueError):
+        return False  # the parser raises all of these for some input
+    return not header.defects
 
 
-class MailAttempt:
-    """One attempt to send a mail, which records the replies that Django's backend discards."""
-
-    def __init__(self, email: StoredEmail, backend: Any) -> None:
-        self._email, self._backend = email, backend
-        self._has_no_timeout = isinstance(backend, smtp.EmailBackend) and backend.timeout is None
-        self.refused: list[str] | None = None
-        """The recipients that an SMTP server has refused; None until it accepts the mail."""
-
-    @property
-    def is_accepted(self) -> bool:
-        """True if the server has the mail, even if a signal receiver has raised since."""
-        statuses = getattr(getattr(self._email, "anymail_status", None), "status", None) or ()
-        return self.refused is not None or not {"sent", "queued", "unknown"}.isdisjoint(statuses)
-
-    def send(self) -> None:
-        backend = self._backend
-        if self._has_no_timeout:
-            backend.timeout = CONNECT_TIMEOUT
-        try:
-            backend.open()
-            if isinstance(connection := getattr(backend, "connection", None), SMTP):
-                vars(connection)["sendmail"] = partial(self._sendmail, connection)
-            count = backend.send_messages([self._email])
-        finally:
-            self._close()
-        # Anymail returns 0 only if the project has cancelled the mail.
-        if count == 0 and not hasattr(self._email, "anymail_status"):
-            raise Reject(REFUSED, "the real backend sent nothing and raised no error")
-
-    def _close(self) -> None:
-        """Close the backend. The reply to QUIT does not change the fate of the mail."""
-        connection = getattr(self._backend, "connection", None)
-        with suppress(Exception):
-            self._backend.close()
-        if isinstance(connection, SMTP):
-            connection.close()
-
-    def _sendmail(
-        self, connection: SMTP, sender: str, recipients: Any, *args: Any, **options: Any
-    ) -> Any:
-        self._set_timeout(connection, SEND_TIMEOUT)
-        # With a repeated address, smtplib does not notice that all recipients were refused.
-        unique = [recipients] if isinstance(recipients, str) else list(dict.fromkeys(recipients))
-        refused = type(connection).sendmail(connection, sender, unique, *args, **options)
-        self.refused = [parseaddr(address)[1] or address for address in refused]
-        self._set_timeout(connection, CONNECT_TIMEOUT)
-        return refused
-
-    def _set_timeout(self, connection: SMTP, seconds: float) -> None:
-        if self._has_no_timeout and connection.sock is not None:
-            connection.sock.settimeout(seconds)
+def _completed(
+    message: Message, body: bytes, envelope: Mapping[str, Any], attempt: Attempt
+) -> HandlerResult:
+    """Complete the message, and in the same transaction enqueue one for the other recipients."""
+    successors = []
+    if remaining := list(dict.fromkeys((*attempt.unanswered, *attempt.refused))):
+        if envelope.get("is_remainder") and len(remaining) >= len(envelope["recipients"]):
+            text = "the real backend sends it to other addresses, which each retry would repeat"
+            raise Reject(REFUSED, text)
+        round_size = envelope.get("round_size")
+        if attempt.is_limited:
+            round_size = max(len(attempt.sent), MIN_ROUND_SIZE)
+        remainder = new_mail(message.queue, remainder_of(body, remaining, round_size))
+        properties = json.dumps(message.properties) if message.properties else None
+        successors.append(remainder._replace(priority=message.priority, properties=properties))
+    record = record_of(envelope, attempt.sent)
+    return HandlerResult(outcome=replacing_completion(record, successors))
 
 
-def _replace(message: Message, body: bytes) -> None:
-    """Complete the message and enqueue its remainder, in one transaction."""
-    settlement = Settlement(message, SENT)
-    properties = json.dumps(message.properties) if message.properties else None
-    remainder = new_mail(body)._replace(properties=properties)
-
-    def write(now: int) -> None:
-        Message.objects.db_manager(message._state.db).enqueue(MAIL_QUEUE, remainder)
-        settle_in_transaction(settlement, now=now)
-
-    commit(settlement, write)
-    logger.warning("mail #%s was queued again for the recipients that were refused", message.pk)
-
-
-def _failure(error: Exception) -> Exception:
-    """Return the error to raise and log, without the reply, which often quotes an address."""
-    text = type(error).__name__
-    if codes := _smtp_codes(error):
-        text += f", SMTP {', '.join(map(str, codes))}"
-        is_permanent = min(codes) >= 500
-    elif isinstance(status := getattr(error, "status_code", None), int):
-        text += f", HTTP {status}"
-        # This includes an unreadable 200, after which a retry could send the mail twice.
-        is_permanent = status < 500 and status not in (408, 429)
-    else:  # the error for an invalid certificate is both a ValueError and an OSError
-        is_invalid = isinstance(error, TypeError | ValueError) and not isinstance(error, OSError)
-        is_permanent = is_invalid or text == "AnymailRecipientsRefused"
-    return Reject(REFUSED, text) if is_permanent else MailNotSent(text)
+def _log_sent(message: Message, attempt: Attempt) -> None:
+    remaining = len({*attempt.unanswered, *attempt.refused})
+    provider_id = printable(attempt.provider_id[:MAX_ID])
+    logger.info(
+        "mail #%s <%s> was sent to %d of %d recipients%s",
+        message.pk,
+        printable(message.correlation_id or ""),
+        len(attempt.sent),
+        len(attempt.sent) + remaining,
+        f", with the provider's id {provider_id}" if provider_id else "",
+    )
+    if attempt.late_error is not None:
+        name = type(attempt.late_error).__name__
+        logger.warning("mail #%s was sent, then %s was raised", message.pk, name)
 
 
-def _smtp_codes(error: Exception) -> list[int]:
-    if isinstance(error, SMTPRecipientsRefused):
-        return sorted({code for code, _ in error.recipients.values()})
-    return [error.smtp_code] if isinstance(error, SMTPResponseException) else []
+def _failed(failure: Failure, doubts: int) -> HandlerResult:
+    description = f"{type(failure.error).__name__}, {failure.summary}"
+    if failure.verdict == Verdict.UNREADABLE:
+        return _unconfirmed(description, failure.error, len(UNCONFIRMED_DELAYS_MS))
+    if failure.verdict == Verdict.UNCONFIRMED:
+        return _unconfirmed(description, failure.error, doubts)
+    error = RedactedError(failure.summary)
+    error.__cause__ = failure.error
+    if failure.verdict == Verdict.REFUSED:
+        reason = UNCONFIRMED if doubts else REFUSED  # the server may be refusing a second copy
+        return HandlerResult(outcome=Rejection(reason=reason, description=description), error=error)
+    return HandlerResult(outcome=Abandonment(), error=error)
+
+
+def _unconfirmed(description: str, cause: Exception | None, doubts: int) -> HandlerResult:
+    error = MailUnconfirmed(description)
+    error.__cause__ = cause
+    if doubts < len(UNCONFIRMED_DELAYS_MS):
+        return HandlerResult(
+            outcome=Abandonment(delay_ms=UNCONFIRMED_DELAYS_MS[doubts]), error=error
+        )
+    return HandlerResult(
+        outcome=Rejection(reason=UNCONFIRMED, description=description), error=error
+    )

@@ -4,6 +4,7 @@ A mail is stored as its attributes, because the backends of HTTP APIs read those
 """
 
 import json
+from collections.abc import Mapping, Sequence
 from email import message_from_bytes
 from email.message import Message
 from email.policy import SMTP
@@ -14,6 +15,8 @@ from django.core import mail
 from django.core.mail import EmailMessage, EmailMultiAlternatives
 
 from ..message.mail import MAX_MAIL_BYTES, read_envelope
+from .credentials import has_credential
+from .mailers import ROUTING
 from .values import decode, encode, flatten
 
 VERSION = 1
@@ -26,7 +29,7 @@ ATTRIBUTES = (
 )  # fmt: skip
 """The attributes that Django and django-anymail read. A subclass may define them as properties."""
 
-NOT_STORED = ("connection", "anymail_status")
+NOT_STORED = ("connection", "anymail_status", *ROUTING)
 
 DJANGO_CLASSES = (EmailMessage, EmailMultiAlternatives)
 
@@ -66,10 +69,30 @@ def body_of(email: EmailMessage, mailer: str | None) -> bytes:
     return body
 
 
-def with_recipients(body: bytes, recipients: list[str]) -> bytes:
-    """Return the same mail, with the same headers, for only these recipients."""
-    envelope = read_envelope(body) | {"recipients": recipients, "overrides_recipients": True}
-    return json.dumps(envelope).encode() + body[body.index(b"\n") :]
+def remainder_of(body: bytes, recipients: list[str], round_size: int | None) -> bytes:
+    """Return the same mail, with the same headers, for only these recipients.
+
+    `round_size` is the number of recipients to offer at a time, if the server has a limit.
+    """
+    changes = {"overrides_recipients": True, "is_remainder": True, "round_size": round_size}
+    envelope = read_envelope(body) | changes | {"recipients": recipients}
+    return json.dumps(envelope).encode() + memoryview(body)[body.index(b"\n") :]
+
+
+def record_of(envelope: Mapping[str, Any], sent: Mapping[str, str]) -> bytes:
+    """Return what remains of a sent mail: its envelope, with the server's id by recipient."""
+    kept = {name: envelope[name] for name in ("version", "mailer", "message_id", "date", "from")}
+    return json.dumps(kept | {"recipients": list(sent), "sent": sent}).encode()
+
+
+def credentials_of(email: EmailMessage) -> list[str]:
+    """Return the attributes that are not stored, because they hold a credential."""
+    names = [name for name in _own_attributes(email) if name not in ATTRIBUTES] + ["esp_extra"]
+    return [name for name in names if has_credential(name, getattr(email, name, None))]
+
+
+def _own_attributes(email: EmailMessage) -> list[str]:
+    return [name for name in vars(email) if not name.startswith("_") and name not in NOT_STORED]
 
 
 def _address(address: object) -> str:
@@ -86,13 +109,12 @@ def _has_own_rendering(email: EmailMessage) -> bool:
 
 def _attributes(email: EmailMessage) -> dict[str, Any]:
     """Encode the known attributes, and the public ones that other backends may read."""
-    own = (name for name in vars(email) if not name.startswith("_") and name not in NOT_STORED)
-    attributes = {}
-    for name in dict.fromkeys((*ATTRIBUTES, *own)):
+    attributes, credentials = {}, credentials_of(email)
+    for name in dict.fromkeys((*ATTRIBUTES, *_own_attributes(email))):
         default = getattr(EmailMultiAlternatives, name, MISSING)
         value = getattr(email, name, default)
         # Anymail marks an attribute as unset with a class, which is callable.
-        if value is default or callable(value):
+        if value is default or callable(value) or name in credentials:
             continue
         try:
             attributes[name] = encode(value)
@@ -118,9 +140,9 @@ class RenderedMessage(Message):
 
 
 class StoredEmail(EmailMultiAlternatives):
-    """A mail as the real backend receives it."""
+    """A mail as the real backend receives it; with `only`, for some of its recipients."""
 
-    def __init__(self, body: bytes) -> None:
+    def __init__(self, body: bytes, only: Sequence[str] | None = None) -> None:
         super().__init__()
         self._envelope, content = map(json.loads, body.splitlines())
         if self._envelope["version"] != VERSION:
@@ -132,11 +154,21 @@ class StoredEmail(EmailMultiAlternatives):
             item if isinstance(item, Message) else mail.EmailAttachment(*(*item, None)[:3])
             for item in self.attachments
         ]
+        self._fixed = self._envelope["recipients"] if self._envelope["overrides_recipients"] else []
+        self._shown: dict[str, Any] = {}
+        if only is not None:
+            self._restrict(only)
+
+    def _restrict(self, only: Sequence[str]) -> None:
+        """Remove the other recipients from the attributes, which the backends of HTTP APIs read."""
+        self._shown, kept = {"to": self.to, "cc": self.cc}, set(only)
+        for name in ("to", "cc", "bcc"):
+            setattr(self, name, [address for address in getattr(self, name) if address in kept])
+        self._fixed = [] if kept.issubset(super().recipients()) else list(only)
 
     def recipients(self) -> list[str]:
-        if self._envelope["overrides_recipients"]:
-            return list(self._envelope["recipients"])
-        return super().recipients()  # a backend for staging may have redirected the mail
+        # Prefer the attributes, because a backend for staging may have redirected the mail.
+        return list(self._fixed) or super().recipients()
 
     def message(self, **options: Any) -> Any:
         """Return the MIME message, with the same Message-ID and Date on each attempt.
@@ -147,7 +179,12 @@ class StoredEmail(EmailMultiAlternatives):
             rendered = message_from_bytes(self._mime, RenderedMessage)
             rendered.source, rendered.source_headers = self._mime, rendered.items()
             return rendered
-        mime = super().message(**options)
+        offered = {name: getattr(self, name) for name in self._shown}
+        vars(self).update(self._shown)
+        try:
+            mime = super().message(**options)
+        finally:
+            vars(self).update(offered)
         mime.replace_header("Message-ID", self._envelope["message_id"])
         mime.replace_header("Date", self._envelope["date"])
         return mime

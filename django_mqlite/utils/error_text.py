@@ -26,6 +26,13 @@ class ErrorDetails:
     short: str
 
 
+class RedactedError(Exception):
+    """A stand-in for its `__cause__`, whose text must not be logged.
+
+    It is stored with the class of the cause, and only the traceback has the text of that error.
+    """
+
+
 def details_json(error: ErrorDetails, **facts: Any) -> str:
     """Return the texts from describe_error() as JSON: class, message, traceback and `facts`."""
     texts = {"class": error.kind, "message": error.message, "traceback": error.traceback}
@@ -40,7 +47,8 @@ def describe_error(error: BaseException | str) -> ErrorDetails:
     """
     kind = name = trace = ""
     if is_error(error):
-        kind = storable(call_guarded(lambda: _class_path(type(error)), _broken("class")))
+        original = error.__cause__ if type(error) is RedactedError else error
+        kind = storable(call_guarded(lambda: _class_path(type(original)), _broken("class")))
         name = kind.rpartition(".")[2]
         trace = call_guarded(lambda: _traceback_of(error), _broken("traceback"))
     text = storable(error)

@@ -2,12 +2,14 @@
 
 import logging
 from contextlib import contextmanager
+from smtplib import SMTPDataError
 
 import django
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from django.core import checks, mail
+from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
+from django.core.mail.backends import locmem
 from django.core.mail.backends.base import BaseEmailBackend
 from django.db import Error, transaction
 from django.test import override_settings
@@ -20,7 +22,16 @@ from django_mqlite.message.mail import MAIL_QUEUE
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
 
-from .conftest import ANN, BOB, HAS_MAILERS, SMTP_BACKEND, send, smtp_settings, uses_deprecated_api
+from .conftest import (
+    ANN,
+    BOB,
+    HAS_MAILERS,
+    SECRET,
+    SMTP_BACKEND,
+    send,
+    smtp_settings,
+    uses_deprecated_api,
+)
 
 pytestmark = pytest.mark.usefixtures("queued")
 
@@ -53,7 +64,7 @@ def test_only_committed_mail_is_sent(server):
 
 
 @pytest.mark.sample
-def test_queue_limits_the_rate_and_retains_no_mail(server, settings):
+def test_queue_limits_the_rate_and_retains_no_content(server, settings):
     settings.MQLITE = {"QUEUES": {MAIL_QUEUE: {"rate": "1/min", "retain_completed": "1d"}}}
     Queue.objects.sync()
     send(ANN)
@@ -62,7 +73,9 @@ def test_queue_limits_the_rate_and_retains_no_mail(server, settings):
     drain(retries=False)
 
     assert server.recipients == [[ANN]]
-    assert Message.objects.get().state == "active"
+    sent, waiting = Message.objects.order_by("pk")
+    assert (sent.state, waiting.state) == ("completed", "active")
+    assert SECRET.encode() not in bytes(sent.body)
 
 
 @uses_deprecated_api
@@ -145,23 +158,69 @@ def test_outbox_has_the_attributes_of_the_mail(use_backend):
     assert mail.outbox[0].alternatives[0].content == "<p>Hi</p>"
 
 
-@pytest.mark.parametrize("path", [MAIL_BACKEND, "django_mqlite.mail.backend.EmailBackend", "no.No"])
-def test_unusable_real_backend_fails_the_check(use_backend, path):
-    assert not _has_e025()
-
+@uses_deprecated_api
+@pytest.mark.parametrize("path", [LOCMEM, "django.core.mail.backends.dummy.EmailBackend"])
+def test_mail_that_bypasses_the_queue_takes_the_arguments_of_django(use_backend, path):
     use_backend(path)
 
-    assert _has_e025()
+    mail.mail_admins("Failure", "Traceback", fail_silently=True)
+    assert send(auth_user="shop", auth_password="x", fail_silently=True) == 1
+
+    assert len(mail.outbox) == (2 if path == LOCMEM else 0)
 
 
-def test_smtp_mailer_without_a_host_fails_the_check(use_backend):
-    use_backend(SMTP_BACKEND)
+@uses_deprecated_api
+def test_fail_silently_hides_the_refusal_of_an_error_report(server):
+    server.replies["DATA"] = ["550 No"] * 2
 
-    assert _has_e025() == (django.VERSION >= (6, 1))  # EMAIL_HOST has a default
+    mail.mail_admins("Failure", "Traceback", fail_silently=True)
+    with pytest.raises(SMTPDataError):
+        mail.mail_admins("Failure", "Traceback")
 
 
-def _has_e025():
-    return "mqlite.E025" in [error.id for error in checks.run_checks(tags=["mqlite"], databases=[])]
+CREDENTIALS = {
+    "password": "hunter2", "smtp_password": b"hunter2", "apiKey": "hunter2",
+    "auth": ("shop", "hunter2"), "account": {"user": "shop", "secret": "hunter2"},
+    "esp_extra": {"server_token": "hunter2"},
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", CREDENTIALS)
+def test_credential_in_an_attribute_is_not_stored(use_backend, name):
+    use_backend(LOCMEM)
+    email = mail.EmailMessage(to=[ANN])
+    vars(email).update({name: CREDENTIALS[name], "author": "Bob", "password_url": "/reset/"})
+
+    email.send()
+
+    assert f'"{name}"'.encode() not in bytes(Message.objects.get().body)
+    drain()
+    assert (mail.outbox[0].author, mail.outbox[0].password_url) == ("Bob", "/reset/")
+
+
+class OwnBackend(locmem.EmailBackend):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("path", "name", "is_queued"),
+    [
+        (f"{__name__}.OwnBackend", "password", False),
+        ("anymail.backends.test.EmailBackend", "esp_extra", False),
+        ("anymail.backends.test.EmailBackend", "password", True),
+    ],
+)
+def test_credential_that_the_backend_may_need_bypasses_the_queue(
+    use_backend, path, name, is_queued
+):
+    use_backend(path)
+    email = mail.EmailMessage(to=[ANN])
+    setattr(email, name, CREDENTIALS[name])
+
+    email.send()
+
+    assert Message.objects.exists() == is_queued
+    assert [getattr(sent, name) for sent in mail.outbox] == [CREDENTIALS[name]] * (not is_queued)
 
 
 class Looping(BaseEmailBackend):

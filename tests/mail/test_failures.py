@@ -8,7 +8,7 @@ import pytest
 import time_machine
 
 from django_mqlite import enqueue
-from django_mqlite.mail import sending
+from django_mqlite.mail import servers, smtp
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
@@ -92,7 +92,7 @@ def test_error_on_quit_does_not_repeat_the_mail(server):
 
 
 def test_hanging_server_times_out(server, monkeypatch):
-    monkeypatch.setattr(sending, "SEND_TIMEOUT", 0.05)
+    monkeypatch.setattr(smtp, "REPLY_TIMEOUT", 0.05)
     server.replies["DATA"] = [HANG]
     send()
 
@@ -102,7 +102,7 @@ def test_hanging_server_times_out(server, monkeypatch):
 
 
 def test_server_without_a_greeting_times_out(use_backend, monkeypatch):
-    monkeypatch.setattr(sending, "CONNECT_TIMEOUT", 0.05)
+    monkeypatch.setattr(servers, "CONNECT_TIMEOUT", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         use_backend(SMTP_BACKEND, host="127.0.0.1", port=silent.getsockname()[1])
         send()

@@ -20,6 +20,11 @@ for address in {[ANN, BOB, EVE]}:
     EmailMessage(to=[address], attachments=[("a.bin", Random(0).randbytes(35_000_000))]).send()
 """
 
+SEND_MANY = """
+from django.core.mail import send_mass_mail
+send_mass_mail([("News", "", None, [f"u{n}@example.com"]) for n in range(60)])
+"""
+
 SETTINGS = """
 import sys
 sys.modules["django_tasks"] = None
@@ -72,6 +77,22 @@ def test_runworker_sends_mail(site, server):
     site.run("manage.py", "migrate")
 
     assert_worker_sends(site, server, "manage.py", "runworker")
+
+
+@pytest.mark.parametrize(
+    ("allowed", "options"), [(None, []), (1, []), (None, ["--pool=processes", "--processes=4"])]
+)
+def test_worker_sends_a_newsletter_on_few_connections(site, server, allowed, options):
+    server.max_connections = allowed
+    site.run("manage.py", "migrate")
+    site.run("manage.py", "shell", "-c", SEND_MANY)
+
+    output = site.run("manage.py", "runworker", "--burst", *options)
+
+    assert sorted(server.recipients) == sorted([f"u{n}@example.com"] for n in range(60))
+    assert server.peak <= 3
+    assert server.connections < 10
+    assert "delivered again" not in output
 
 
 @pytest.mark.exhaustive

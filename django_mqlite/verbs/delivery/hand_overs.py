@@ -9,10 +9,15 @@ from ...doorbell import ring_after_commit
 from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
 from ...store import for_connection
 from ...store.hand_overs import BatchedWrite, HandOver, successors_of, writes_of
-from ...types import NewMessage
+from ...types import Completion, NewMessage
 from ..sending.enqueue_rows import store_one
 
 SUCCESSOR_REFUSED = (GroupRequired, PriorityRefused, QueueNotFound)
+
+
+def replacing_completion(body: bytes, successors: Sequence[NewMessage]) -> Completion:
+    """Return a completion that enqueues the successors, and leaves this body if it is retained."""
+    return HandOver(body=body, successors=successors)
 
 
 def store_hand_overs(

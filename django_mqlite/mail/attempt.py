@@ -1,0 +1,171 @@
+"""Pass a mail to the real backend, and find out which recipients it was sent to."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, field
+from email.utils import parseaddr
+from smtplib import SMTP, SMTPRecipientsRefused
+from typing import Any
+
+from . import smtp
+from .failures import (
+    Failure,
+    NotAccepted,
+    Verdict,
+    failure_of,
+    refusal_of_recipients,
+    summary_of,
+)
+from .stored import StoredEmail
+
+ACCEPTED = {"sent", "queued", "unknown"}
+"""Anymail's statuses of a recipient whose mail the provider has taken."""
+
+MAX_ID = 200
+"""The characters to keep of a server's reply or a provider's id."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Attempt:
+    """The result of offering a mail. Without a recipient or a failure, it was cancelled."""
+
+    sent: dict[str, str] = field(default_factory=dict)
+    """The server's reply or the provider's id, for each recipient who gets the mail."""
+    refused: list[str] = field(default_factory=list)
+    unanswered: list[str] = field(default_factory=list)
+    """The recipients that were neither accepted nor refused, for example because of a limit."""
+    failure: Failure | None = None
+    """The reason why nobody gets the mail."""
+    late_error: Exception | None = None
+    """An error that was raised after the mail had been sent, for example by a signal receiver."""
+    provider_id: str = ""
+    is_limited: bool = False
+    """True if the server takes only some of the recipients at a time."""
+    has_sent_data: bool = False
+
+
+def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt:
+    """Send the mail through an open backend. `timeout` is the project's own, if it has one."""
+    recipients, headers = email.recipients(), dict(email.extra_headers)
+    connection = getattr(backend, "connection", None)
+    replies = smtp.SmtpReplies(connection, timeout) if isinstance(connection, SMTP) else None
+    count = error = None
+    try:
+        with replies.recording() if replies else nullcontext():
+            count = backend.send_messages([email])
+    except Exception as raised:  # noqa: BLE001 - the mail may have been sent nonetheless
+        error = raised
+    if replies and (replies.sent or error):
+        attempt = _smtp_attempt(replies, error)
+    elif (status := getattr(email, "anymail_status", None)) is not None:
+        attempt = _anymail_attempt(status, error, provider=getattr(backend, "esp_name", ""))
+    else:
+        ses_id = email.extra_headers.get("message_id")  # django-ses sets it before its signal
+        attempt = _plain_attempt(email, count, error, "" if headers.get("message_id") else ses_id)
+    if attempt.sent:
+        attempt.late_error = error
+    return _as_written(attempt, recipients)
+
+
+def _smtp_attempt(replies: smtp.SmtpReplies, error: Exception | None) -> Attempt:
+    attempt = Attempt(
+        sent=replies.sent,
+        refused=list(replies.refused),
+        unanswered=replies.over_limit,
+        is_limited=bool(replies.over_limit),
+        has_sent_data=replies.has_sent_data,
+    )
+    if replies.sent or error is None:
+        return attempt
+    if replies.awaits_confirmation:
+        attempt.failure = Failure(Verdict.UNCONFIRMED, error, summary_of(error))
+    elif replies.refused and not replies.accepted and hasattr(error, "smtp_code"):
+        # With a repeated address, smtplib misses that all were refused, and goes on to the data.
+        refusal = SMTPRecipientsRefused(dict(replies.refused))  # type: ignore[arg-type]
+        attempt.failure = refusal_of_recipients(refusal, replies.refused.values())
+    else:
+        failure = failure_of(error)  # a lost reply before the end of the data leaves no doubt
+        attempt.failure = failure._replace(verdict=min(failure.verdict, Verdict.UNAVAILABLE))
+    return attempt
+
+
+def _anymail_attempt(status: Any, error: Exception | None, *, provider: str) -> Attempt:
+    """Read Anymail's statuses. It raises only if all recipients are "invalid" or "rejected"."""
+    response, statuses = status.esp_response, status.status or set()
+    if not statuses:
+        return Attempt(failure=None if error is None else _anymail_failure(error, response))
+    error = error or NotAccepted(getattr(response, "text", response))
+    if provider == "SparkPost" and statuses == {"unknown"}:  # it has rejected some, but names none
+        return Attempt(failure=Failure(Verdict.UNREADABLE, error, "some recipients were rejected"))
+    attempt = _by_status(status)
+    if attempt.sent:
+        return attempt
+    if "failed" not in statuses:
+        attempt.failure = Failure(Verdict.REFUSED, error, f"status {', '.join(sorted(statuses))}")
+    elif (failure := failure_of(error, response)).verdict != Verdict.UNREADABLE:
+        attempt.failure = failure
+    else:
+        attempt.failure = Failure(Verdict.DEFERRED, error, "status failed")
+    return attempt
+
+
+def _anymail_failure(error: Exception, response: object) -> Failure:
+    failure = failure_of(error, response)
+    if response is not None and failure.verdict == Verdict.DEFERRED:  # its parser has failed
+        return failure._replace(verdict=Verdict.UNREADABLE)
+    return failure
+
+
+def _by_status(status: Any) -> Attempt:
+    attempt, has_error = Attempt(), getattr(status.esp_response, "status_code", 200) >= 400
+    has_refusal = has_error or not status.status <= ACCEPTED
+    for address, own in status.recipients.items():
+        if own.status == "unknown" and own.message_id is None and has_refusal:
+            attempt.unanswered.append(address)  # Postmark has refused the request as a whole
+        elif own.status in ACCEPTED:
+            attempt.sent[address] = attempt.provider_id = str(own.message_id or "")
+        else:
+            attempt.refused.append(address)
+    return attempt
+
+
+def _plain_attempt(
+    email: StoredEmail, count: int | None, error: Exception | None, provider_id: str | None
+) -> Attempt:
+    if provider_id or (error is None and count != 0):
+        provider_id = str(provider_id or "")
+        return Attempt(sent=dict.fromkeys(email.recipients(), provider_id), provider_id=provider_id)
+    if error is not None:
+        return Attempt(failure=failure_of(error))
+    text = "the real backend sent nothing and raised no error"
+    return Attempt(failure=Failure(Verdict.REFUSED, NotAccepted(text), text))
+
+
+def _as_written(attempt: Attempt, recipients: Sequence[str]) -> Attempt:
+    """Replace the addresses that the server has seen with the mail's recipients."""
+    written: dict[str, list[str]] = {}
+    for recipient in dict.fromkeys(recipients):
+        written.setdefault(_mailbox(recipient), []).append(recipient)
+
+    def own(address: str) -> list[str]:
+        return written.get(_mailbox(address)) or [parseaddr(address)[1] or address]
+
+    def unsent(addresses: Iterable[str], sent: Mapping[str, str]) -> list[str]:
+        return list({name: None for item in addresses for name in own(item) if name not in sent})
+
+    sent = {name: id[:MAX_ID] for address, id in attempt.sent.items() for name in own(address)}
+    attempt.sent, attempt.refused = sent, unsent(attempt.refused, sent)
+    attempt.unanswered = unsent(attempt.unanswered, sent)
+    if attempt.late_error and not sent.keys().isdisjoint(recipients) and attempt.has_sent_data:
+        # A backend that sends to each recipient separately has not reached the later ones.
+        answered = {*sent, *attempt.refused}
+        attempt.unanswered = [name for name in recipients if name not in answered]
+    return attempt
+
+
+def _mailbox(address: str) -> str:
+    """Return the address without its name, in a form that backends and providers agree on."""
+    local_part, at, domain = (parseaddr(address)[1] or address).rpartition("@")
+    with suppress(UnicodeError):
+        domain = domain.encode("idna").decode()
+    return f"{local_part}{at}{domain}".lower()

@@ -1,0 +1,103 @@
+"""The system checks for mail settings that can never work."""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from django.core.checks import CheckMessage, Error, Warning, register
+from django.core.exceptions import ImproperlyConfigured
+from django.core.mail.backends import smtp
+
+from ..checks import settings_are_valid
+from ..extensions.mail import mailers
+from ..utils.foreign_code import safe_repr
+from .mailers import (
+    PRIORITY,
+    QUEUE,
+    checked_priority,
+    checked_queue,
+    configured_options,
+    is_queueing,
+    real_backend,
+    real_backend_class,
+)
+
+WRONG_ENCRYPTION = {"465": "use_tls", "587": "use_ssl"}
+
+
+@register("mqlite")
+def check_mailers(**_: Any) -> list[CheckMessage]:
+    """Check what needs no credentials, because a web process may lack those of the workers."""
+    messages: list[CheckMessage] = []
+    for alias in _queueing_mailers():
+        try:
+            messages += _check_mailer(alias)
+        except (ImproperlyConfigured, TypeError, ValueError) as error:
+            messages.append(Error(str(error), hint=f"Correct {_setting(alias)}.", id="mqlite.E025"))
+    return messages
+
+
+@register("mqlite", deploy=True)
+def check_real_backends(**_: Any) -> list[CheckMessage]:
+    """Create each real backend, which fails for a missing API key, for example."""
+    warnings: list[CheckMessage] = []
+    for alias in () if check_mailers() else _queueing_mailers():
+        try:
+            real_backend(alias)
+        except Exception as error:  # noqa: BLE001 - foreign code
+            text = f"The real mail backend cannot be created: {type(error).__name__}: {error}"
+            hint = f"Correct {_setting(alias)}, unless only the workers have the credentials."
+            warnings.append(Warning(text, hint=hint, id="mqlite.W045"))
+    return warnings
+
+
+def _queueing_mailers() -> Iterator[str | None]:
+    if not settings_are_valid():
+        return
+    if not mailers():
+        yield None
+    for alias, entry in mailers().items():
+        with suppress(ImportError, TypeError):  # not our backend
+            if is_queueing(entry):
+                yield alias
+
+
+def _setting(alias: str | None) -> str:
+    if alias is None:
+        return "MQLITE['MAIL_BACKEND'], MQLITE['MAIL_OPTIONS'] or the EMAIL_ settings"
+    return f"MAILERS[{alias!r}]['OPTIONS']"
+
+
+def _check_mailer(alias: str | None) -> Iterator[CheckMessage]:
+    """Yield warnings, and raise errors."""
+    options = configured_options(alias)
+    if options.get(QUEUE) is not None:
+        checked_queue(options[QUEUE])
+    if options.get(PRIORITY) is not None:
+        checked_priority(options[PRIORITY])
+    kind = real_backend_class(options["backend"])
+    if not callable(getattr(kind, "send_messages", None)):
+        raise ImproperlyConfigured(f"{options['backend']!r} is not an email backend.")
+    # Other constructors may need credentials or the database, or create a directory.
+    package, _, module = kind.__init__.__module__.rpartition(".")
+    if package == "django.core.mail.backends" and module != "filebased":
+        backend = real_backend(alias)
+        if kind is smtp.EmailBackend:
+            _check_smtp(smtp_options := vars(backend))
+            if smtp_options.get(WRONG_ENCRYPTION.get(str(smtp_options["port"]), "")):
+                text = "SMTP servers expect use_ssl on port 465, and use_tls on port 587."
+                yield Warning(text, hint=f"Correct {_setting(alias)}.", id="mqlite.W045")
+
+
+def _check_smtp(options: Mapping[str, Any]) -> None:
+    host, port, timeout = options["host"], options["port"], options["timeout"]
+    if host and (not isinstance(host, str) or re.search(r"[/@\s]|^[^:]+:\d+$", host)):
+        # The value is not shown, because a URL may contain a password.
+        raise ValueError("The SMTP host must be a name or an address, such as 'smtp.example.com'.")
+    if port and not (str(port).strip().isdecimal() and int(port) < 65_536):
+        raise ValueError(f"The SMTP port must be a number up to 65535, not {safe_repr(port)}.")
+    if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
+        raise ValueError(f"The SMTP timeout must be a positive number, not {safe_repr(timeout)}.")
+    if options["ssl_keyfile"] and not options["ssl_certfile"]:
+        raise ValueError("The SMTP option ssl_keyfile requires ssl_certfile.")

@@ -1,0 +1,189 @@
+"""Decide what the error of a real backend means, and describe it without personal data."""
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from enum import IntEnum, auto
+from smtplib import SMTPRecipientsRefused, SMTPResponseException, SMTPSenderRefused
+from typing import Any, NamedTuple
+
+Reply = tuple[int, bytes | str]
+
+
+class Verdict(IntEnum):
+    """The meaning of a failure. If recipients have different ones, the highest applies."""
+
+    REFUSED = auto()
+    """The mail or its recipients are at fault, so a retry would not help."""
+    DEFERRED = auto()
+    """This mail may succeed later, and others may succeed now."""
+    UNAVAILABLE = auto()
+    """The server or the account is at fault, so other mail would fail too."""
+    UNCONFIRMED = auto()
+    """The server has received the mail, but its reply is missing."""
+    UNREADABLE = auto()
+    """The provider has reported a success, but it is not clear for which recipients."""
+
+
+class Failure(NamedTuple):
+    """The reason why a mail was not sent."""
+
+    verdict: Verdict
+    error: Exception
+    summary: str
+    """The codes of the reply. Its text is not logged, because it often quotes an address."""
+
+
+class NotAccepted(Exception):
+    """The real backend raised no error, but did not get the mail accepted."""
+
+
+# A code does not show who is at fault: Gmail answers 550 to an unknown address and to a used-up
+# quota. A wrong guess here delays a dead letter, but loses and repeats nothing.
+ACCOUNT_FAULT = re.compile(
+    r"quota|credits|limit|throttl|too many (?!recip)|max(imum)? (e-?)?mails|suspen|paused"
+    r"|authenticat|credential|api.?key|api.?token|pending approval|relay(ing)? (access )?(den|not)"
+    r"|(unable|permitted|allowed) to relay|(sender address|client host) rejected"
+    r"|\b5\.(1\.8|4\.5|7\.8)\b|unusual sending",
+    re.IGNORECASE,
+)
+MAIL_FAULT = re.compile(
+    r"\bsize\b|too (big|large|long)|\b5\.(1\.[137]|2\.3|3\.4)\b|recipient (count|limit)",
+    re.IGNORECASE,
+)
+FULL_MAILBOX = re.compile(r"\b[45]\.2\.2\b|mailbox.*(full|quota)|over.?quota", re.IGNORECASE)
+ADDRESS = re.compile(r"[^\s\"'@]{0,256}@[^\s\"']*")
+MAX_REPLY = 2_000
+
+SES_REFUSALS = {
+    "BadRequestException", "InvalidParameterValue", "MessageRejected",
+    "INVALID_PARAMETER", "MESSAGE_REJECTED",
+}  # fmt: skip
+"""The codes with which Amazon SES refuses a mail, or one recipient of a template."""
+
+# By name, because requests, urllib3, httpx and botocore may not be installed.
+NEVER_CONNECTED = {
+    "ConnectError", "ConnectTimeout", "ConnectTimeoutError", "EndpointConnectionError",
+    "NewConnectionError", "ProxyError",
+}  # fmt: skip
+REPLY_LOST = {
+    "BadStatusLine", "ChunkedEncodingError", "ConnectionClosedError", "ConnectionResetError",
+    "IncompleteRead", "ProtocolError", "ReadTimeout", "ReadTimeoutError", "TimeoutError",
+}  # fmt: skip
+INVALID = {"AnymailRecipientsRefused", "TypeError", "ValueError"}
+
+
+def failure_of(error: Exception, response: Any = None) -> Failure:
+    """Judge an error of send_messages(), and the provider's `response` if there is one."""
+    if isinstance(error, SMTPRecipientsRefused):
+        return refusal_of_recipients(error, error.recipients.values())
+    if isinstance(error, SMTPResponseException):
+        return Failure(_smtp_verdict(error), error, summary_of(error))
+    response = getattr(error, "response", None) if response is None else response
+    if isinstance(response, Mapping) and "ResponseMetadata" in response:
+        return _ses_failure(error, response)
+    if isinstance(status := getattr(response, "status_code", None), int):
+        return _http_failure(error, status, str(getattr(response, "text", "")))
+    if isinstance(status := getattr(error, "status_code", None), int):
+        return _http_failure(error, status, str(getattr(error, "body", "")))
+    return Failure(_verdict_by_class(error), error, summary_of(error))
+
+
+def summary_of(error: Exception) -> str:
+    """Return the SMTP code of the error, or else the innermost class of its causes."""
+    if isinstance(error, SMTPResponseException):
+        return f"SMTP {error.smtp_code}"
+    *_, origin = _chain(error)
+    return "not sent" if origin is error else f"caused by {type(origin).__name__}"
+
+
+def refusal_of_recipients(error: Exception, replies: Collection[Reply]) -> Failure:
+    """Judge the replies of an SMTP server that has accepted none of the recipients."""
+    verdict = max((_recipient_verdict(*reply) for reply in replies), default=Verdict.REFUSED)
+    codes = sorted({code for code, _ in replies})
+    return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}")
+
+
+def is_recipient_limit(code: int, reply: bytes | str) -> bool:
+    """Return whether the server takes no more recipients for this mail (RFC 5321, 4.5.3.1.10)."""
+    text = _words(reply)
+    is_explicit = re.search(r"\b[45]\.5\.3\b|too many recipients", text, re.IGNORECASE)
+    return code != 421 and (bool(is_explicit) or (code == 452 and not FULL_MAILBOX.search(text)))
+
+
+def _recipient_verdict(code: int, reply: bytes | str) -> Verdict:
+    text = _words(reply)
+    if code != 421 and FULL_MAILBOX.search(text):
+        return Verdict.DEFERRED
+    if code in (421, 530) or _blames_account(text):
+        return Verdict.UNAVAILABLE
+    return Verdict.REFUSED if code >= 500 else Verdict.DEFERRED
+
+
+def _smtp_verdict(error: SMTPResponseException) -> Verdict:
+    """Judge the refusal of the sender or of the data."""
+    code, text = error.smtp_code, _words(error.smtp_error)
+    if code < 500 or code in (530, 534, 535, 538) or _blames_account(text):
+        return Verdict.UNAVAILABLE
+    # A sender is refused for its syntax or the announced size, or else for the account's rights.
+    if isinstance(error, SMTPSenderRefused) and code not in (501, 552):
+        return Verdict.REFUSED if MAIL_FAULT.search(text) else Verdict.UNAVAILABLE
+    return Verdict.REFUSED
+
+
+def _http_failure(error: Exception, status: int, text: str) -> Failure:
+    # Postal answers 200 to every request.
+    is_error = status >= 300 or re.search(r'\A\s*{\s*"status":\s*"(parameter-)?error"', text)
+    if status in (504, 524):  # a gateway has stopped waiting for the provider
+        verdict = Verdict.UNCONFIRMED
+    elif not is_error:
+        verdict = Verdict.UNREADABLE
+    elif status in (200, 400, 406, 409, 413, 415, 422) and not _blames_account(_words(text)):
+        verdict = Verdict.REFUSED
+    else:
+        verdict = Verdict.UNAVAILABLE
+    return Failure(verdict, error, f"HTTP {status}")
+
+
+def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
+    codes = {result.get("Status") for result in response.get("BulkEmailEntryResults", ())}
+    codes = codes or {response.get("Error", {}).get("Code")}
+    status = response["ResponseMetadata"].get("HTTPStatusCode", 200)
+    if codes <= SES_REFUSALS:
+        verdict = Verdict.REFUSED
+    elif status == 504:
+        verdict = Verdict.UNCONFIRMED
+    elif status == 200 and codes & {"SUCCESS", None}:
+        verdict = Verdict.UNREADABLE
+    else:
+        verdict = Verdict.UNAVAILABLE
+    return Failure(verdict, error, f"SES {', '.join(sorted(map(str, codes)))}")
+
+
+def _verdict_by_class(error: Exception) -> Verdict:
+    own = {kind.__name__ for kind in type(error).__mro__}
+    names = {kind.__name__ for link in _chain(error) for kind in type(link).__mro__}
+    if names & NEVER_CONNECTED:
+        return Verdict.UNAVAILABLE
+    if names & REPLY_LOST:
+        return Verdict.UNCONFIRMED
+    if "OSError" in names:  # before INVALID, because a bad certificate is also a ValueError
+        return Verdict.UNAVAILABLE
+    return Verdict.REFUSED if own & INVALID or "ParamValidationError" in names else Verdict.DEFERRED
+
+
+def _chain(error: BaseException | None) -> Iterator[BaseException]:
+    seen = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        error = error.__cause__ or error.__context__
+
+
+def _blames_account(text: str) -> bool:
+    return bool(ACCOUNT_FAULT.search(text)) and not MAIL_FAULT.search(text)
+
+
+def _words(reply: bytes | str) -> str:
+    """Return the text of a reply without its addresses, which may contain any word."""
+    text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
+    return ADDRESS.sub("", text[:MAX_REPLY])

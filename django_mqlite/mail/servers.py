@@ -1,0 +1,276 @@
+"""Keep a worker's SMTP connections open, and leave a server alone while it refuses mail."""
+
+import time
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from smtplib import SMTP, SMTPSenderRefused, SMTPServerDisconnected
+from threading import Condition, Thread
+from typing import Any
+
+from django.core.mail.backends import smtp as django_smtp
+
+from .. import timing
+from ..conf import declared_config, get_settings
+from ..exceptions import Retry
+from ..models import Message
+from . import smtp
+from .attempt import Attempt, offer
+from .failures import Failure, Verdict, summary_of
+from .stored import StoredEmail
+
+CONNECT_TIMEOUT = 30.0
+"""Seconds to wait for an SMTP connection if the project sets no timeout."""
+
+QUIT_TIMEOUT = 1.0
+IDLE_TIMEOUT = 5.0
+"""Seconds after which an unused connection is closed. Exchange Online takes a mail every two."""
+
+MAX_FAILURES = 3
+"""After this many failures in a row, the server is at fault rather than the mails."""
+
+FIRST_PAUSE_MS, MAX_PAUSE_MS = 5_000, 60_000
+"""The time without attempts after a server has refused mail. It doubles with each failure."""
+
+MAX_POSTPONEMENT_MS = 600_000
+
+ACCOUNT = ("host", "port", "username", "password", "use_tls", "use_ssl", "ssl_certfile")
+"""The options of an SMTP backend that its connection depends on."""
+
+
+class Outage:
+    """The failures of a server since its last success."""
+
+    def __init__(self) -> None:
+        self._failures = self._since = self._until = self._pause_ms = self._priority = 0
+        self._cause = ""
+
+    def record(self, message: Message, failure: Failure, *, is_certain: bool) -> None:
+        """Count a failure, and start a pause if the server is at fault."""
+        now = timing.now_ms()
+        self._failures, self._since = self._failures + 1, self._since or now
+        self._priority, self._cause = message.priority, type(failure.error).__name__
+        if (is_certain or self._failures >= MAX_FAILURES) and now >= self._until:
+            self._pause_ms = min(2 * self._pause_ms or FIRST_PAUSE_MS, MAX_PAUSE_MS)
+            self._until = now + self._pause_ms
+
+    def postpone(self, message: Message) -> None:
+        """Raise Retry during a pause. The longer a mail has waited, the later it returns.
+
+        A more urgent mail is attempted, because the server may refuse only the newsletter.
+        """
+        now = timing.now_ms()
+        if 0 < self._until - now <= MAX_PAUSE_MS and message.priority <= self._priority:
+            waited = now - max(self._since, timing.epoch_ms(message.enqueued_at))
+            delay_ms = max(self._until - now, min(waited, MAX_POSTPONEMENT_MS))
+            text = f"not attempted, because another mail has just failed with {self._cause}"
+            raise Retry(text, delay=delay_ms / 1_000, counts=False)
+
+
+@dataclass(slots=True)
+class Session:
+    """A real backend, with its connection."""
+
+    backend: Any
+    context: object
+    """The session is reused only for a mail with the same context."""
+    timeout: float | None = None
+    idle_since: float = 0
+
+    def open(self) -> None:
+        backend = self.backend
+        timeout = getattr(backend, "timeout", None)
+        if _is_smtp(backend):
+            self.timeout, backend.timeout = timeout, timeout or CONNECT_TIMEOUT
+        elif hasattr(backend, "esp_name") and isinstance(timeout, int | float):
+            backend.timeout = (timeout, max(timeout, smtp.REPLY_TIMEOUT))  # to connect and to read
+        backend.open()
+
+    @property
+    def is_connected(self) -> bool:
+        connection = getattr(self.backend, "connection", None)
+        return isinstance(connection, SMTP) and connection.sock is not None
+
+    def prepare_next(self, attempt: Attempt) -> bool:
+        """End a failed transaction, as smtplib may not; return whether another mail can follow."""
+        if not self.is_connected or attempt.late_error is not None or _is_stale(attempt):
+            return False
+        if attempt.failure is None:
+            return True
+        with suppress(OSError):
+            is_answered = attempt.failure.verdict < Verdict.UNCONFIRMED
+            return is_answered and self.backend.connection.rset()[0] == 250
+        return False
+
+    def close(self) -> None:
+        """Close the backend. The reply to QUIT does not change the fate of a mail."""
+        connection: Any = getattr(self.backend, "connection", None)
+        with suppress(Exception):
+            if self.is_connected:
+                connection.sock.settimeout(QUIT_TIMEOUT)
+            self.backend.close()
+        if isinstance(connection, SMTP):
+            connection.close()
+
+
+class Server:
+    """The sessions of this process with one account of a server, and their failures."""
+
+    def __init__(self, *, keeps_connections: bool) -> None:
+        self._keeps_connections = keeps_connections
+        self._changed = Condition()
+        self._idle: list[Session] = []
+        self._in_use = 0
+        self._is_opening = self._has_closer = False
+        self._full_until = 0
+        self._outage = Outage()
+
+    def send(self, message: Message, email: StoredEmail, backend: Any) -> Attempt:
+        """Offer the mail on an open connection, or else on one of `backend`. Raises Retry."""
+        new = Session(backend, _context_of(message, backend))
+        while isinstance(session := self._acquire(message, new), Session):
+            attempt = None
+            try:
+                attempt = offer(email, session.backend, timeout=session.timeout)
+            finally:
+                self._release(session, attempt)
+            if session is new or not _is_stale(attempt):
+                return self._record(message, attempt)
+        return Attempt(failure=session)
+
+    def _acquire(self, message: Message, new: Session) -> Session | Failure:
+        """Return an idle session, or open the new one; return the failure if there is neither."""
+        while True:
+            with self._changed:
+                self._outage.postpone(message)
+                if _is_smtp(new.backend) and not self._idle and not self._may_open(message):
+                    self._changed.wait()
+                    continue
+                idle = self._idle.pop() if self._idle else None
+                self._in_use += 1
+                self._is_opening |= idle is None
+            if idle is None:
+                if result := self._open(message, new):
+                    return result
+            elif idle.context == new.context:
+                return idle
+            else:
+                self._release(idle, None)
+
+    def _may_open(self, message: Message) -> bool:
+        """Connections are opened one by one, so that a wrong password is tried only once."""
+        queue = message.queue
+        limit = (get_settings().queues.get(queue) or declared_config(queue, {}, "")).max_in_flight
+        is_full = 0 < limit <= self._in_use or timing.now_ms() < self._full_until
+        return not self._in_use or not (self._is_opening or is_full)
+
+    def _open(self, message: Message, session: Session) -> Session | Failure | None:
+        """Return None if the server refuses a further connection, but another one is working."""
+        is_open = False
+        try:
+            session.open()
+            is_open = True
+        except Exception as error:  # noqa: BLE001 - no error here is the fault of the mail
+            session.close()
+            failure = Failure(Verdict.UNAVAILABLE, error, summary_of(error))
+            with self._changed:
+                if _is_smtp(session.backend) and self._in_use + len(self._idle) > 1:
+                    self._full_until = timing.now_ms() + MAX_PAUSE_MS
+                    return None
+                self._outage.record(message, failure, is_certain=True)
+            return failure
+        finally:
+            with self._changed:
+                self._is_opening = False
+                self._in_use -= not is_open
+                self._changed.notify_all()
+        return session
+
+    def _release(self, session: Session, attempt: Attempt | None) -> None:
+        is_kept = self._keeps_connections and attempt is not None and session.prepare_next(attempt)
+        if not is_kept:
+            session.close()
+        with self._changed:
+            self._in_use -= 1
+            if is_kept:
+                session.idle_since = time.monotonic()
+                self._idle.append(session)
+                if not self._has_closer:
+                    Thread(target=self._close_idle, name="mqlite-mail", daemon=True).start()
+                    self._has_closer = True
+            self._changed.notify_all()
+
+    def _record(self, message: Message, attempt: Attempt) -> Attempt:
+        with self._changed:
+            if attempt.sent:
+                self._outage = Outage()
+            elif attempt.failure and attempt.failure.verdict >= Verdict.UNAVAILABLE:
+                self._outage.record(message, attempt.failure, is_certain=False)
+        return attempt
+
+    def _close_idle(self) -> None:
+        while True:
+            time.sleep(IDLE_TIMEOUT / 5)
+            self.close(idle_for=IDLE_TIMEOUT)
+            with self._changed:
+                if not self._idle:
+                    self._has_closer = False
+                    return
+
+    def close(self, *, idle_for: float = 0) -> None:
+        """Close the connections that have been unused for this many seconds."""
+        with self._changed:
+            latest = time.monotonic() - idle_for
+            expired = [session for session in self._idle if session.idle_since <= latest]
+            del self._idle[: len(expired)]
+        for session in expired:
+            session.close()
+
+
+def _is_smtp(backend: object) -> bool:
+    return isinstance(backend, django_smtp.EmailBackend)
+
+
+def _context_of(message: Message, backend: object) -> object:
+    """Return what a subclass may use to choose an account or a signing key, such as the tenant."""
+    if type(backend) is django_smtp.EmailBackend:
+        return None
+    options = {name: value for name, value in vars(backend).items() if isinstance(value, str | int)}
+    return message.properties, options
+
+
+def _is_stale(attempt: Attempt) -> bool:
+    """Return whether the server has ended an old session, or wants a new one for further mail."""
+    failure = attempt.failure
+    if failure is None or failure.verdict != Verdict.UNAVAILABLE or attempt.has_sent_data:
+        return False
+    is_closed = isinstance(failure.error, SMTPServerDisconnected) or failure.summary == "SMTP 421"
+    return is_closed or isinstance(failure.error, SMTPSenderRefused)
+
+
+class Servers:
+    """The servers that this process sends mail to."""
+
+    def __init__(self) -> None:
+        self._known: dict[Hashable, Server] | None = None
+
+    @contextmanager
+    def remembered(self) -> Iterator[None]:
+        """Keep connections and failures from one mail to the next, as drain() must not."""
+        known: dict[Hashable, Server] = {}
+        self._known = known
+        try:
+            yield
+        finally:
+            self._known = None
+            for server in list(known.values()):
+                server.close()
+
+    def of(self, backend: Any) -> Server:
+        """Return the server of a new backend, whose options may depend on the mail's tenant."""
+        if (known := self._known) is None:
+            return Server(keeps_connections=False)
+        is_smtp = _is_smtp(backend)
+        names = ACCOUNT if is_smtp else ("alias",)
+        key = (type(backend), *(str(getattr(backend, name, None)) for name in names))
+        return known.get(key) or known.setdefault(key, Server(keeps_connections=is_smtp))

@@ -1,0 +1,234 @@
+"""Much mail: its order, its queues, and the connections that it takes."""
+
+from contextlib import contextmanager
+from contextvars import ContextVar
+from itertools import chain
+
+import pytest
+from django.core import mail
+from django.core.mail.backends import smtp
+
+from django_mqlite.exceptions import QueueNotFound
+from django_mqlite.mail import EmailBackend, servers
+from django_mqlite.message.mail import MAIL_QUEUE
+from django_mqlite.models import Message, Queue
+from django_mqlite.testing import drain
+from tests.support.waiting import wait_until
+
+from .conftest import ANN, BOB, EVE, send, unsent, uses_deprecated_api
+
+pytestmark = [pytest.mark.usefixtures("login"), pytest.mark.any_database]
+
+NEWS = f"{MAIL_QUEUE}-news"
+
+
+def send_many(count, name="reader"):
+    addresses = [f"{name}{n}@example.com" for n in range(count)]
+    assert mail.send_mass_mail([("News", "", None, [to]) for to in addresses]) == count
+    return addresses
+
+
+def email_to(address, **attributes):
+    email = mail.EmailMessage(to=[address])
+    vars(email).update(attributes)
+    return email
+
+
+def received(server):
+    return list(chain(*server.recipients))
+
+
+def declare(settings, queues, **more):
+    settings.MQLITE = {**getattr(settings, "MQLITE", {}), "QUEUES": queues, **more}
+    Queue.objects.sync()
+
+
+# Order
+
+
+@pytest.mark.sample
+def test_mails_of_a_large_call_yield_to_those_of_smaller_calls(server):
+    news, pair = send_many(11), send_many(2, "buyer")
+    send(ANN)
+
+    drain()
+
+    assert received(server) == [ANN, *pair, *news]
+
+
+@uses_deprecated_api
+def test_priority_of_a_mail_goes_before_that_of_its_connection_and_mailer(login):
+    login(mqlite_priority=-5)
+
+    send()
+    send_many(2)
+    send(connection=mail.get_connection(mqlite_priority=7))
+    email_to(ANN, mqlite_priority=0, priority="high").send()
+
+    assert [message.priority for message in Message.objects.order_by("pk")] == [-5, -5, -5, 7, 0]
+    assert len(drain(raise_errors=True)) == 5
+
+
+def test_strictly_ordered_queue_takes_the_mails_of_a_large_call(server, settings):
+    declare(settings, {MAIL_QUEUE: {"ordering_mode": "strict_fifo"}})
+    server.replies[BOB] = ["450 Later"]
+    news = send_many(3)
+    send(ANN, BOB)
+
+    drain()
+
+    assert received(server) == [*news, ANN, BOB]
+
+
+def test_mailer_and_mail_choose_their_queue(server, login):
+    login(mqlite_queue=NEWS)
+    Queue.objects.sync()
+    server.replies[BOB] = ["550 Unknown"] * 2
+
+    send(ANN, BOB)
+    email_to(EVE, mqlite_queue=MAIL_QUEUE).send()
+    drain()
+
+    assert received(server) == [EVE, ANN]
+    assert Message.objects.get().queue == NEWS
+    assert Queue.objects.get(name=NEWS).max_delivery_count == 100
+
+
+@pytest.mark.parametrize(
+    "choice",
+    [
+        {"mqlite_queue": "orders"},
+        {"mqlite_queue": NEWS},
+        {"mqlite_queue": []},
+        {"mqlite_priority": "1"},
+    ],
+)
+def test_invalid_choice_queues_no_mail_of_the_call(settings, choice):
+    declare(settings, {"orders": {}})
+
+    with pytest.raises((TypeError, ValueError), match=next(iter(choice))):
+        EmailBackend().send_messages([email_to(ANN), email_to(BOB, **choice)])
+
+    assert unsent() == {}
+
+
+def test_call_with_two_queues_stores_all_mails_or_none(settings):
+    settings.MQLITE = {"QUEUES": {NEWS: {}}}  # before `migrate`
+
+    with pytest.raises(QueueNotFound):
+        EmailBackend().send_messages([email_to(ANN), email_to(BOB, mqlite_queue=NEWS)])
+
+    assert unsent() == {}
+
+
+# Connections
+
+
+def test_waiting_mails_share_a_login_despite_refusals(server, as_worker):
+    news = send_many(20)
+    server.replies = {news[3]: ["550 Unknown"], "DATA": ["250 OK", "550 Spam"]}
+    send("bob@")
+
+    drain()
+
+    assert (len(server.accepted), server.logins) == (18, 1)
+
+
+@pytest.mark.parametrize("fault", [None, "421 Too many mails", "550 Session limit"])
+def test_connection_that_the_server_ends_is_replaced_without_a_failure(server, as_worker, fault):
+    send(ANN)
+    drain()
+    server.replies["MAIL"] = [fault] if fault else server.hang_up()
+    send(BOB)
+
+    (delivery,) = drain()
+
+    assert (delivery.state, server.recipients, server.logins) == ("completed", [[ANN], [BOB]], 2)
+
+
+def test_idle_connection_is_closed(server, as_worker, monkeypatch):
+    monkeypatch.setattr(servers, "IDLE_TIMEOUT", 0.05)
+    send()
+
+    drain()
+
+    wait_until(lambda: not server.open, "the end of the connection")
+
+
+@pytest.mark.parametrize(
+    ("step", "reply", "knocks"),
+    [("AUTH", "535 Invalid", 1), ("MAIL", "550 5.4.5 Daily quota", 3), ("DATA", "451 Later", 3)],
+)
+def test_server_that_refuses_is_not_asked_for_each_mail(
+    server, as_worker, clock, step, reply, knocks
+):
+    server.replies[step] = [reply] * 99
+    news = send_many(30)
+
+    drain(retries=False)
+    assert 99 - len(server.replies[step]) == knocks
+    assert Message.objects.filter(delivery_count=0, state="scheduled").count() == 30 - knocks
+    clock.advance(60)
+    drain(retries=False)
+    assert 99 - len(server.replies[step]) == knocks + 1
+    server.replies.clear()
+    drain()
+
+    assert (sorted(received(server)), unsent()) == (sorted(news), {})
+
+
+def test_refused_newsletter_does_not_hold_back_a_single_mail(server, as_worker):
+    server.replies["MAIL"] = ["553 Sender not allowed"] * 3
+    send_many(9)
+    drain(retries=False)
+    send(ANN)
+
+    drain(retries=False)
+
+    assert received(server) == [ANN]
+
+
+def test_refused_recipients_do_not_hold_back_other_mail(server, as_worker):
+    news = send_many(9)
+    server.replies = {address: ["450 Greylisted"] for address in news[:8]}
+
+    drain(retries=False)
+
+    assert received(server) == news[8:]
+
+
+tenant = ContextVar("tenant")
+
+
+class TenantMiddleware:
+    def on_enqueue(self, message):
+        return {"tenant": tenant.get()}
+
+    @contextmanager
+    def around_delivery(self, message):
+        tenant.set(message.properties["tenant"])
+        yield
+
+
+class AccountInInit(smtp.EmailBackend):
+    def __init__(self, **options):
+        super().__init__(**options | {"username": tenant.get()})
+
+
+class AccountInOpen(smtp.EmailBackend):
+    def open(self):
+        self.username = tenant.get()
+        return super().open()
+
+
+@pytest.mark.parametrize("name", ["AccountInInit", "AccountInOpen"])
+def test_tenants_do_not_share_a_login(server, login, settings, as_worker, name):
+    login(f"{__name__}.{name}")
+    declare(settings, {}, MIDDLEWARE=[f"{__name__}.TenantMiddleware"])
+    for own in "aab":
+        tenant.set(own)
+        send()
+
+    drain(raise_errors=True)
+
+    assert (len(server.accepted), server.logins) == (3, 2)
