@@ -41,10 +41,10 @@ def scenarios() -> dict[str, Path]:
     return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
 
 
-BY_NAME_ONLY = {"instructions", "libsql", "peers", "revisions", "slow_disk"} | {
+BY_NAME_ONLY = {"bulk_mail", "instructions", "libsql", "peers", "revisions", "slow_disk"} | {
     name for name in scenarios() if name.startswith("postgresql")
 }
-"""Scenarios that need the network, PostgreSQL, sqld, Git or Valgrind."""
+"""Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL or Valgrind."""
 
 
 def question(path: Path) -> str:

@@ -481,6 +481,24 @@ def test_copies_of_sleeping_runs_wait_and_resume(subprocesses, name):
 
 
 @pytest.mark.exhaustive
+def test_measured_mails_arrive_once_after_a_login(subprocesses, tmp_path):
+    smallest = {"MQLITE_BENCHMARK_ROUNDS": "1", "MQLITE_BENCHMARK_BACKLOG": "5"}
+    output = tmp_path / "result.json"
+
+    subprocess.run(
+        [sys.executable, "-m", "benchmarks", "run", "bulk_mail", f"--output={output}"],
+        cwd=ROOT,
+        env={**os.environ, **smallest},
+        check=True,
+    )
+
+    direct, queued = json.loads(output.read_text())["bulk_mail"]["rows"]
+    assert direct["logins"] == direct["connections at once"] == "1 (1–1)"
+    assert float(direct["all sent, s"].split()[0]) >= 5 * 4 * 0.02  # four round trips for each
+    assert queued["times as fast"] != "–"
+
+
+@pytest.mark.exhaustive
 def test_measured_workflows_return_the_expected_values(subprocesses, monkeypatch):
     monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
     command = [sys.executable, "-m", "flows", "with_mqlite", "postgresql", "8", "0"]
