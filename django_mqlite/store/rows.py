@@ -263,7 +263,8 @@ class Criteria(NamedTuple):
 
     `state` is a state, or a part of one: "retrying" or "blocked", without a group and a text.
     The ids are from `first` up to but not including `end`. `tasks` are paths: with a text, of
-    the tasks that it names, and without one, of the only tasks that match.
+    the tasks that it names, and without one, of the only tasks that match. With a text and a
+    `recipient`, all mail follows the matches of the text, and the caller compares its recipients.
     """
 
     queue: str | None = None
@@ -273,6 +274,7 @@ class Criteria(NamedTuple):
     first: int = -MAX_INTEGER - 1
     end: int = MAX_INTEGER
     tasks: tuple[str, ...] = ()
+    recipient: str | None = None
 
 
 class PageCursor(NamedTuple):

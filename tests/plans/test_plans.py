@@ -78,6 +78,7 @@ EXPECTED = {
     "find.BROWSE_SIZES": EACH_STATE | {BY_ID},
     "find.MESSAGES_BY_ID": {BY_ID},
     "find.CONTAINING": {BY_ID},
+    "find.ENVELOPES": {BY_ID},
     "find.FIRST_ID_SINCE": {"INTEGER PRIMARY KEY (rowid>?)"},
     "find.PEEK": {"INDEX mqlite_messages_active (queue=?)"},
     "find.TOTAL_BYTES": {BY_ID},

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
+from django.contrib.admin.views.main import SEARCH_VAR
 from django.db.models import Case, Model, Q, QuerySet, When
 from django.http import HttpRequest
 from django.utils.html import format_html
@@ -20,6 +21,7 @@ from ...types import State
 from ...verbs.inspection.find import PARTS, LastErrorText
 from ...verbs.inspection.plain_states import NOT_DUE, WAITING, attach_waits
 from ...verbs.inspection.shown_calls import format_call, has_small_body, is_call, load_small_calls
+from ...verbs.inspection.shown_mail import format_recipients, load_envelopes
 from ..formatting import age, printable, shortened
 from .content import content_of
 from .filters import selects_runs
@@ -97,6 +99,8 @@ class MessageColumns(MessagePage):
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
         columns = self._columns(request)
         fields = {field for column in columns for field in FIELDS.get(column, (column,))}
+        if request.GET.get(SEARCH_VAR):
+            fields |= {"message_id", "correlation_id"}  # for is_visible_match()
         rows = self.get_queryset(request)
         if get_settings().admin_masked_keys and not {*columns}.isdisjoint(CONTENT):
             fields |= {"content_type"}  # the body has the values to mask, but a mail may be huge
@@ -115,7 +119,9 @@ class MessageColumns(MessagePage):
                 message.body = message.listed_body or b""
             message.content_view = self.content_view(request, message)
         using = Message.objects.database
-        load_small_calls(using, (r for r in rows if self.has_view_body_permission(request, r)))
+        readable = [row for row in rows if self.has_view_body_permission(request, row)]
+        load_small_calls(using, readable)
+        load_envelopes(using, readable)
         if {"listed_state", "waits_for"}.intersection(self._columns(request)):
             attach_waits(using, rows)
         if "behind" in self._columns(request):
@@ -130,6 +136,9 @@ class MessageColumns(MessagePage):
 
     @admin.display(description=_("call or subject"), empty_value=EMPTY)
     def short_subject(self, message: Message) -> str | None:
+        if message.content_type == MAIL:
+            recipients = content_of(message).recipients()
+            return format_recipients(recipients, shortened) or shortened(message.subject)
         if not is_call(message):
             return shortened(message.subject)
         call = format_call(message, content_of(message).body() if has_small_body(message) else None)

@@ -25,14 +25,14 @@ from django.utils.translation import gettext
 from ...conf import get_settings
 from ...formatting import format_progress
 from ...message import CELERY, decode
-from ...message.mail import MAIL, masked_mail
+from ...message.mail import MAIL, masked_mail, recipients_of
 from ...message.task_properties import CELERY_OWN
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
 from ..formatting import readable_body, readable_json
-from .masking import KeyMask
+from .masking import MASK, KeyMask
 
 logger = get_logger("django_mqlite.admin")
 
@@ -67,6 +67,10 @@ class ContentView:
         if self.is_unmasked and self._message.content_type != MAIL:
             return readable_body(bytes(self._message.body), self._message.content_type)
         return self._shown(self._masked_body, "body")
+
+    def recipients(self) -> list[str]:
+        """Return the recipients of a mail as its body shows them; [] if it does not."""
+        return recipients_of(self.body())
 
     def result(self) -> str | None:
         result = plain_value(shown_result(self._message))
@@ -113,6 +117,9 @@ class ContentView:
         data = self._mask.body() if self._keys else self._data
         if isinstance(data, bytes):
             return gettext("A binary body is not shown, because it cannot be masked.")
+        is_sent_mail = self._message.content_type == MAIL and "sent" in data
+        if is_sent_mail and data["recipients"] != self._data["recipients"]:
+            data["sent"] = MASK  # its keys are the recipients, and keys are never masked
         return data if isinstance(data, str) else readable_json(data)
 
     @cached_property

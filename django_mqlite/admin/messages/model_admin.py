@@ -18,6 +18,8 @@ from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import QueueNotFound
 from ...extensions import extensions
+from ...extensions.tasks import extension_for
+from ...message.mail import MAIL
 from ...models import Message
 from ...types import Page
 from ...utils.validation import MAX_INTEGER, clamped
@@ -55,6 +57,7 @@ from .filters import (
 )
 from .forms import enqueue, may_enqueue, redrive_edited
 from .page import admin_hooks, sequence_number
+from .search_by_recipient import is_visible_match, searched_address
 from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
 
@@ -79,6 +82,10 @@ def _bulk_action(action: Action) -> Any:
                 "Nothing was changed, because a search can find several tasks. Use the filter by "
                 "task."
             )
+            model_admin.message_user(request, text, messages.WARNING)
+            return None
+        if selects_all(request) and model_admin.searches_recipients(request):
+            text = _("Nothing was changed. After a search for an address, select the messages.")
             model_admin.message_user(request, text, messages.WARNING)
             return None
         return act_on_many(model_admin, request, model_admin.viewable(request, queryset), action)
@@ -148,7 +155,7 @@ class BaseMessageAdmin(MessageColumns):
             "title": capfirst(self.opts.verbose_name_plural),
             "actions_for_all": self.offered_in_list(request),
             "looked_for": self.looked_for(request),
-            "searches_contents": bool(request.GET.get(CONTAINS)),
+            "searches_contents": self._searches_contents(request),
         }
         response: Any = super().changelist_view(request, {**context, **(extra_context or {})})
         changelist = getattr(response, "context_data", {}).get("cl")
@@ -160,7 +167,11 @@ class BaseMessageAdmin(MessageColumns):
                 "task_choices": choices,
                 "may_omit_tasks": searched_tasks_of(request).may_omit_tasks,
                 "needs_task_filter": needs_task_filter(request),
+                "may_omit_mail": searched_address(request) and not self._sees_contents(request),
             }
+            if extension_for(MAIL) and self.has_view_body_permission(request):
+                hint = _("An email address finds the mail to that recipient.")
+                changelist.search_help_text = f"{self.search_help_text}. {hint}"
         is_search_alone = [name for name, value in request.GET.items() if value] == [SEARCH_VAR]
         if is_search_alone and changelist is not None and not changelist.result_list:
             response.context_data["gone"] = self._absence_of_searched(request)
@@ -223,12 +234,23 @@ class BaseMessageAdmin(MessageColumns):
     def get_list_filter(self, request: HttpRequest) -> Any:
         """Add the filter by contents for users who may see them as they are stored."""
         filters = super().get_list_filter(request)
-        may_search = self.has_view_body_permission(request) and not has_masks()
-        return [*filters, ContentsFilter] if may_search else filters
+        return [*filters, ContentsFilter] if self._sees_contents(request) else filters
+
+    def _sees_contents(self, request: HttpRequest) -> bool:
+        return self.has_view_body_permission(request) and not has_masks()
+
+    def searches_recipients(self, request: HttpRequest) -> bool:
+        return self.has_view_body_permission(request) and bool(searched_address(request))
+
+    def _searches_contents(self, request: HttpRequest) -> bool:
+        """Return whether the list has a criterion that only Message.objects.find() can apply."""
+        return bool(request.GET.get(CONTAINS)) or self.searches_recipients(request)
 
     def rows_of(self, request: HttpRequest, ids: Sequence[Any]) -> list[Model]:
         """Leave out the results of a search in contents that the user may not see."""
-        rows = super().rows_of(request, ids)
+        rows: list[Any] = super().rows_of(request, ids)
+        if address := searched_address(request):
+            rows = [row for row in rows if is_visible_match(row, address)]
         if not request.GET.get(CONTAINS):
             return rows
         return [row for row in rows if content_of(row).is_unmasked]
@@ -239,10 +261,10 @@ class BaseMessageAdmin(MessageColumns):
         state = self.fixed_state or request.GET.get("state") or ""
         text = (request.GET.get(SEARCH_VAR) or "").strip() or None
         has_other_filters = any(map(request.GET.get, self.filters_of_query_set))
-        if state == WAITING and not values[CONTAINS]:
+        if state == WAITING and not self._searches_contents(request):
             return page_of(waiting_parts(queryset), limit=self.list_per_page, after=position)
         is_indexed = self.fixed_state or selects_waiting_runs(request)
-        if has_other_filters and is_indexed and not values[CONTAINS]:
+        if has_other_filters and is_indexed and not self._searches_contents(request):
             return super().find(request, queryset, position)
         task = request.GET.get("task") or None
         if task and not is_whole_name(Message.objects.connection, task):
@@ -257,6 +279,7 @@ class BaseMessageAdmin(MessageColumns):
                 group=values["group"],
                 task=task,
                 text=text,
+                match_recipients=self.searches_recipients(request),
                 containing=values[CONTAINS],
                 among=queryset if is_partial else None,
                 limit=self.list_per_page,
@@ -283,6 +306,10 @@ class BaseMessageAdmin(MessageColumns):
         matches = Q(message_id=term) | Q(correlation_id=term)
         matches |= Q(subject__in=searched_tasks_of(request).paths) & IS_TASK
         matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)
+        if self.searches_recipients(request):
+            if selects_all(request):  # a project's own action must not get every mail
+                return queryset.none(), False
+            matches |= Q(content_type=MAIL)  # find() or the user's selection narrows it down
         digits = term.removeprefix("#")
         if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):
             matches |= Q(pk=int(digits)) if int(digits) <= MAX_INTEGER else Q()

@@ -3,18 +3,20 @@
 import json
 from base64 import b64encode
 from collections.abc import Callable, Iterable
+from io import BytesIO
 from typing import Any
 
 from django_mqlite.conf import get_settings
 from django_mqlite.formatting import is_debounced, listed_state_label, short_error
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
-from django_mqlite.message.mail import MAIL, masked_mail
+from django_mqlite.message.mail import MAIL, masked_mail, recipients_of
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
 from django_mqlite.verbs.inspection.shown_calls import format_call, has_small_body, is_call
+from django_mqlite.verbs.inspection.shown_mail import format_recipients
 
 from .output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
 from .table import Column
@@ -100,10 +102,16 @@ def _full_cause(message: Message) -> str | None:
     return shortened(_cause(message, message.dead_letter_description, error), MAX_CAUSE)
 
 
+def recipients_or_subject(message: Message) -> str | None:
+    """Return the recipients of a mail, and the subject of any other message."""
+    envelope = BytesIO(message.body).readline() if message.content_type == MAIL else None
+    return format_recipients(recipients_of(envelope), shortened) or shortened(message.subject)
+
+
 def _call_or_subject(message: Message) -> str | None:
     """Return the call of a task, without arguments if the project masks any in the admin."""
     if not is_call(message):
-        return shortened(message.subject)
+        return recipients_or_subject(message)
     has_masks = get_settings().admin_masked_keys or get_settings().admin_body
     body = bytes(message.body) if has_small_body(message) and not has_masks else None
     return shortened(format_call(message, body), MAX_CAUSE)

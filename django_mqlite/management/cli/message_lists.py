@@ -17,6 +17,7 @@ from django_mqlite.verbs.inspection.plain_states import (
 )
 from django_mqlite.verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from django_mqlite.verbs.inspection.shown_calls import load_small_calls
+from django_mqlite.verbs.inspection.shown_mail import load_envelopes
 
 from .arguments import TASK, Options, Subcommand, count, state
 from .message_formats import SUMMARY, columns, document, row
@@ -51,7 +52,8 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     add(
         "--search",
         metavar="TEXT",
-        help="sequence number, message id, correlation id, task name or beginning of the subject",
+        help="sequence number, message id, correlation id, task name, beginning of the subject, "
+        "or address of a mail's recipient",
     )
     add("--limit", type=count, default=50, metavar="N", help="messages per page (50)")
     add(
@@ -82,6 +84,7 @@ def _page(options: Options) -> Page:
         group=options["group"],
         task=options["task"],
         text=options["search"],
+        match_recipients=True,
         among=stored.filter(condition) if condition else None,
         **paging,
     )
@@ -95,6 +98,7 @@ def _list(options: Options, output: Output) -> None:
     if not output.as_json:
         attach_waits(messages.database, rows)
         load_small_calls(messages.database, rows)
+    load_envelopes(messages.database, rows)
     summaries = [{name: getattr(message, name) for name in SUMMARY} for message in rows]
     # A column that is the same in each row because of an option is left out.
     names = [

@@ -10,7 +10,7 @@ from django_mqlite.models import Message
 from django_mqlite.types import State
 
 from .arguments import Options, Subcommand
-from .message_formats import body_preview, document
+from .message_formats import body_preview, document, recipients_or_subject
 from .output import Output, cell, repeat, shortened
 
 POLL_INTERVAL = 0.2
@@ -44,7 +44,7 @@ def _tail(options: Options, output: Output) -> None:
 def _tail_line(message: Message) -> str:
     at, text = message.finished_at or message.enqueued_at, message.dead_letter_reason
     state = state_label(message.state)
-    facts = (message.queue, state, shortened(message.group_id), shortened(message.subject))
+    facts = (message.queue, state, shortened(message.group_id), recipients_or_subject(message))
     parts = (at, f"#{message.pk}", *facts, text or body_preview(message))
     return "  ".join(map(cell, parts))
 

@@ -32,6 +32,7 @@ class Find(Subject, Protocol):
     WITH_MESSAGE_IDS: Statement
     FIRST_ID_SINCE: Statement
     TOTAL_BYTES: Statement
+    ENVELOPES: Statement
     PEEK: Statement
     PEEK_DEAD_LETTERS: Statement
     BROWSE_SIZES: Statement
@@ -49,6 +50,11 @@ class Find(Subject, Protocol):
     def total_bytes(self, ids: Sequence[int]) -> int:
         """Return the number of bytes of the bodies of these messages."""
         return int(self.TOTAL_BYTES.value(self.connection, ids=self.array(ids)))
+
+    def envelopes(self, ids: Sequence[int]) -> dict[int, bytes]:
+        """Return the first line of each mail among these messages, by id."""
+        rows = self.ENVELOPES.all(self.connection, ids=self.array(ids))
+        return {id: bytes(envelope or b"") for id, envelope in rows}
 
     def peek(self, queue: str, *, limit: int) -> list[MessageRow]:
         """Return the next messages in claim order, without a lease or a delivery."""

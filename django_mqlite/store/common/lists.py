@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from ...message.mail import MAIL_SUBJECT
 from ...types import State
 from ...utils.validation import MAX_INTEGER
 from ..rows import Criteria, PageCursor
@@ -24,6 +25,9 @@ LOWEST_CHARACTER = "\x01"
 
 NEWEST_FIRST = (4, 5)
 """The sections of finished messages in a list by state."""
+
+MAIL_SECTION = 3
+"""The section of all mail in a search for a text and a recipient."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +120,11 @@ class Lists:
         # A task's own path is left to the section of the tasks, so that it is not read twice.
         lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
         tasks = ListSection(None, values, by_id=True)
-        return [identifiers, tasks, ListSection(self.by_subject, values | {"lowest": lowest})]
+        sections = [identifiers, tasks, ListSection(self.by_subject, values | {"lowest": lowest})]
+        if criteria.recipient:  # all mail has one subject, like the messages of a task
+            mail = values | {"text": MAIL_SUBJECT, "tasks": (MAIL_SUBJECT,)}
+            sections.append(ListSection(None, mail, by_id=True))
+        return sections
 
     def _section_ids(
         self, connection: Connection, section: ListSection, offset: int, *, limit: int

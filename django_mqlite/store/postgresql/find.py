@@ -308,6 +308,16 @@ class Find(PostgreSQL, common.Find):
                 OR strpos(m.dead_letter_description, %(text)s::text) > 0)
     """)
 
+    # A sent mail has no line feed. position() reads its whole argument, so it first gets only the
+    # beginning of the body, where most envelopes end.
+    ENVELOPES = Statement(f"""
+        SELECT id, substr(body, 1,
+                          coalesce(nullif(position(chr(10)::bytea IN substr(body, 1, 8000)), 0),
+                                   nullif(position(chr(10)::bytea IN body), 0), length(body)))
+          FROM mqlite_messages
+         WHERE id = ANY(%(ids)s::bigint[]) AND content_type = '{MAIL}'
+    """)
+
     # length() of a BYTEA does not read it.
     TOTAL_BYTES = Statement("""
         SELECT coalesce(sum(length(body)), 0)

@@ -258,6 +258,14 @@ class Find(SQLite, common.Find):
             OR instr(m.dead_letter_description, %(text)s)
     """)
 
+    # A sent mail has no line feed.
+    ENVELOPES = Statement(f"""
+        SELECT m.id, substr(m.body, 1, coalesce(nullif(instr(m.body, x'0a'), 0), length(m.body)))
+          FROM json_each(%(ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
+         WHERE m.content_type = '{MAIL}'
+    """)
+
     # length() of a BLOB does not read it.
     TOTAL_BYTES = Statement("""
         SELECT coalesce(sum(length(m.body)), 0)

@@ -11,7 +11,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import F, Func
 from django.utils.translation import gettext
 
+from ...message.mail import has_address, recipients_of
 from ...store import for_connection
+from ...store.common.lists import MAIL_SECTION
 from ...store.rows import Criteria, PageCursor
 from ...timing import epoch_ms
 from ...types import Explanation, Page, State
@@ -166,6 +168,7 @@ class FindVerbs(Verbs[M]):
         group: str | None = None,
         task: AnyTask | str | None = None,
         text: str | None = None,
+        match_recipients: bool = False,
         containing: str | None = None,
         since: datetime | None = None,
         until: datetime | None = None,
@@ -189,7 +192,9 @@ class FindVerbs(Verbs[M]):
 
         The cost of a page does not depend on the number of messages, except that a search for a
         task may read that task's. `containing` is a text in the body or the errors
-        (case-sensitive), and `among` a query set that the messages must be in. These two are
+        (case-sensitive); of a mail's body, it matches only the recipients, ignoring case. `among`
+        is a query set that the messages must be in. With `match_recipients`, a `text` with "@" also
+        finds the mail to that address, newest first, after its other matches. These three are
         checked for at most 10,000 messages per page, and until 32 MiB of bodies have been read.
         The page's `searched` says that the search stopped there; it continues with `after`.
 
@@ -223,6 +228,11 @@ class FindVerbs(Verbs[M]):
         else:
             ids, following = self._store.find.find(criteria, limit=limit, position=position)
             page = Page(ids=tuple(ids), next=_format_position(following))
+        if match_recipients and text and "@" in text and page.next is None:
+            criteria, left = criteria._replace(recipient=text), limit - len(page.ids)
+            position = max(position, PageCursor(MAIL_SECTION))
+            mail = self._search(criteria, containing or "", among, limit=left, position=position)
+            page = replace(mail, ids=tuple(dict.fromkeys(page.ids + mail.ids)))
         return replace(page, may_omit_tasks=True) if named.may_omit_tasks else page
 
     afind = async_twin(find)
@@ -250,16 +260,22 @@ class FindVerbs(Verbs[M]):
         position: PageCursor,
     ) -> Page:
         """Read the list in batches until a page is full, its end is reached, or a limit is."""
+        if not limit:  # other matches have filled the page
+            return Page(ids=(), next=_format_position(position))
         matching: list[int] = []
         searched = read_bytes = 0
         batch = max(MIN_SEARCH_BATCH, limit)
         while True:
             ids, following = self._store.find.find(criteria, limit=batch, position=position)
-            kept = self._matching(ids, text, among)
+            size = self._store.find.total_bytes(ids) if text or criteria.recipient else 0
+            if size > 2 * MAX_SEARCHED_BYTES and len(ids) > 1:  # each may be a mail of 50 MB
+                batch = len(ids) // 2
+                continue
+            kept = self._matching(ids, text, among, criteria.recipient)
             wanted = [id for id in ids if id in kept][: limit - len(matching)]
             matching += wanted
             searched += len(ids)
-            read_bytes += self._store.find.total_bytes(ids) if text else 0
+            read_bytes += size
             if len(matching) == limit and wanted[-1] != ids[-1]:
                 count = ids.index(wanted[-1]) + 1
                 _, following = self._store.find.find(criteria, limit=count, position=position)
@@ -273,14 +289,19 @@ class FindVerbs(Verbs[M]):
             batch = max(MIN_SEARCH_BATCH, min(MAX_SEARCHED - searched, affordable))
 
     def _matching(
-        self, ids: Sequence[int], text: str, among: models.QuerySet[Any] | None
+        self, ids: Sequence[int], text: str, among: models.QuerySet[Any] | None, address: str | None
     ) -> set[int]:
         kept = set(ids)
         if among is not None:
             rows = among.filter(pk__in=ids).order_by()
             kept &= set(rows.values_list("pk", flat=True))
+        envelopes = self._store.find.envelopes(sorted(kept)) if kept and (text or address) else {}
+        mails = {id: recipients_of(envelope) for id, envelope in envelopes.items()}
+        if address:
+            kept &= {id for id, recipients in mails.items() if has_address(recipients, address)}
         if text and kept:
-            kept &= self._store.find.containing(sorted(kept), text)
+            addressed = {id for id in mails if text.lower() in "\n".join(mails[id]).lower()}
+            kept &= addressed | self._store.find.containing(sorted(kept), text)
         return kept
 
     def heads_of(self, ids: Iterable[int]) -> dict[int, int]:
