@@ -13,6 +13,7 @@ from django.core.management import call_command
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
+from django_mqlite.admin import MessageAdmin
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, read_envelope
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
@@ -253,6 +254,23 @@ def test_search_finds_waiting_dead_and_sent_mail(admin_client, letter, sent):
     assert Message.objects.find(containing=ANN).ids == (order, hidden + 1, *mails)
     assert Message.objects.find(containing="änn <").ids == (sent.pk,)
     assert Message.objects.find(text=ANN).ids == ()
+
+
+def test_search_offers_addresses_only_with_view_body(admin_client, clerk):
+    hint = "An email address finds the mail"
+
+    assert hint in admin_client.get(MESSAGES).text
+    assert hint not in clerk.get(MESSAGES).text
+
+
+def test_view_body_is_checked_for_each_mail(admin_client, monkeypatch, letter, sent):
+    def is_permitted(self, request, obj=None):
+        return obj is None or obj.queue == MAIL_QUEUE
+
+    monkeypatch.setattr(MessageAdmin, "has_view_body_permission", is_permitted)
+
+    assert subjects(admin_client.get(MESSAGES)) == ["mail", ANN]
+    assert listed(admin_client.get(MESSAGES, {"q": ANN})) == [letter.pk]
 
 
 def test_search_skips_the_sender_the_subject_and_the_content(admin_client, sent):
