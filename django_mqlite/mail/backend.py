@@ -21,7 +21,7 @@ from ..extensions.mail import MAIL_BACKEND, uses_mail
 from ..extensions.tasks import extension_for
 from ..formatting import printable
 from ..libsql import OutcomeUnknown
-from ..message.mail import MAIL, MAIL_QUEUE, read_envelope
+from ..message.mail import MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
 from ..models import Message
 from ..shortcuts import enqueue_many
 from ..types import NewMessage
@@ -150,7 +150,7 @@ def _store(queue: str, mails: list[tuple[NewMessage, int | None]], default: int)
 def new_mail(queue: str, body: bytes) -> NewMessage:
     """Return the message for a mail. Its subject is logged, and so is not that of the mail."""
     message_id = printable(unquote(read_envelope(body)["message_id"]))[:MAX_TEXT]
-    return NewMessage(queue, body, MAIL, subject="mail", correlation_id=message_id or None)
+    return NewMessage(queue, body, MAIL, subject=MAIL_SUBJECT, correlation_id=message_id or None)
 
 
 def _must_bypass_queue() -> bool:

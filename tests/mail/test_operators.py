@@ -353,3 +353,16 @@ def test_sent_mail_can_only_be_pruned(admin_client, sent):
     assert mqlite("export", sent.queue) == ""
     assert "was completed" in mqlite("why", sent.pk)
     assert Message.objects.prune([sent.pk]) == 1
+
+
+def test_search_tells_who_got_a_partly_refused_mail(server, admin_client):
+    Queue.objects.configure(MAIL_QUEUE, retain_completed="1d")
+    server.replies[BOB] = ["550 Unknown"] * 2
+    send(f"Ann <{ANN}>", BOB)
+    drain()
+
+    pages = [admin_client.get(MESSAGES, {"q": address}) for address in (ANN.upper(), BOB)]
+
+    (record,), (letter,) = (page.context["cl"].result_list for page in pages)
+    assert (record.state, letter.state) == ("completed", "dead_lettered")
+    assert "queued as Q1" in admin_client.get(f"{MESSAGES}{record.pk}/change/").text
