@@ -57,11 +57,12 @@ def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt
         error = raised
     if replies and (replies.sent or error):
         attempt = _smtp_attempt(replies, error)
-    elif (status := getattr(email, "anymail_status", None)) is not None:
-        attempt = _anymail_attempt(status, error, provider=getattr(backend, "esp_name", ""))
+    elif _has_anymail_result(email, backend, count):
+        attempt = _anymail_attempt(email, error, provider=getattr(backend, "esp_name", ""))
+    elif ses_id := _id_from_django_ses(email, headers):
+        attempt = Attempt(sent=dict.fromkeys(email.recipients(), ses_id), provider_id=ses_id)
     else:
-        ses_id = email.extra_headers.get("message_id")  # django-ses sets it before its signal
-        attempt = _plain_attempt(email, count, error, "" if headers.get("message_id") else ses_id)
+        attempt = _plain_attempt(email, count, error)
     if attempt.sent:
         attempt.late_error = error
     return _as_written(attempt, recipients)
@@ -89,16 +90,27 @@ def _smtp_attempt(replies: smtp.SmtpReplies, error: Exception | None) -> Attempt
     return attempt
 
 
-def _anymail_attempt(status: Any, error: Exception | None, *, provider: str) -> Attempt:
+def _has_anymail_result(email: Any, backend: object, count: int | None) -> bool:
+    """Return False also if Anymail has failed, and a wrapper has sent the mail another way."""
+    if (status := getattr(email, "anymail_status", None)) is None:
+        return False
+    has_raised = (status.status or set()) <= {"invalid", "rejected"}
+    return hasattr(backend, "esp_name") or not (count and has_raised)
+
+
+def _anymail_attempt(email: Any, error: Exception | None, *, provider: str) -> Attempt:
     """Read Anymail's statuses. It raises only if all recipients are "invalid" or "rejected"."""
+    status = email.anymail_status
     response, statuses = status.esp_response, status.status or set()
     if not statuses:
-        return Attempt(failure=None if error is None else _anymail_failure(error, response))
+        return Attempt(failure=None if error is None else failure_of(error, response))
     error = error or NotAccepted(getattr(response, "text", response))
-    if provider == "SparkPost" and statuses == {"unknown"}:  # it has rejected some, but names none
+    if provider == "SparkPost" and statuses == {"unknown"} and _count_rejected(response):
         return Attempt(failure=Failure(Verdict.UNREADABLE, error, "some recipients were rejected"))
     attempt = _by_status(status)
     if attempt.sent:
+        if provider == "Amazon SES":  # the Cc and Bcc of a template have no status
+            attempt.sent = dict.fromkeys((*email.cc, *email.bcc), "") | attempt.sent
         return attempt
     if "failed" not in statuses:
         attempt.failure = Failure(Verdict.REFUSED, error, f"status {', '.join(sorted(statuses))}")
@@ -109,11 +121,9 @@ def _anymail_attempt(status: Any, error: Exception | None, *, provider: str) -> 
     return attempt
 
 
-def _anymail_failure(error: Exception, response: object) -> Failure:
-    failure = failure_of(error, response)
-    if response is not None and failure.verdict == Verdict.DEFERRED:  # its parser has failed
-        return failure._replace(verdict=Verdict.UNREADABLE)
-    return failure
+def _count_rejected(response: Any) -> int:
+    """Return the number of recipients that SparkPost has rejected. It does not name them."""
+    return int(response.json()["results"]["total_rejected_recipients"])
 
 
 def _by_status(status: Any) -> Attempt:
@@ -129,12 +139,15 @@ def _by_status(status: Any) -> Attempt:
     return attempt
 
 
-def _plain_attempt(
-    email: StoredEmail, count: int | None, error: Exception | None, provider_id: str | None
-) -> Attempt:
-    if provider_id or (error is None and count != 0):
-        provider_id = str(provider_id or "")
-        return Attempt(sent=dict.fromkeys(email.recipients(), provider_id), provider_id=provider_id)
+def _id_from_django_ses(email: StoredEmail, old_headers: Mapping[str, Any]) -> str:
+    """Return the id that django-ses adds to the headers, before a receiver of its signal raises."""
+    new = email.extra_headers.get("message_id")
+    return str(new) if new != old_headers.get("message_id") else ""
+
+
+def _plain_attempt(email: StoredEmail, count: int | None, error: Exception | None) -> Attempt:
+    if error is None and count != 0:
+        return Attempt(sent=dict.fromkeys(email.recipients(), ""))
     if error is not None:
         return Attempt(failure=failure_of(error))
     text = "the real backend sent nothing and raised no error"
@@ -148,7 +161,9 @@ def _as_written(attempt: Attempt, recipients: Sequence[str]) -> Attempt:
         written.setdefault(_mailbox(recipient), []).append(recipient)
 
     def own(address: str) -> list[str]:
-        return written.get(_mailbox(address)) or [parseaddr(address)[1] or address]
+        alike, plain = written.get(_mailbox(address), []), parseaddr(address)[1] or address
+        exact = [name for name in alike if parseaddr(name)[1] == plain]  # servers may mind case
+        return exact or alike or [plain]
 
     def unsent(addresses: Iterable[str], sent: Mapping[str, str]) -> list[str]:
         return list({name: None for item in addresses for name in own(item) if name not in sent})
@@ -165,7 +180,8 @@ def _as_written(attempt: Attempt, recipients: Sequence[str]) -> Attempt:
 
 def _mailbox(address: str) -> str:
     """Return the address without its name, in a form that backends and providers agree on."""
-    local_part, at, domain = (parseaddr(address)[1] or address).rpartition("@")
-    with suppress(UnicodeError):
-        domain = domain.encode("idna").decode()
-    return f"{local_part}{at}{domain}".lower()
+    local_part, at, domain = (parseaddr(address)[1] or address).lower().rpartition("@")
+    labels = domain.split(".")
+    with suppress(UnicodeError):  # not with the codec "idna", which refuses Anymail's "ß"
+        labels = [x[4:].encode().decode("punycode") if x[:4] == "xn--" else x for x in labels]
+    return f"{local_part}{at}{'.'.join(labels)}".casefold()

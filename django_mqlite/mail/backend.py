@@ -15,6 +15,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.mail import EmailMessage
 from django.core.mail.backends.base import BaseEmailBackend
 from django.db import Error, transaction
+from django.utils.module_loading import import_string
 
 from ..exceptions import MqliteError, PriorityRefused
 from ..extensions.mail import MAIL_BACKEND, uses_mail
@@ -40,6 +41,8 @@ from .mailers import (
 from .stored import StoredEmail, body_of, credentials_of
 
 logger = get_logger("django_mqlite")
+
+PRE_SEND = "anymail.signals.pre_send"
 
 MANY = 10
 """The mails of a call with more than this number also yield to those of smaller calls."""
@@ -68,10 +71,9 @@ class EmailBackend(QueueingBackend):
         self._direct = self._real_backend() if is_direct else None
 
     def _real_backend(self) -> BaseEmailBackend:
-        backend = real_backend(self.alias, self._overrides)
-        if self.fail_silently:  # not as an argument, which some of Django's backends refuse
-            backend.fail_silently = True
-        return backend
+        # With Django's own `_ignore_unknown_kwargs`, without which some backends refuse these.
+        silence = {"fail_silently": True} if self.fail_silently else {}
+        return real_backend(self.alias, self._overrides | silence)
 
     def open(self) -> bool | None:
         return self._direct.open() if self._direct else False
@@ -96,7 +98,9 @@ class EmailBackend(QueueingBackend):
         package = self._options["backend"].partition(".")[0]
         if package in ("django", "django_ses"):
             return False
-        names = [n for n in credentials_of(email) if package != "anymail" or n == "esp_extra"]
+        names = credentials_of(email)
+        if names and package == "anymail" and not import_string(PRE_SEND).receivers:
+            names = [name for name in names if name == "esp_extra"]
         if names:
             logger.warning("a mail bypasses the queue, because its %r has a credential", names[0])
         return bool(names)

@@ -23,8 +23,6 @@ from .mailers import (
     real_backend_class,
 )
 
-WRONG_ENCRYPTION = {"465": "use_tls", "587": "use_ssl"}
-
 
 @register("mqlite")
 def check_mailers(**_: Any) -> list[CheckMessage]:
@@ -82,22 +80,21 @@ def _check_mailer(alias: str | None) -> Iterator[CheckMessage]:
     # Other constructors may need credentials or the database, or create a directory.
     package, _, module = kind.__init__.__module__.rpartition(".")
     if package == "django.core.mail.backends" and module != "filebased":
-        backend = real_backend(alias)
-        if kind is smtp.EmailBackend:
-            _check_smtp(smtp_options := vars(backend))
-            if smtp_options.get(WRONG_ENCRYPTION.get(str(smtp_options["port"]), "")):
-                text = "SMTP servers expect use_ssl on port 465, and use_tls on port 587."
-                yield Warning(text, hint=f"Correct {_setting(alias)}.", id="mqlite.W045")
+        is_from_environment = "host" in options and not options["host"]
+        backend = real_backend(alias, {"host": "localhost"} if is_from_environment else None)
+        for text in _smtp_mistakes(vars(backend)) if kind is smtp.EmailBackend else ():
+            yield Warning(text, hint=f"Correct {_setting(alias)}.", id="mqlite.W045")
 
 
-def _check_smtp(options: Mapping[str, Any]) -> None:
-    host, port, timeout = options["host"], options["port"], options["timeout"]
-    if host and (not isinstance(host, str) or re.search(r"[/@\s]|^[^:]+:\d+$", host)):
-        # The value is not shown, because a URL may contain a password.
-        raise ValueError("The SMTP host must be a name or an address, such as 'smtp.example.com'.")
-    if port and not (str(port).strip().isdecimal() and int(port) < 65_536):
-        raise ValueError(f"The SMTP port must be a number up to 65535, not {safe_repr(port)}.")
+def _smtp_mistakes(options: Mapping[str, Any]) -> Iterator[str]:
+    host, port, timeout = str(options["host"]), str(options["port"]).strip(), options["timeout"]
+    if re.search(r"[/@\s]|^[^:]+:\d+$", host):  # not shown, because a URL may have a password
+        yield "The SMTP host must be a name or an address, such as 'smtp.example.com'."
+    if options["port"] and not (port.isdecimal() and int(port) < 65_536):
+        yield f"The SMTP port must be a number up to 65535, not {safe_repr(options['port'])}."
     if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
-        raise ValueError(f"The SMTP timeout must be a positive number, not {safe_repr(timeout)}.")
+        yield f"The SMTP timeout must be a positive number, not {safe_repr(timeout)}."
     if options["ssl_keyfile"] and not options["ssl_certfile"]:
-        raise ValueError("The SMTP option ssl_keyfile requires ssl_certfile.")
+        yield "The SMTP option ssl_keyfile requires ssl_certfile."
+    if (port == "465" and options["use_tls"]) or (port == "587" and options["use_ssl"]):
+        yield "SMTP servers expect use_ssl on port 465, and use_tls on port 587."

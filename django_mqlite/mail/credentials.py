@@ -9,13 +9,16 @@ CREDENTIAL = re.compile(
     re.IGNORECASE,
 )
 
+MAX_DEPTH = 5
 
-def has_credential(name: str, value: object) -> bool:
-    """Return whether the name of an attribute, or one of its keys, is that of a credential."""
-    items = [(name, value), *(value.items() if isinstance(value, Mapping) else ())]
-    return any(
-        CREDENTIAL.search(str(key))
-        and isinstance(item, str | bytes | tuple | list | Mapping)
-        and len(item) > 0
-        for key, item in items
-    )
+
+def has_credential(name: object, value: object, depth: int) -> bool:
+    """Return whether the name, or a key up to `depth` levels below, is that of a credential."""
+    if not (isinstance(value, str | bytes | tuple | list | Mapping) and value):
+        return False
+    if CREDENTIAL.search(str(name)):
+        return True
+    if not depth or isinstance(value, str | bytes):
+        return False
+    items = value.items() if isinstance(value, Mapping) else enumerate(value)
+    return any(has_credential(key, item, depth - 1) for key, item in items)

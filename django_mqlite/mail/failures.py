@@ -4,6 +4,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from enum import IntEnum, auto
 from smtplib import SMTPRecipientsRefused, SMTPResponseException, SMTPSenderRefused
+from traceback import walk_tb
 from typing import Any, NamedTuple
 
 Reply = tuple[int, bytes | str]
@@ -38,19 +39,26 @@ class NotAccepted(Exception):
 
 
 # A code does not show who is at fault: Gmail answers 550 to an unknown address and to a used-up
-# quota. A wrong guess here delays a dead letter, but loses and repeats nothing.
+# quota. A wrong guess here delays a mail or makes an early dead letter, but repeats nothing.
 ACCOUNT_FAULT = re.compile(
     r"quota|credits|limit|throttl|too many (?!recip)|max(imum)? (e-?)?mails|suspen|paused"
     r"|authenticat|credential|api.?key|api.?token|pending approval|relay(ing)? (access )?(den|not)"
-    r"|(unable|permitted|allowed) to relay|(sender address|client host) rejected"
-    r"|\b5\.(1\.8|4\.5|7\.8)\b|unusual sending",
+    r"|(unable|permitted|allowed) to relay|(sender address|client host) rejected|unusual sending"
+    r"|not (been )?verified|unverified|send.?as\b|SendAsDenied|sender (signature|identity)"
+    r"|magnificent api|\b5\.(1\.8|4\.5|7\.8)\b",
     re.IGNORECASE,
 )
 MAIL_FAULT = re.compile(
-    r"\bsize\b|too (big|large|long)|\b5\.(1\.[137]|2\.3|3\.4)\b|recipient (count|limit)",
-    re.IGNORECASE,
+    r"\bsize\b|too (big|large|long)|\b5\.(1\.[137]|2\.[13]|3\.4)\b|recipient count", re.IGNORECASE
 )
 FULL_MAILBOX = re.compile(r"\b[45]\.2\.2\b|mailbox.*(full|quota)|over.?quota", re.IGNORECASE)
+ABOUT_MAILBOX = re.compile(r"\b[45]\.2\.1\b|mailbox|inbox|\buser (is|has|account)", re.IGNORECASE)
+ERROR_WITH_200 = re.compile(
+    r'\A\s*{\s*"status":\s*"(parameter-)?error"'  # Postal
+    r'|\A(?!.*"MessageID").*"ErrorCode":\s*[1-9]'  # a batch of which Postmark has sent nothing
+    r"|\AMailgun Magnificent API",  # a wrong URL
+    re.DOTALL,
+)
 ADDRESS = re.compile(r"[^\s\"'@]{0,256}@[^\s\"']*")
 MAX_REPLY = 2_000
 
@@ -112,16 +120,20 @@ def is_recipient_limit(code: int, reply: bytes | str) -> bool:
 
 def _recipient_verdict(code: int, reply: bytes | str) -> Verdict:
     text = _words(reply)
-    if code != 421 and FULL_MAILBOX.search(text):
-        return Verdict.DEFERRED
-    if code in (421, 530) or _blames_account(text):
+    if code in (421, 530):
         return Verdict.UNAVAILABLE
+    if FULL_MAILBOX.search(text):
+        return Verdict.DEFERRED
+    if _blames_account(text):  # "This mailbox is suspended" must not pause other mail
+        return Verdict.DEFERRED if ABOUT_MAILBOX.search(text) else Verdict.UNAVAILABLE
     return Verdict.REFUSED if code >= 500 else Verdict.DEFERRED
 
 
 def _smtp_verdict(error: SMTPResponseException) -> Verdict:
     """Judge the refusal of the sender or of the data."""
     code, text = error.smtp_code, _words(error.smtp_error)
+    if code != 421 and FULL_MAILBOX.search(text):
+        return Verdict.DEFERRED
     if code < 500 or code in (530, 534, 535, 538) or _blames_account(text):
         return Verdict.UNAVAILABLE
     # A sender is refused for its syntax or the announced size, or else for the account's rights.
@@ -131,11 +143,9 @@ def _smtp_verdict(error: SMTPResponseException) -> Verdict:
 
 
 def _http_failure(error: Exception, status: int, text: str) -> Failure:
-    # Postal answers 200 to every request.
-    is_error = status >= 300 or re.search(r'\A\s*{\s*"status":\s*"(parameter-)?error"', text)
     if status in (504, 524):  # a gateway has stopped waiting for the provider
         verdict = Verdict.UNCONFIRMED
-    elif not is_error:
+    elif status < 300 and not ERROR_WITH_200.search(text):
         verdict = Verdict.UNREADABLE
     elif status in (200, 400, 406, 409, 413, 415, 422) and not _blames_account(_words(text)):
         verdict = Verdict.REFUSED
@@ -148,7 +158,8 @@ def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
     codes = {result.get("Status") for result in response.get("BulkEmailEntryResults", ())}
     codes = codes or {response.get("Error", {}).get("Code")}
     status = response["ResponseMetadata"].get("HTTPStatusCode", 200)
-    if codes <= SES_REFUSALS:
+    text = str(response.get("Error", {}).get("Message"))
+    if codes <= SES_REFUSALS and not re.search(r"Sending (paused|suspended)", text):
         verdict = Verdict.REFUSED
     elif status == 504:
         verdict = Verdict.UNCONFIRMED
@@ -162,9 +173,12 @@ def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
 def _verdict_by_class(error: Exception) -> Verdict:
     own = {kind.__name__ for kind in type(error).__mro__}
     names = {kind.__name__ for link in _chain(error) for kind in type(link).__mro__}
-    if names & NEVER_CONNECTED:
+    # The class of a timeout or a reset does not show how far the request had got.
+    frames = (frame for link in _chain(error) for frame, _ in walk_tb(link.__traceback__))
+    calls = {(frame.f_globals.get("__name__"), frame.f_code.co_name) for frame in frames}
+    if names & NEVER_CONNECTED or ("ssl", "do_handshake") in calls:
         return Verdict.UNAVAILABLE
-    if names & REPLY_LOST:
+    if names & REPLY_LOST or ("smtplib", "data") in calls:
         return Verdict.UNCONFIRMED
     if "OSError" in names:  # before INVALID, because a bad certificate is also a ValueError
         return Verdict.UNAVAILABLE

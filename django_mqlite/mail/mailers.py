@@ -43,9 +43,11 @@ def configured_options(alias: str | None) -> dict[str, Any]:
 
 def real_backend(alias: str | None, overrides: Mapping[str, Any] | None = None) -> BaseEmailBackend:
     """Create the backend that sends the mail of this entry of MAILERS, or of EMAIL_BACKEND."""
-    options = {**configured_options(alias), **(overrides or {})}
+    options = configured_options(alias)
+    options.pop("fail_silently", None)  # a worker needs the error to retry the mail
+    options |= overrides or {}
     kind = real_backend_class(options.pop("backend"))
-    for name in (*ROUTING, "fail_silently"):  # a worker needs the error to retry the mail
+    for name in ROUTING:
         options.pop(name, None)
     return kind(alias=alias or "default", **options) if mailers() else kind(**options)
 

@@ -1,8 +1,10 @@
 """Send a stored mail, and turn the answer for each recipient into the outcome of its delivery."""
 
 import json
+import re
 from collections.abc import Mapping
 from email.headerregistry import HeaderRegistry
+from functools import partial
 from operator import attrgetter
 from typing import Any
 
@@ -21,7 +23,7 @@ from .attempt import MAX_ID, Attempt
 from .backend import new_mail
 from .failures import Failure, Verdict
 from .mailers import real_backend
-from .servers import Servers
+from .servers import Mail, Servers
 from .stored import StoredEmail, record_of, remainder_of
 
 logger = get_logger("django_mqlite.worker")
@@ -32,8 +34,11 @@ REFUSED, UNCONFIRMED = "MailRefused", "MailUnconfirmed"
 UNCONFIRMED_DELAYS_MS = (60_000, 600_000)
 """The waits after attempts that may have sent the mail. One more such attempt is the last."""
 
-MAY_HAVE_SENT = (UNCONFIRMED, "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted")
-"""The errors of deliveries whose outcome is unknown."""
+MAY_HAVE_SENT = ("WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted")
+"""The errors of deliveries that ended without an outcome."""
+
+DOUBTS = re.compile(r"; unconfirmed attempts: (\d+)$")
+"""The end of an error's text, which passes the count on: a message keeps only its last errors."""
 
 MIN_ROUND_SIZE = 100
 
@@ -51,8 +56,8 @@ def send_stored_mail(message: Message) -> HandlerResult:
     body = bytes(message.body)
     if "sent" in (envelope := read_envelope(body)):
         raise Reject(REFUSED, "this is the record of a sent mail, whose content has been deleted")
-    if (doubts := _unknown_outcomes(message)) > len(UNCONFIRMED_DELAYS_MS):
-        return _unconfirmed(f"{doubts} attempts may have sent the mail", None, doubts)
+    if (doubts := _unknown_outcomes(message, envelope)) > len(UNCONFIRMED_DELAYS_MS):
+        return _unconfirmed("not attempted again", None, doubts, is_final=True)
     attempt = _send(message, body, envelope)
     if attempt.failure is not None:
         return _failed(attempt.failure, doubts)
@@ -60,19 +65,21 @@ def send_stored_mail(message: Message) -> HandlerResult:
         logger.info("mail #%s was cancelled by the project, and not sent", message.pk)
         return HandlerResult(outcome=Completion(retain_ms=0))
     _log_sent(message, attempt)
-    return _completed(message, body, envelope, attempt)
+    return _completed(message, body, envelope | {"unconfirmed": doubts}, attempt)
 
 
-def _unknown_outcomes(message: Message) -> int:
+def _unknown_outcomes(message: Message, envelope: Mapping[str, Any]) -> int:
     """Count the earlier attempts that may have sent the mail. A redrive starts afresh."""
     count, following = 0, message.delivery_count
     for error in reversed(stored_failures(message.errors)):
         number = error.get("delivery", 0)  # an interrupted delivery is repeated under its number
         if number > following or (number == following and not is_interruption(error)):
             break
+        if carried := DOUBTS.search(error.get("message", "")):
+            return count + int(carried[1])
         count += error.get("class", "").rpartition(".")[2] in MAY_HAVE_SENT
         following = number
-    return count
+    return count + int(envelope.get("unconfirmed", 0))
 
 
 def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt:
@@ -82,9 +89,9 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
     while True:
         offered = candidates[: envelope.get("round_size")]
         is_whole = len(offered) == len(recipients) and not envelope.get("is_remainder")
-        email = StoredEmail(body, None if is_whole else offered)
+        email = partial(StoredEmail, body, None if is_whole else offered)
         backend = real_backend(envelope["mailer"])
-        attempt = servers.of(backend).send(message, email, backend)
+        attempt = servers.of(backend).send(Mail(message, envelope["from"], email), backend)
         attempt.unanswered += candidates[len(offered) :]
         if attempt.failure is None:
             kept = set(candidates)
@@ -109,7 +116,7 @@ def _not_to_blame(attempt: Attempt, verdict: Verdict, candidates: list[str]) -> 
 
 
 def _is_well_formed(recipient: str) -> bool:
-    """Return whether every backend takes the address. The others are offered on their own."""
+    """Return whether every backend takes the address. The others are offered separately."""
     try:
         header: Any = HeaderRegistry()("to", recipient)
         (address,) = header.addresses
@@ -128,10 +135,10 @@ def _completed(
         if envelope.get("is_remainder") and len(remaining) >= len(envelope["recipients"]):
             text = "the real backend sends it to other addresses, which each retry would repeat"
             raise Reject(REFUSED, text)
-        round_size = envelope.get("round_size")
+        changes = {"recipients": remaining, "unconfirmed": envelope["unconfirmed"]}
         if attempt.is_limited:
-            round_size = max(len(attempt.sent), MIN_ROUND_SIZE)
-        remainder = new_mail(message.queue, remainder_of(body, remaining, round_size))
+            changes["round_size"] = max(len(attempt.sent), MIN_ROUND_SIZE)
+        remainder = new_mail(message.queue, remainder_of(body, changes))
         properties = json.dumps(message.properties) if message.properties else None
         successors.append(remainder._replace(priority=message.priority, properties=properties))
     record = record_of(envelope, attempt.sent)
@@ -156,11 +163,10 @@ def _log_sent(message: Message, attempt: Attempt) -> None:
 
 def _failed(failure: Failure, doubts: int) -> HandlerResult:
     description = f"{type(failure.error).__name__}, {failure.summary}"
-    if failure.verdict == Verdict.UNREADABLE:
-        return _unconfirmed(description, failure.error, len(UNCONFIRMED_DELAYS_MS))
-    if failure.verdict == Verdict.UNCONFIRMED:
-        return _unconfirmed(description, failure.error, doubts)
-    error = RedactedError(failure.summary)
+    if failure.verdict >= Verdict.UNCONFIRMED:
+        is_final = failure.verdict == Verdict.UNREADABLE or doubts >= len(UNCONFIRMED_DELAYS_MS)
+        return _unconfirmed(description, failure.error, doubts + 1, is_final=is_final)
+    error = RedactedError(_with_doubts(failure.summary, doubts))
     error.__cause__ = failure.error
     if failure.verdict == Verdict.REFUSED:
         reason = UNCONFIRMED if doubts else REFUSED  # the server may be refusing a second copy
@@ -168,13 +174,17 @@ def _failed(failure: Failure, doubts: int) -> HandlerResult:
     return HandlerResult(outcome=Abandonment(), error=error)
 
 
-def _unconfirmed(description: str, cause: Exception | None, doubts: int) -> HandlerResult:
-    error = MailUnconfirmed(description)
+def _unconfirmed(
+    text: str, cause: Exception | None, doubts: int, *, is_final: bool
+) -> HandlerResult:
+    error = MailUnconfirmed(_with_doubts(text, doubts))
     error.__cause__ = cause
-    if doubts < len(UNCONFIRMED_DELAYS_MS):
-        return HandlerResult(
-            outcome=Abandonment(delay_ms=UNCONFIRMED_DELAYS_MS[doubts]), error=error
-        )
+    if is_final:
+        return HandlerResult(outcome=Rejection(reason=UNCONFIRMED, description=text), error=error)
     return HandlerResult(
-        outcome=Rejection(reason=UNCONFIRMED, description=description), error=error
+        outcome=Abandonment(delay_ms=UNCONFIRMED_DELAYS_MS[doubts - 1]), error=error
     )
+
+
+def _with_doubts(text: str, doubts: int) -> str:
+    return f"{text}; unconfirmed attempts: {doubts}" if doubts else text

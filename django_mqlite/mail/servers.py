@@ -1,12 +1,13 @@
 """Keep a worker's SMTP connections open, and leave a server alone while it refuses mail."""
 
 import time
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from random import random
 from smtplib import SMTP, SMTPSenderRefused, SMTPServerDisconnected
 from threading import Condition, Thread
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.core.mail.backends import smtp as django_smtp
 
@@ -29,6 +30,9 @@ IDLE_TIMEOUT = 5.0
 MAX_FAILURES = 3
 """After this many failures in a row, the server is at fault rather than the mails."""
 
+MAX_KINDS = 10
+"""If mail fails for more senders and priorities than this, all mail is likely to."""
+
 FIRST_PAUSE_MS, MAX_PAUSE_MS = 5_000, 60_000
 """The time without attempts after a server has refused mail. It doubles with each failure."""
 
@@ -38,33 +42,62 @@ ACCOUNT = ("host", "port", "username", "password", "use_tls", "use_ssl", "ssl_ce
 """The options of an SMTP backend that its connection depends on."""
 
 
+class Mail(NamedTuple):
+    """A mail to offer. Each offer creates its own `email`, because a backend may change it."""
+
+    message: Message
+    sender: str
+    email: Callable[[], StoredEmail]
+
+    @property
+    def kind(self) -> Hashable:
+        return self.sender, self.message.priority
+
+
 class Outage:
-    """The failures of a server since its last success."""
+    """The failures of a server since its last success, and the pause that follows from them.
+
+    A server may refuse only one newsletter or one sender. Unless it refuses the connection itself,
+    the pause therefore applies to mail with the sender and the priority of a failed one.
+    """
 
     def __init__(self) -> None:
-        self._failures = self._since = self._until = self._pause_ms = self._priority = 0
+        self._failures = self._since = self._until = self._pause_ms = 0
+        self._kinds: set[Hashable] = set()
+        self._affects_all = False
         self._cause = ""
 
-    def record(self, message: Message, failure: Failure, *, is_certain: bool) -> None:
+    def record(self, mail: Mail, failure: Failure, *, affects_all: bool) -> None:
         """Count a failure, and start a pause if the server is at fault."""
+        if mail.message.delivery_count > 1 and not affects_all:
+            return  # a few mails that always fail would keep the others waiting
         now = timing.now_ms()
         self._failures, self._since = self._failures + 1, self._since or now
-        self._priority, self._cause = message.priority, type(failure.error).__name__
-        if (is_certain or self._failures >= MAX_FAILURES) and now >= self._until:
+        self._affects_all = affects_all or len(self._kinds) == MAX_KINDS
+        if not self._affects_all:
+            self._kinds.add(mail.kind)
+        self._cause = type(failure.error).__name__
+        if (affects_all or self._failures >= MAX_FAILURES) and now >= self._until:
             self._pause_ms = min(2 * self._pause_ms or FIRST_PAUSE_MS, MAX_PAUSE_MS)
             self._until = now + self._pause_ms
 
-    def postpone(self, message: Message) -> None:
-        """Raise Retry during a pause. The longer a mail has waited, the later it returns.
-
-        A more urgent mail is attempted, because the server may refuse only the newsletter.
-        """
+    def postpone(self, mail: Mail) -> None:
+        """Raise Retry during a pause. The longer a mail has waited, the later it returns."""
         now = timing.now_ms()
-        if 0 < self._until - now <= MAX_PAUSE_MS and message.priority <= self._priority:
-            waited = now - max(self._since, timing.epoch_ms(message.enqueued_at))
-            delay_ms = max(self._until - now, min(waited, MAX_POSTPONEMENT_MS))
+        is_paused = 0 < self._until - now <= MAX_PAUSE_MS  # the clock may have been set back
+        if is_paused and (self._affects_all or mail.kind in self._kinds):
+            waited = now - max(self._since, timing.epoch_ms(mail.message.enqueued_at))
+            # With jitter, so that some mail returns soon after each pause.
+            delay_ms = max(self._until - now, random() * min(2 * waited, MAX_POSTPONEMENT_MS))
             text = f"not attempted, because another mail has just failed with {self._cause}"
             raise Retry(text, delay=delay_ms / 1_000, counts=False)
+
+
+class NotConnected(Exception):
+    """No session could be opened."""
+
+    def __init__(self, failure: Failure) -> None:
+        self.failure = failure
 
 
 @dataclass(slots=True)
@@ -77,14 +110,14 @@ class Session:
     timeout: float | None = None
     idle_since: float = 0
 
-    def open(self) -> None:
+    def __post_init__(self) -> None:
         backend = self.backend
         timeout = getattr(backend, "timeout", None)
         if _is_smtp(backend):
             self.timeout, backend.timeout = timeout, timeout or CONNECT_TIMEOUT
-        elif hasattr(backend, "esp_name") and isinstance(timeout, int | float):
-            backend.timeout = (timeout, max(timeout, smtp.REPLY_TIMEOUT))  # to connect and to read
-        backend.open()
+        elif hasattr(backend, "esp_name") and isinstance(timeout, int | float | tuple):
+            to_connect, to_read = timeout if isinstance(timeout, tuple) else (timeout, timeout)
+            backend.timeout = (to_connect, to_read and max(to_read, smtp.REPLY_TIMEOUT))
 
     @property
     def is_connected(self) -> bool:
@@ -125,33 +158,35 @@ class Server:
         self._full_until = 0
         self._outage = Outage()
 
-    def send(self, message: Message, email: StoredEmail, backend: Any) -> Attempt:
+    def send(self, mail: Mail, backend: Any) -> Attempt:
         """Offer the mail on an open connection, or else on one of `backend`. Raises Retry."""
-        new = Session(backend, _context_of(message, backend))
-        while isinstance(session := self._acquire(message, new), Session):
-            attempt = None
+        new = Session(backend, _context_of(mail.message, backend))
+        while True:
             try:
-                attempt = offer(email, session.backend, timeout=session.timeout)
+                session, attempt = self._acquire(mail, new), None
+            except NotConnected as error:
+                return Attempt(failure=error.failure)
+            try:
+                attempt = offer(mail.email(), session.backend, timeout=session.timeout)
+                if session is new or not _is_stale(attempt):
+                    return self._record(mail, attempt)
             finally:
                 self._release(session, attempt)
-            if session is new or not _is_stale(attempt):
-                return self._record(message, attempt)
-        return Attempt(failure=session)
 
-    def _acquire(self, message: Message, new: Session) -> Session | Failure:
-        """Return an idle session, or open the new one; return the failure if there is neither."""
+    def _acquire(self, mail: Mail, new: Session) -> Session:
+        """Return an idle session, or open the new one. Raises NotConnected and Retry."""
         while True:
             with self._changed:
-                self._outage.postpone(message)
-                if _is_smtp(new.backend) and not self._idle and not self._may_open(message):
+                self._outage.postpone(mail)
+                if _is_smtp(new.backend) and not (self._idle or self._may_open(mail.message)):
                     self._changed.wait()
                     continue
                 idle = self._idle.pop() if self._idle else None
                 self._in_use += 1
                 self._is_opening |= idle is None
             if idle is None:
-                if result := self._open(message, new):
-                    return result
+                if self._open(mail, new):
+                    return new
             elif idle.context == new.context:
                 return idle
             else:
@@ -164,11 +199,11 @@ class Server:
         is_full = 0 < limit <= self._in_use or timing.now_ms() < self._full_until
         return not self._in_use or not (self._is_opening or is_full)
 
-    def _open(self, message: Message, session: Session) -> Session | Failure | None:
-        """Return None if the server refuses a further connection, but another one is working."""
+    def _open(self, mail: Mail, session: Session) -> bool:
+        """Return False if the server refuses a further connection, but another one is working."""
         is_open = False
         try:
-            session.open()
+            session.backend.open()
             is_open = True
         except Exception as error:  # noqa: BLE001 - no error here is the fault of the mail
             session.close()
@@ -176,15 +211,15 @@ class Server:
             with self._changed:
                 if _is_smtp(session.backend) and self._in_use + len(self._idle) > 1:
                     self._full_until = timing.now_ms() + MAX_PAUSE_MS
-                    return None
-                self._outage.record(message, failure, is_certain=True)
-            return failure
+                    return False
+                self._outage.record(mail, failure, affects_all=True)
+            raise NotConnected(failure) from None
         finally:
             with self._changed:
                 self._is_opening = False
                 self._in_use -= not is_open
                 self._changed.notify_all()
-        return session
+        return True
 
     def _release(self, session: Session, attempt: Attempt | None) -> None:
         is_kept = self._keeps_connections and attempt is not None and session.prepare_next(attempt)
@@ -200,12 +235,12 @@ class Server:
                     self._has_closer = True
             self._changed.notify_all()
 
-    def _record(self, message: Message, attempt: Attempt) -> Attempt:
+    def _record(self, mail: Mail, attempt: Attempt) -> Attempt:
         with self._changed:
             if attempt.sent:
                 self._outage = Outage()
             elif attempt.failure and attempt.failure.verdict >= Verdict.UNAVAILABLE:
-                self._outage.record(message, attempt.failure, is_certain=False)
+                self._outage.record(mail, attempt.failure, affects_all=False)
         return attempt
 
     def _close_idle(self) -> None:

@@ -15,7 +15,7 @@ from django.core import mail
 from django.core.mail import EmailMessage, EmailMultiAlternatives
 
 from ..message.mail import MAX_MAIL_BYTES, read_envelope
-from .credentials import has_credential
+from .credentials import MAX_DEPTH, has_credential
 from .mailers import ROUTING
 from .values import decode, encode, flatten
 
@@ -69,13 +69,9 @@ def body_of(email: EmailMessage, mailer: str | None) -> bytes:
     return body
 
 
-def remainder_of(body: bytes, recipients: list[str], round_size: int | None) -> bytes:
-    """Return the same mail, with the same headers, for only these recipients.
-
-    `round_size` is the number of recipients to offer at a time, if the server has a limit.
-    """
-    changes = {"overrides_recipients": True, "is_remainder": True, "round_size": round_size}
-    envelope = read_envelope(body) | changes | {"recipients": recipients}
+def remainder_of(body: bytes, changes: Mapping[str, Any]) -> bytes:
+    """Return the same mail, with the same headers, for only the `recipients` of the changes."""
+    envelope = read_envelope(body) | {"overrides_recipients": True, "is_remainder": True, **changes}
     return json.dumps(envelope).encode() + memoryview(body)[body.index(b"\n") :]
 
 
@@ -87,8 +83,9 @@ def record_of(envelope: Mapping[str, Any], sent: Mapping[str, str]) -> bytes:
 
 def credentials_of(email: EmailMessage) -> list[str]:
     """Return the attributes that are not stored, because they hold a credential."""
-    names = [name for name in _own_attributes(email) if name not in ATTRIBUTES] + ["esp_extra"]
-    return [name for name in names if has_credential(name, getattr(email, name, None))]
+    depths = {name: MAX_DEPTH for name in _own_attributes(email) if name not in ATTRIBUTES}
+    depths["esp_extra"] = 1  # its deeper levels are content, such as the variables of a template
+    return [name for name in depths if has_credential(name, getattr(email, name, 0), depths[name])]
 
 
 def _own_attributes(email: EmailMessage) -> list[str]:

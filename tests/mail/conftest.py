@@ -51,7 +51,7 @@ class Server:
     """`replies` has the next replies to a command or a recipient; after them, it accepts."""
 
     def __init__(self):
-        self.replies, self.offered, self.accepted = {}, [], []
+        self.replies, self.offered, self.accepted, self.accounts = {}, [], [], []
         self.port = self.loop = self.max_recipients = self.max_connections = None
         self.connections, self.open, self.peak, self.logins, self.rcpt_commands = 0, set(), 0, 0, 0
 
@@ -78,7 +78,8 @@ class Server:
             await asyncio.sleep(0.6)
         return reply
 
-    def authenticate(self, *_):
+    def authenticate(self, client, session, envelope, mechanism, credentials):
+        session.account = credentials.login
         self.logins += 1
         reply = self.next_reply("AUTH", None)
         return AuthResult(success=reply is None, handled=False, message=reply)
@@ -101,6 +102,7 @@ class Server:
         reply = self.next_reply("DATA", f"250 OK queued as Q{len(self.offered)}")
         if reply.startswith("250"):
             self.accepted.append(envelope)
+            self.accounts.append(getattr(session, "account", None))
         return await self.answer(client, reply)
 
     async def handle_QUIT(self, client, *_):  # noqa: N802
@@ -127,6 +129,10 @@ class Client(SMTP):
         else:
             server.open.add(self)
             server.peak = max(server.peak, len(server.open))
+
+    async def smtp_DATA(self, argument):  # noqa: N802
+        reply = self.event_handler.next_reply("DATA command", None)
+        await (self.push(reply) if reply else super().smtp_DATA(argument))
 
     def connection_lost(self, error):
         self.event_handler.open.discard(self)

@@ -2,6 +2,7 @@
 
 from contextlib import contextmanager
 from contextvars import ContextVar
+from datetime import timedelta
 from itertools import chain
 
 import pytest
@@ -170,7 +171,7 @@ def test_server_that_refuses_is_not_asked_for_each_mail(
     assert Message.objects.filter(delivery_count=0, state="scheduled").count() == 30 - knocks
     clock.advance(60)
     drain(retries=False)
-    assert 99 - len(server.replies[step]) == knocks + 1
+    assert 99 - len(server.replies[step]) == (2 if step == "AUTH" else 7)
     server.replies.clear()
     drain()
 
@@ -188,9 +189,58 @@ def test_refused_newsletter_does_not_hold_back_a_single_mail(server, as_worker):
     assert received(server) == [ANN]
 
 
-def test_refused_recipients_do_not_hold_back_other_mail(server, as_worker):
+def test_refused_sender_does_not_hold_back_another(server, as_worker):
+    server.replies["MAIL"] = ["553 Sender not allowed"] * 3
+    for sender in ["news@example.com"] * 9 + ["shop@example.com"]:
+        mail.send_mail("Hi", "", sender, [ANN])
+
+    drain(retries=False)
+
+    assert [envelope.mail_from for envelope in server.accepted] == ["shop@example.com"]
+
+
+def test_mails_that_always_fail_start_no_further_pause(server, as_worker, clock):
+    server.replies["DATA"] = ["451 Later"] * 6
+    for _ in range(3):
+        send(BOB)
+    drain(retries=False)
+    clock.advance(60)
+    drain(retries=False)
+    send(ANN)
+
+    drain(retries=False)
+
+    assert (len(server.offered), received(server)) == (7, [ANN])
+
+
+def test_pauses_and_postponements_grow_until_a_success(server, as_worker, clock, monkeypatch):
+    monkeypatch.setattr(servers, "random", lambda: 0.5)
+    server.replies["AUTH"] = ["535 Invalid"] * 99
+    send_many(2)
+    waits = []
+    for seconds in (5, 10, 20, 3_600, 3_600):
+        drain(retries=False)
+        send(ANN)
+        drain(retries=False)
+        waits.append((Message.objects.latest("pk").visible_at - clock.now).total_seconds())
+        clock.advance(seconds)
+    drain(retries=False)
+    assert waits == [5, 10, 20, 40, 60]
+    assert Message.objects.latest("pk").visible_at - clock.now == timedelta(minutes=5)
+
+    server.replies = {}
+    drain()
+    server.hang_up()
+    server.replies["AUTH"] = ["535 Invalid"]
+    send_many(2)
+    drain(retries=False)
+    assert Message.objects.latest("pk").visible_at - clock.now == timedelta(seconds=5)
+
+
+@pytest.mark.parametrize("reply", ["450 Greylisted", "550 This mailbox is suspended"])
+def test_refused_recipients_do_not_hold_back_other_mail(server, as_worker, reply):
     news = send_many(9)
-    server.replies = {address: ["450 Greylisted"] for address in news[:8]}
+    server.replies = {address: [reply] for address in news[:8]}
 
     drain(retries=False)
 
@@ -231,4 +281,39 @@ def test_tenants_do_not_share_a_login(server, login, settings, as_worker, name):
 
     drain(raise_errors=True)
 
-    assert (len(server.accepted), server.logins) == (3, 2)
+    assert (server.accounts, server.logins) == ([b"a", b"a", b"b"], 2)
+
+
+def test_changed_account_gets_its_own_connection(server, login, as_worker):
+    for name in ("shop", "news"):
+        login(username=name)
+        send()
+        drain()
+
+    assert server.accounts == [b"shop", b"news"]
+
+
+class Prefixing(smtp.EmailBackend):
+    def send_messages(self, emails):
+        emails[0].subject = f"[shop] {emails[0].subject}"
+        return super().send_messages(emails)
+
+
+def test_mail_is_unchanged_when_its_connection_is_replaced(server, login, as_worker):
+    login(f"{__name__}.Prefixing")
+    for _ in range(2):
+        send()
+        drain()
+        server.hang_up()
+
+    assert [envelope.content.count(b"[shop]") for envelope in server.accepted] == [1, 1]
+
+
+def test_transaction_that_smtplib_leaves_open_does_not_reach_the_next_mail(server, as_worker):
+    server.replies["DATA command"] = ["451 Not now"]
+    send(ANN)
+    send(BOB)
+
+    drain(retries=False)
+
+    assert (server.recipients, server.logins) == ([[BOB]], 1)

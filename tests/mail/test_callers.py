@@ -9,7 +9,7 @@ import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
-from django.core.mail.backends import locmem
+from django.core.mail.backends import locmem, smtp
 from django.core.mail.backends.base import BaseEmailBackend
 from django.db import Error, transaction
 from django.test import override_settings
@@ -26,6 +26,7 @@ from .conftest import (
     ANN,
     BOB,
     HAS_MAILERS,
+    LOST,
     SECRET,
     SMTP_BACKEND,
     send,
@@ -180,7 +181,7 @@ def test_fail_silently_hides_the_refusal_of_an_error_report(server):
 
 CREDENTIALS = {
     "password": "hunter2", "smtp_password": b"hunter2", "apiKey": "hunter2",
-    "auth": ("shop", "hunter2"), "account": {"user": "shop", "secret": "hunter2"},
+    "auth": ("shop", "hunter2"), "account": {"logins": [{"secret": "hunter2"}]},
     "esp_extra": {"server_token": "hunter2"},
 }  # fmt: skip
 
@@ -221,6 +222,35 @@ def test_credential_that_the_backend_may_need_bypasses_the_queue(
 
     assert Message.objects.exists() == is_queued
     assert [getattr(sent, name) for sent in mail.outbox] == [CREDENTIALS[name]] * (not is_queued)
+
+
+class Wrapper(BaseEmailBackend):
+    def __init__(self, **options):
+        self._inner = smtp.EmailBackend(**options)
+
+    def send_messages(self, emails):
+        return self._inner.send_messages(emails)
+
+
+@uses_deprecated_api
+def test_wrapper_receives_fail_silently(server, login):
+    login(f"{__name__}.Wrapper")
+    server.replies["DATA"] = ["451 Later"]
+
+    mail.mail_admins("Failure", "Traceback", fail_silently=True)
+
+    assert (len(server.offered), server.accepted) == (1, [])
+
+
+@uses_deprecated_api
+def test_wrapper_sends_few_copies_for_lost_confirmations(server, login):
+    login(f"{__name__}.Wrapper")
+    server.replies["DATA"] = [LOST] * 9
+    send()
+
+    drain()
+
+    assert server.recipients == [[ANN]] * 3
 
 
 class Looping(BaseEmailBackend):

@@ -95,6 +95,17 @@ def test_worker_sends_a_newsletter_on_few_connections(site, server, allowed, opt
     assert "delivered again" not in output
 
 
+def test_worker_tries_a_wrong_password_once(site, server):
+    server.replies["AUTH"] = ["535 Invalid"] * 99
+    site.append("mysite/settings.py", 'MQLITE["MAIL_OPTIONS"] = {"username": "a", "password": "b"}')
+    site.run("manage.py", "migrate")
+    site.run("manage.py", "shell", "-c", SEND_MANY)
+
+    output = site.run("manage.py", "runworker", "--burst")
+
+    assert 1 <= output.count("again: SMTPAuthenticationError: SMTP 535") == server.logins < 3
+
+
 @pytest.mark.exhaustive
 def test_worker_sends_several_of_the_largest_mails_once(site, server):
     site.run("manage.py", "migrate")

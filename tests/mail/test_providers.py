@@ -2,6 +2,7 @@
 
 import json
 import logging
+import socket
 import time
 from email.utils import getaddresses
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -9,9 +10,12 @@ from threading import Thread
 from urllib.parse import parse_qs
 
 import pytest
+from anymail.backends import mandrill
+from anymail.exceptions import AnymailError
 from anymail.message import AnymailMessage
 from anymail.signals import pre_send
 from botocore.config import Config
+from django.core.mail.backends.base import BaseEmailBackend
 from django_ses.signals import message_sent
 
 from django_mqlite.message.mail import MAIL_QUEUE, read_envelope
@@ -100,7 +104,7 @@ class Api(BaseHTTPRequestHandler):
         )
         counts = {
             "total_accepted_recipients": len(accepted),
-            "total_rejected_recipients": len(errors) - len(accepted),
+            "total_rejected_recipients": sum(map(bool, errors.values())),
         }
         return 200, {"results": {"id": "1", **counts}}, accepted
 
@@ -165,6 +169,8 @@ def ses(code, status=400, times=A_WHILE):
 
 BATCH, TEMPLATE = {"merge_data": {}}, {"template_id": "news"}
 NO_CREDITS = {"ErrorCode": 405, "Message": "Your account has run out of credits."}
+NO_SIGNATURE = {"ErrorCode": 400, "Message": "The address is not a Sender Signature."}
+PAUSED = {"__type": "MessageRejected", "message": "Sending paused for this account."}
 BAD_KEY = {"status": "error", "data": {"code": "InvalidServerAPIKey"}}
 MIXED = {ANN: ["FAILED"], BOB: ["MESSAGE_REJECTED"] * 9, EVE: ["FAILED"]}
 
@@ -183,6 +189,9 @@ PROVIDERS = {  # the backend, the mail's attributes, the faults, and the recipie
     "one spoils the request": ("postmark", {}, {BOB: ["invalid"] * ALWAYS}, [BOB]),
     "two spoil it": ("postmark", {}, {ANN: ["invalid"] * 9, EVE: ["invalid"] * 9}, [ANN, EVE]),
     "no credits": ("postmark", {}, requests(422, NO_CREDITS), []),
+    "no credits for a batch": ("postmark", {}, requests(200, [NO_CREDITS]), []),
+    "no signature": ("postmark", {}, requests(422, NO_SIGNATURE), []),
+    "wrong URL": ("mailgun", {}, requests(200, "Mailgun Magnificent API"), []),
     "error with status 200": ("postal", {}, requests(200, BAD_KEY), []),
     "throttled in a template": ("amazon_ses", TEMPLATE, {BOB: ["ACCOUNT_THROTTLED"] * 3}, []),
     "rejected in a template": ("amazon_ses", TEMPLATE, {BOB: ["MESSAGE_REJECTED"] * 2}, [BOB]),
@@ -190,6 +199,7 @@ PROVIDERS = {  # the backend, the mail's attributes, the faults, and the recipie
     "Anymail, rejected": ("amazon_ses", {}, ses("MessageRejected", times=1), ALL),
     "Anymail, paused": ("amazon_ses", {}, ses("SendingPausedException", times=2), []),
     "django-ses, rejected": ("django_ses", {}, ses("MessageRejected", times=1), ALL),
+    "django-ses, paused": ("django_ses", {}, requests(400, PAUSED, 1), []),
     "django-ses, throttled": ("django_ses", {}, ses("TooManyRequestsException", 429, 2), []),
 }  # fmt: skip
 
@@ -233,8 +243,85 @@ def test_unnamed_rejections_are_not_recorded_as_sent(api):
     assert (server.received, unsent()) == ([ANN], {UNCONFIRMED: [ANN, BOB]})
 
 
-def test_slow_confirmation_outlasts_the_timeout_of_anymail(api):
-    server = api("mailgun", {"request": [LATE] * 9}, requests_timeout=0.3)
+def test_copies_in_a_batch_are_not_taken_for_rejections(api):
+    server = api("sparkpost")
+    AnymailMessage("Hi", "Hello", "shop@example.com", [ANN, BOB], bcc=[EVE], **BATCH).send()
+
+    drain()
+
+    assert (sorted(server.received), unsent()) == ([ANN, BOB, EVE, EVE], {})
+
+
+def test_international_domain_is_recognized_in_the_reply(api):
+    server = api("mailjet")
+    send("info@straße.example")
+
+    drain()
+
+    assert (len(server.received), unsent()) == (1, {})
+
+
+def test_cc_of_a_template_is_in_the_record(api):
+    api("amazon_ses")
+    Queue.objects.configure(MAIL_QUEUE, retain_completed="1d")
+    AnymailMessage(from_email="shop@example.com", to=[ANN], cc=[BOB], **TEMPLATE).send()
+
+    drain()
+
+    assert sorted(read_envelope(bytes(Message.objects.get().body))["sent"]) == [ANN, BOB]
+
+
+def test_stalled_handshake_leaves_no_doubt(use_backend, monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"https://127.0.0.1:{silent.getsockname()[1]}/"
+        path = "anymail.backends.mailgun.EmailBackend"
+        use_backend(path, api_key="k", api_url=url, requests_timeout=0.1)
+        send()
+
+        drain(retries=False)
+
+    assert Message.objects.get().error_class == "AnymailRequestsAPIError"
+
+
+class Failover(BaseEmailBackend):
+    def __init__(self, **options):
+        self._first = mandrill.EmailBackend(**options)
+
+    def send_messages(self, emails):
+        try:
+            return self._first.send_messages(emails)
+        except AnymailError:
+            return len(emails)
+
+
+@pytest.mark.parametrize("faults", [requests(503, {}), {ANN: ["rejected"]}])
+def test_mail_that_a_wrapper_sends_another_way_is_sent(api, use_backend, caplog, faults):
+    caplog.set_level(logging.INFO, "django_mqlite")
+    url = f"http://127.0.0.1:{api('mandrill', faults).server_port}/mandrill/"
+    use_backend(f"{__name__}.Failover", api_key="k", api_url=url)
+    send()
+
+    drain()
+
+    assert (unsent(), "was sent to 1 of 1" in caplog.text) == ({}, True)
+
+
+def test_credential_that_a_receiver_may_read_bypasses_the_queue(api, request):
+    api("postmark")
+    tokens = []
+    connect(request, pre_send, lambda message, **_: tokens.append(message.server_token))
+    email = AnymailMessage("Hi", "Hello", "shop@example.com", [ANN])
+    email.server_token = "tenant-b"
+
+    email.send()
+
+    assert (tokens, unsent()) == (["tenant-b"], {})
+
+
+@pytest.mark.parametrize("timeout", [0.3, (3, 0.3)])
+def test_slow_confirmation_outlasts_the_timeout_of_anymail(api, timeout):
+    server = api("mailgun", {"request": [LATE] * 9}, requests_timeout=timeout)
     send()
 
     drain()

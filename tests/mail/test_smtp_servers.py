@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.usefixtures("login"), pytest.mark.any_database]
 ALL = [ANN, BOB, EVE]
 ALWAYS, A_WHILE = 999, 5
 QUOTA = "550 5.4.5 Daily user sending limit exceeded"
+SEND_AS = "554 5.2.252 SendAsDenied; not allowed to send as shop@example.com"
 EXCHANGE_QUOTA = "554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException"
 
 
@@ -36,6 +37,9 @@ SERVERS = {  # the replies, and the recipients who end in a dead letter
     "quota at the recipients": (to_all(QUOTA, A_WHILE), []),
     "quota at the data": ({"DATA": [QUOTA, EXCHANGE_QUOTA]}, []),
     "quota after one recipient": ({BOB: [QUOTA] * A_WHILE, EVE: [QUOTA] * 2}, []),
+    "sender refused at the data": ({"DATA": [SEND_AS, "550 No verified Sender Identity"]}, []),
+    "daily recipients": (to_all("550 Daily recipient limit exceeded", 2), []),
+    "full mailbox at the data": ({"DATA": ["552 5.2.2 Mailbox full"]}, []),
     "relay denied": (to_all("554 5.7.1 Relay access denied", A_WHILE), []),
     "greylisting": (to_all("450 4.2.0 Greylisted", A_WHILE), []),
     "full mailbox": ({BOB: ["552 5.2.2 Mailbox full"] * A_WHILE}, []),
@@ -92,6 +96,45 @@ def test_lost_confirmations_end_after_three_copies(server):
     DeadLetter.objects.redrive([DeadLetter.objects.get().pk])
     drain()
     assert (len(server.recipients), unsent()) == (4, {})
+
+
+def test_lost_confirmations_are_counted_across_long_outages(server):
+    server.replies["DATA"] = [LOST, *["451 Later"] * 21] * 4
+    send()
+
+    drain()
+
+    assert (server.recipients, unsent()) == ([[ANN]] * 3, {"MailUnconfirmed": [ANN]})
+
+
+def test_lost_confirmations_are_counted_for_the_remaining_recipients(server):
+    server.replies = {"DATA": [LOST, LOST, "250 OK", LOST], BOB: ["250 OK"] * 2 + ["450 Later"]}
+    send(ANN, BOB)
+
+    drain()
+
+    assert server.recipients == [[ANN, BOB], [ANN, BOB], [ANN], [BOB]]
+    assert unsent() == {"MailUnconfirmed": [BOB]}
+
+
+def test_server_may_distinguish_the_case_of_addresses(server):
+    server.replies[ANN.title()] = ["550 Unknown"] * 2
+    send(ANN, ANN.title())
+
+    drain()
+
+    assert (server.recipients, unsent()) == ([[ANN]], {"MailRefused": [ANN.title()]})
+
+
+def test_round_that_is_greylisted_is_retried_although_the_next_is_refused(server):
+    server.max_recipients, addresses = 100, [f"u{n}@example.com" for n in range(201)]
+    server.replies = {address: ["450 Later"] for address in addresses[100:200]}
+    server.replies[addresses[200]] = ["550 Unknown"] * 9
+    EmailMessage(bcc=addresses).send()
+
+    drain()
+
+    assert unsent() == {"MailRefused": addresses[200:]}
 
 
 def test_refusal_after_a_lost_confirmation_is_not_reported_as_unsent(server):
