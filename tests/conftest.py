@@ -71,6 +71,7 @@ ON_BOTH_DATABASES = (
     "integration/verbs/test_referenced_dead_letters",
     "integration/verbs/test_unique_dead_letters",
     "integration/worker/claiming/test_consumer",
+    "integration/worker/claiming/test_large_messages",
     "integration/worker/claiming/test_refused_settles",
     "integration/worker/claiming/test_wakeup",
     "integration/worker/claiming/test_prefetch", "integration/worker/processes/test_prefetch",

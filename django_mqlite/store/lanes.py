@@ -40,6 +40,8 @@ class RoundTripResult(NamedTuple):
     """The lanes in which no claimable message is left."""
     newest_id: int | None
     """The last assigned message id, if the claim read many entries and may read the sequence."""
+    first_large: int | None = None
+    """The index of the first large message in `rows`. The bodies of large messages are left out."""
 
 
 class Declined(NamedTuple):

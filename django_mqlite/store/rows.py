@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from ..types import Lease
 from ..utils.validation import MAX_INTEGER
+from .rules import LARGE_BYTES
 
 
 class MessageRow(NamedTuple):
@@ -43,6 +44,11 @@ class MessageRow(NamedTuple):
     limit_key: str | None = None
 
 
+def ends_with_large(rows: Sequence[MessageRow]) -> bool:
+    """Return whether a large message has ended the statement that claimed these rows."""
+    return bool(rows) and len(rows[-1].body) > LARGE_BYTES
+
+
 def in_claim_order(rows: Iterable[tuple[Any, ...]]) -> list[MessageRow]:
     """Sort the rows by priority, then id. RETURNING has no order."""
     by_id = sorted(map(MessageRow._make, rows))
@@ -75,6 +81,7 @@ class Candidate(NamedTuple):
     priority: int
     limit_key: str | None
     in_flight: int
+    is_large: bool = False
 
 
 class Route(NamedTuple):

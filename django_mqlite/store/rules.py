@@ -31,6 +31,15 @@ follow; a Celery task has none by default. Cancelling a workflow would miss its 
 The last two conditions prevent a start after the time to live, and limit the worker's memory.
 """
 
+LARGE_BYTES = 1024 * 1024
+"""A message with a longer body is *large*. A statement that claims ends with the first large one.
+
+MAX_BODY_BYTES does not bound a claim: mail, Celery's results and older messages may exceed it.
+"""
+
+IS_LARGE = f"length(body) > {LARGE_BYTES}"
+"""The condition that a message is large. Neither database reads the body to test it."""
+
 CRASHED_AGAIN = "m.delivery_count > 1 AND m.error_class = 'WorkerDied'"
 """The condition that the previous delivery of the message `m` also ended with a dead worker."""
 

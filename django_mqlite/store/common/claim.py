@@ -37,7 +37,7 @@ class Claim(Subject, Protocol):
     CLAIMED_ROW: Statement
     REPLAY_ATTEMPT: Statement
 
-    def claim(
+    def claim(  # noqa: PLR0913 - the parameters of the statement
         self,
         queue: str,
         *,
@@ -47,9 +47,11 @@ class Claim(Subject, Protocol):
         secret: str,
         worker: str | None,
         lock_duration: int | None,
+        with_large: bool = True,
     ) -> list[MessageRow]:
         """Lock at most `limit` messages and count a delivery of each.
 
+        A large message is the last one. Without `with_large`, large messages are passed over.
         Returns none from a queue with max_in_flight or a rate, unless `within_limits` confirms that
         it has room for `limit` messages. `lock_duration` is in milliseconds; None means the
         queue's.
@@ -63,6 +65,7 @@ class Claim(Subject, Protocol):
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
+            with_large=with_large,
         )
         return in_claim_order(rows)
 
@@ -121,10 +124,15 @@ class Claim(Subject, Protocol):
     ) -> list[MessageRow]:
         """Delete at most `limit` messages and return them: no lease and no second delivery.
 
-        `within_limits` as in claim().
+        A large message is the last one. `within_limits` as in claim().
         """
         rows = self.CLAIM_AND_DELETE.all(
-            self.connection, queue=queue, now=now, limit=limit, within_limits=within_limits
+            self.connection,
+            queue=queue,
+            now=now,
+            limit=limit,
+            within_limits=within_limits,
+            with_large=True,
         )
         return in_claim_order(rows)
 

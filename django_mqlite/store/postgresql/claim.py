@@ -2,7 +2,7 @@
 
 from ..common import claim as common
 from ..rows import MessageRow
-from ..rules import IS_LIMITED, MAY_WAIT, UNFINISHED
+from ..rules import IS_LARGE, IS_LIMITED, MAY_WAIT, UNFINISHED
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 from .locks import ATTEMPTS, LINES, lock_names
@@ -33,6 +33,12 @@ LOCK = f"""SET state = 'locked',
 
 TAKEN = "(SELECT array_agg(id) AS ids, max(at) AS at FROM taken) AS taken"
 
+UP_TO_LARGE = """SELECT * FROM heads
+             WHERE NOT EXISTS (SELECT FROM heads AS large
+                                WHERE large.is_large
+                                  AND (large.priority, heads.id) > (heads.priority, large.id))"""
+"""The rows of `heads` that follow no large message in claim order."""
+
 # The delivery is counted, although the row that stores the count is deleted.
 DELETED_COLUMNS = (
     M_COLUMNS.replace(" m.delivery_count,", f" {NEXT_DELIVERY_COUNT},")
@@ -51,15 +57,17 @@ class Claim(PostgreSQL, common.Claim):
     # this claim would wait for the other one, and then take the same messages again. MATERIALIZED
     # runs the subquery once; its locks keep the rows as they are until they are updated.
     CLAIM = Statement(f"""
-        WITH taken AS MATERIALIZED (
-            SELECT id, {TAKEN_AT}
+        WITH heads AS MATERIALIZED (
+            SELECT id, priority, {IS_LARGE} AS is_large, {TAKEN_AT}
               FROM mqlite_messages
              WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
                AND (expires_at = 0 OR expires_at > %(now)s)
+               AND (%(with_large)s OR NOT {IS_LARGE})
                AND {IS_OPEN}
              ORDER BY priority DESC, id
              LIMIT %(limit)s
-               FOR NO KEY UPDATE SKIP LOCKED)
+               FOR NO KEY UPDATE SKIP LOCKED),
+        taken AS ({UP_TO_LARGE})
         UPDATE mqlite_messages AS m
            {LOCK}
           FROM {TAKEN}
@@ -119,15 +127,16 @@ class Claim(PostgreSQL, common.Claim):
     # the line. A line whose lock is taken is passed over: waiting for it with the row locked could
     # be a deadlock.
     CLAIM_AND_DELETE = Statement(f"""
-        WITH taken AS MATERIALIZED (
-            SELECT id FROM mqlite_messages
+        WITH heads AS MATERIALIZED (
+            SELECT id, priority, {IS_LARGE} AS is_large FROM mqlite_messages
              WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
                AND (expires_at = 0 OR expires_at > %(now)s)
                AND {IS_OPEN}
                AND (line IS NULL OR mqlite_try_lock({LINES}, queue, line))
              ORDER BY priority DESC, id
              LIMIT %(limit)s
-               FOR UPDATE SKIP LOCKED)
+               FOR UPDATE SKIP LOCKED),
+        taken AS ({UP_TO_LARGE})
         DELETE FROM mqlite_messages AS m
          WHERE m.id = ANY (ARRAY(SELECT id FROM taken))
            AND m.state || '' = 'active' AND NOT m.blocked

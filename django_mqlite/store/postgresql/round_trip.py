@@ -3,6 +3,7 @@
 import json
 from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import Any
 
 from ...limits import QueueLimits
@@ -11,15 +12,19 @@ from ..common import round_trip as common
 from ..hand_overs import HandOver
 from ..lanes import ClaimRequest, Declined, Lane, RoundTripResult
 from ..rows import MessageRow, in_claim_order
+from ..rules import IS_LARGE
 from ..statement import Statement
 from .base import MESSAGE_COLUMNS, PostgreSQL
 
 REPORT = MessageRow._fields.index("errors")
 
+# The function claims by number only, so its rows could add up to gigabytes.
+COLUMNS = MESSAGE_COLUMNS.replace(" body,", f" CASE WHEN NOT {IS_LARGE} THEN body END,")
+
 
 class RoundTrip(PostgreSQL, common.RoundTrip):
     COMPLETE_AND_CLAIM = Statement(f"""
-        SELECT {MESSAGE_COLUMNS} FROM mqlite_complete_and_claim(
+        SELECT {COLUMNS} FROM mqlite_complete_and_claim(
             NULL::mqlite_messages, %(ids)s, %(leases)s, %(names)s, %(lanes)s, %(rooms)s, %(total)s,
             %(secret)s, %(worker)s, 0, %(clock)s, %(lock_wait)s, %(send_wait)s)
     """)
@@ -56,7 +61,11 @@ class RoundTrip(PostgreSQL, common.RoundTrip):
         if len(names) > 1:
             claimed.sort(key=lambda row: names.index(row.queue))
         emptied = [request.lanes[place] for place in report["emptied"]]
-        return RoundTripResult(claimed, report["now"], report["read"], emptied, report["newest"])
+        bodies = list(map(attrgetter("body"), claimed))
+        first_large = bodies.index(None) if None in bodies else None
+        return RoundTripResult(
+            claimed, report["now"], report["read"], emptied, report["newest"], first_large
+        )
 
     CLAIMABLE = Statement("SELECT claimable, is_limited FROM mqlite_claimable(%(lanes)s, %(now)s)")
 

@@ -5,6 +5,7 @@ import json
 from ..common import turns as common
 from ..common.turns import KEY, LEASES_OF_KEY, NOTES_PER_PASS
 from ..rows import Candidate
+from ..rules import IS_LARGE
 from ..statement import Statement
 from .base import M_COLUMNS, PostgreSQL
 from .claim import DELETED_COLUMNS, IS_OPEN, LOCK
@@ -26,7 +27,11 @@ class Turns(PostgreSQL, common.Turns):
         """Do nothing: the trigger mqlite_key_join has admitted those that it could."""
 
     NEXT_TURNS = Statement(f"""
-        SELECT done, candidates
+        SELECT done, candidates,
+               ARRAY(SELECT id FROM mqlite_messages
+                      WHERE id = ANY (ARRAY(SELECT (value ->> 0)::bigint
+                                              FROM json_array_elements(candidates::json)))
+                        AND {IS_LARGE})
           FROM mqlite_next_turns(%(queue)s, %(per_key)s, {NOTES_PER_PASS}, %(limit)s, %(now)s)
     """)
 
@@ -34,10 +39,10 @@ class Turns(PostgreSQL, common.Turns):
         self, queue: str, *, now: int, limit: int, per_key: int
     ) -> tuple[int, list[Candidate]]:
         """Lock the rows of the candidates, and skip those that are in use."""
-        ((notes, candidates),) = self.NEXT_TURNS.all(
+        ((notes, rows, large),) = self.NEXT_TURNS.all(
             self.connection, queue=queue, now=now, limit=limit, per_key=per_key
         )
-        return notes, list(map(Candidate._make, json.loads(candidates)))
+        return notes, [Candidate._make((*row, row[0] in large)) for row in json.loads(rows)]
 
     ADOPT = Statement("SELECT WHERE mqlite_adopt(%(queue)s)")
 

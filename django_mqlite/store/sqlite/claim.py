@@ -1,7 +1,7 @@
 """Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
 
 from ..common import claim as common
-from ..rules import IS_LIMITED, MAY_WAIT, UNFINISHED
+from ..rules import IS_LARGE, IS_LIMITED, MAY_WAIT, UNFINISHED
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 
@@ -19,6 +19,22 @@ IS_OPEN = f"""(SELECT paused = 0 AND
 
 # In a WHERE clause, SQLite would test the condition for each message of the backlog.
 LIMIT_IF_OPEN = f"iif({IS_OPEN}, %(limit)s, 0)"
+
+HEADS = f"""SELECT id, {IS_LARGE} AS is_large FROM mqlite_messages
+                 WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
+                   AND (expires_at = 0 OR expires_at > %(now)s)
+                   AND (%(with_large)s OR NOT {IS_LARGE})
+                 ORDER BY priority DESC, id"""
+
+# Numbering the rows needs a temporary table, so EXISTS first tests whether it is necessary.
+NEXT_IDS = f"""SELECT id FROM ({HEADS}) LIMIT
+        CASE WHEN {IS_OPEN} IS NOT true THEN 0
+             WHEN NOT EXISTS (SELECT 1 FROM ({HEADS} LIMIT %(limit)s) WHERE is_large) THEN %(limit)s
+             ELSE (SELECT place
+                     FROM (SELECT row_number() OVER () AS place, is_large
+                             FROM ({HEADS} LIMIT %(limit)s))
+                    WHERE is_large) END"""
+"""The next `limit` claimable messages, up to and including the first large one."""
 
 LOCK = f"""SET state = 'locked',
                locked_at = %(now)s,
@@ -53,12 +69,7 @@ class Claim(SQLite, common.Claim):
     CLAIM = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
            {LOCK}
-         WHERE id IN (SELECT id FROM mqlite_messages
-                       WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
-                         AND (expires_at = 0 OR expires_at > %(now)s)
-                       ORDER BY priority DESC, id
-                       LIMIT {LIMIT_IF_OPEN})
-           AND state = 'active' AND blocked = 0
+         WHERE id IN ({NEXT_IDS}) AND state = 'active' AND blocked = 0
         RETURNING {MESSAGE_COLUMNS}
     """)
 
@@ -98,12 +109,7 @@ class Claim(SQLite, common.Claim):
     # Served by mqlite_messages_active, like CLAIM.
     CLAIM_AND_DELETE = Statement(f"""
         DELETE FROM mqlite_messages NOT INDEXED
-         WHERE id IN (SELECT id FROM mqlite_messages
-                       WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
-                         AND (expires_at = 0 OR expires_at > %(now)s)
-                       ORDER BY priority DESC, id
-                       LIMIT {LIMIT_IF_OPEN})
-           AND state = 'active' AND blocked = 0
+         WHERE id IN ({NEXT_IDS}) AND state = 'active' AND blocked = 0
         RETURNING {DELETED_COLUMNS}
     """)
 

@@ -14,6 +14,7 @@ from ..common.turns import (
     NOTES_PER_PASS,
 )
 from ..rows import Candidate
+from ..rules import IS_LARGE
 from ..statement import Statement
 from .base import MESSAGE_COLUMNS, SQLite
 from .claim import DELETED_COLUMNS, IS_OPEN, LOCK
@@ -100,7 +101,7 @@ class Turns(SQLite, common.Turns):
 
     # Served by mqlite_messages_admitted (queue, priority DESC, turn, id).
     CANDIDATES = Statement(f"""
-        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, {IS_LARGE}
           FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
          WHERE e.queue = %(queue)s AND {E_IS_ADMITTED}
            AND (e.expires_at = 0 OR e.expires_at > %(now)s)

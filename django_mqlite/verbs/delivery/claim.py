@@ -13,6 +13,7 @@ from ...exceptions import TransactionRefused
 from ...limits import QueueLimits
 from ...store import for_connection
 from ...store.lanes import ClaimRequest, Lane
+from ...store.rows import ends_with_large
 from ...store.statement import NotUtf8
 from ...timing import Duration
 from ...transactions import in_callers_transaction, write_transaction
@@ -57,11 +58,15 @@ def _claim_in_order(
     *,
     now: int,
 ) -> Iterator[Claimed]:
-    """Claim from each queue in turn, up to its share and the rest of the limit."""
+    """Claim from each queue in turn, up to its share and the rest of the limit.
+
+    A large message ends the claim.
+    """
     total, left = claim.limit, dict(shares)
+    may_use_lanes = for_connection(connection).round_trip and claim.with_large
     for queue in queues:
         share = queue if queue in left else None
-        uses_lanes = for_connection(connection).round_trip and queue not in positions.declined
+        uses_lanes = may_use_lanes and queue not in positions.declined
         if uses_lanes:  # otherwise later queues would get the rest of the limit out of turn
             total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
@@ -74,12 +79,14 @@ def _claim_in_order(
             claimed = claim_rows(connection, queue, part, now=now)
         else:
             claimed = Claimed(without_followers(connection, rows))
-            if freed := len(rows) - len(claimed.rows):
+            if (freed := len(rows) - len(claimed.rows)) and not ends_with_large(claimed.rows):
                 others = claim_rows(connection, queue, claim._replace(limit=freed), now=now)
                 claimed.rows.extend(others.rows)
         total -= len(claimed.rows)
         left[share] -= len(claimed.rows)
         yield claimed
+        if ends_with_large(claimed.rows):
+            return
 
 
 UNREADABLE = Rejection(
@@ -235,6 +242,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         shares: Shares | None = None,
         positions: ScanPositions | None = None,
         prefetch: int = 0,
+        with_large: bool = True,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         """Settle deliveries and claim up to `limit` messages, in one transaction.
 
@@ -244,11 +252,20 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         `shares` limits single queues within `limit`. A worker keeps its `positions` between calls.
         On a database server, a call may claim no more than most_per_statement() messages.
         If there are `limit` messages, up to `prefetch` follow that may wait for their start.
+        A large message is the last one. Without `with_large`, large messages are passed over.
 
         A limited queue is passed over while another transaction holds its row. Waiting for it would
         stop the other queues, and deadlock with a worker that claims in another order.
         """
-        claim = Claim(limit=limit, worker=worker, secret=secret, wait=False, prefetch=prefetch)
+        claim = Claim(
+            limit=limit,
+            worker=worker,
+            secret=secret,
+            wait=False,
+            prefetch=prefetch,
+            with_large=with_large,
+            ends_at_large=True,
+        )
         return self._settle_and_claim(
             settlements, list(queues), claim, shares or {None: limit}, positions or ScanPositions()
         )
@@ -263,7 +280,8 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         positions: ScanPositions,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         connection = self.connection
-        if for_connection(connection).round_trip and positions.declined.isdisjoint(queues):
+        may_use_lanes = for_connection(connection).round_trip and claim.with_large
+        if may_use_lanes and positions.declined.isdisjoint(queues):
             request = _request(positions.lanes(queues), claim, shares)
             rows = complete_and_claim(connection, settlements, request, positions, claim)
             if rows is not None:

@@ -3,15 +3,16 @@
 import secrets
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...conf import get_settings
 from ...exceptions import QueueNotFound
 from ...limits import NO_LIMIT
 from ...store import for_connection
-from ...store.rows import MessageRow
+from ...store.rows import MessageRow, ends_with_large
+from ...store.rules import LARGE_BYTES
 from .holds import without_followers
 from .turns import TakeChosen, TurnTaker
 
@@ -25,6 +26,8 @@ class Claim(NamedTuple):
     `secret` begins the lock tokens, and is random by default. After `max_bytes` of bodies, no more
     messages are claimed. Without `wait`, nothing is claimed from a queue whose limits another
     transaction is using. `prefetch` is the number of messages that a worker wants beyond `limit`.
+    Without `with_large`, large messages are passed over. With `ends_at_large`, the first one ends
+    the claim.
     """
 
     limit: int = 1
@@ -35,10 +38,12 @@ class Claim(NamedTuple):
     max_bytes: int = MAX_BYTES
     wait: bool = True
     prefetch: int = 0
+    with_large: bool = True
+    ends_at_large: bool = False
 
 
 Take = Callable[..., list[MessageRow]]
-"""A function that claims at most `limit` messages in one statement."""
+"""A function that claims at most `limit` messages in one statement; a large one is the last."""
 
 
 class Taking(NamedTuple):
@@ -50,6 +55,7 @@ class Taking(NamedTuple):
     next: Take
     chosen: TakeChosen
     deferred: Sequence[int] | None = None
+    with_large: bool = True
 
 
 class Claimed(NamedTuple):
@@ -90,7 +96,8 @@ def claim_within_limits(
     if limit > 0 and keys is not None:
         turns = TurnTaker(connection, queue, keys, now=limits.at)
         if taking.deferred is None:
-            rows, is_cut_short = turns.take_next(taking.chosen, limit), turns.is_cut_short
+            rows = turns.take_next(taking.chosen, limit, with_large=taking.with_large)
+            is_cut_short = turns.is_cut_short
         else:
             rows = turns.take_deferred(taking.chosen, taking.deferred, limit)
     elif limit > 0 and limits.is_set:
@@ -112,11 +119,13 @@ def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now
     Raises QueueNotFound if there is no such queue.
     """
     store, lease = for_connection(connection), _lease_values(claim)
+    take = partial(store.claim.claim, queue, now=now, with_large=claim.with_large, **lease)
     taking = Taking(
-        _skipping_followers(connection, partial(store.claim.claim, queue, now=now, **lease)),
+        _skipping_followers(connection, take),
         lambda ids, now: without_followers(
             connection, store.turns.lock_chosen(queue, ids, now=now, **lease)
         ),
+        with_large=claim.with_large,
     )
     return _once_per_attempt(connection, queue, claim, taking, now=now)
 
@@ -144,7 +153,7 @@ def _skipping_followers(connection: BaseDatabaseWrapper, take: Take) -> Take:
         while True:
             claimed = take(limit=limit - len(rows), **options)
             rows += (startable := without_followers(connection, claimed))
-            if len(startable) == len(claimed):
+            if len(startable) == len(claimed) or ends_with_large(startable):
                 return rows
 
     return take_startable
@@ -213,8 +222,6 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
     A statement claims at most `step` messages, and no more than may fit into `max_bytes`. The room
     of the first one is that of all: a message that is deleted takes no lease from it.
     """
-    if claim.limit <= min(step, most_per_statement(claim.max_bytes)):
-        return take(limit=claim.limit)
     rows: list[MessageRow] = []
     size = 0
     room = NO_LIMIT
@@ -226,12 +233,13 @@ def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claim
         in_flight_limited = in_flight_limited or batch.in_flight_limited
         room = min(room - len(batch.rows), batch.room)
         rows += batch.rows
-        size += sum(len(row.body) for row in batch.rows)
-        if len(batch.rows) < limit:
+        size += sum(map(len, map(attrgetter("body"), batch.rows)))
+        is_last = claim.ends_at_large if ends_with_large(batch.rows) else len(batch.rows) < limit
+        if is_last:
             return batch._replace(rows=rows, in_flight_limited=in_flight_limited)
     return Claimed(rows=rows, in_flight_limited=in_flight_limited)
 
 
 def most_per_statement(max_bytes: int = MAX_BYTES) -> int:
     """Return the largest claim in which only the last message can exceed `max_bytes` in total."""
-    return max_bytes // get_settings().max_body_bytes + 1
+    return max_bytes // LARGE_BYTES + 1

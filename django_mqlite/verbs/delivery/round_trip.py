@@ -73,7 +73,7 @@ def complete_and_claim(
     ring_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
     try:
-        return without_followers(connection, rows)
+        return without_followers(connection, _up_to_large(connection, rows, result.first_large))
     except Error as error:
         raise FailedAfterCommit(*error.args) from None  # the cause would suggest a rollback
 
@@ -101,7 +101,34 @@ def claim_from_positions(
         positions.declined.update(lane.queue for lane in request.lanes)
         return None
     positions.advance(result)
-    return result.rows
+    return _up_to_large(connection, result.rows, result.first_large)
+
+
+def _up_to_large(
+    connection: BaseDatabaseWrapper, rows: list[MessageRow], first_large: int | None
+) -> list[MessageRow]:
+    """Read the body of the first large message, and undo the claim of the messages after it.
+
+    A message stays claimed if a long transaction holds its line.
+    """
+    if first_large is None:
+        return rows
+    store = for_connection(connection)
+    kept = [rows[first_large]]
+    if later := rows[first_large + 1 :]:
+        with write_transaction(connection.alias):
+            in_use = store.lines.lines_in_use([row.id for row in later if row.line is not None])
+            for row in later:
+                if row.id in in_use:
+                    kept.append(row)
+                else:
+                    store.settle.unclaim(_lease_of(row))
+            ring_after_commit(connection)
+    return rows[:first_large] + store.claim.claimed_rows(list(map(_lease_of, kept)))
+
+
+def _lease_of(row: MessageRow) -> Lease:
+    return Lease(queue=row.queue, id=row.id, lock_token=row.lock_token or "")
 
 
 def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Completion] | None:

@@ -80,6 +80,8 @@ class ScanPositions:
         """Move the positions past the messages that a claim has taken or found to be gone."""
         if not self._lanes and result.entries_read < MANY_ENTRIES:
             return
+        if result.first_large is not None:  # the messages after it are given back
+            return
         self._started_at = min(self._started_at, time.monotonic())
         self._most_entries = max(self._most_entries, result.entries_read)
         last_ids = {(row.queue, row.priority): row.id for row in result.rows}

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from itertools import takewhile
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -12,7 +11,7 @@ from ...doorbell import ring_after_commit
 from ...limits import Bucket, KeyLimits
 from ...store import for_connection
 from ...store.common.turns import NOTES_PER_PASS
-from ...store.rows import Candidate, MessageRow, in_claim_order
+from ...store.rows import Candidate, MessageRow, ends_with_large, in_claim_order
 from ...transactions import write_transaction
 
 MAX_EMPTY_ROUNDS = 10
@@ -36,10 +35,10 @@ class TurnTaker:
         self._limits = limits
         self._now = now
         self._skipped: set[int] = set()
-        """The ids that could not be taken: the queue is paused, or their group is in use."""
+        """The ids that could not be taken: for example, their group is in use."""
 
-    def take_next(self, take: TakeChosen, limit: int) -> list[MessageRow]:
-        """Take up to `limit` messages in the order of their turns.
+    def take_next(self, take: TakeChosen, limit: int, *, with_large: bool) -> list[MessageRow]:
+        """Take up to `limit` messages in the order of their turns; a large one is the last.
 
         Each round takes admitted messages of one priority, which admits their successors.
         """
@@ -57,15 +56,31 @@ class TurnTaker:
             candidates = [message for message in admitted if message.id not in self._skipped]
             if not candidates:
                 return rows
-            taken, refused = self._take_allowed(take, _of_first_priority(candidates), left)
+            if not with_large:
+                self._skipped.update(message.id for message in candidates if message.is_large)
+            taken, refused = self._take_allowed(take, self._of_one_round(candidates), left)
             if refused:
                 self._withdraw(refused)
             rows += taken
+            if ends_with_large(taken):
+                break
             empty_rounds += not taken
             per_key = max(1, (limit - len(rows)) // len(candidates))  # few keys need few rounds
         self._store.turns.admit(self._queue)
-        self.is_cut_short = len(rows) < limit and not self._skipped
+        self.is_cut_short = len(rows) < limit and not (self._skipped or ends_with_large(rows))
         return rows
+
+    def _of_one_round(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates of the first priority, up to and including a large one."""
+        of_round = []
+        for candidate in candidates:
+            if candidate.priority != candidates[0].priority:
+                break
+            if candidate.id not in self._skipped:
+                of_round.append(candidate)
+                if candidate.is_large:
+                    break
+        return of_round
 
     def take_deferred(self, take: TakeChosen, ids: Sequence[int], limit: int) -> list[MessageRow]:
         """Take up to `limit` of the deferred messages, as far as the limits of their keys allow."""
@@ -110,10 +125,6 @@ class TurnTaker:
             ring_after_commit(self._connection)  # a reaper has to activate them
 
 
-def _of_first_priority(candidates: Sequence[Candidate]) -> list[Candidate]:
-    return list(takewhile(lambda other: other.priority == candidates[0].priority, candidates))
-
-
 def choose(
     candidates: Sequence[Candidate], limits: KeyLimits, buckets: dict[str, Bucket], limit: int
 ) -> tuple[list[int], dict[int, int]]:
@@ -124,7 +135,7 @@ def choose(
     chosen: list[int] = []
     refused: dict[int, int] = {}
     used: Counter[str | None] = Counter()
-    for id, _, key, in_flight in candidates:
+    for id, _, key, in_flight, _ in candidates:
         if len(chosen) == limit:
             break
         if key is not None and 0 < limits.max_in_flight <= in_flight + used[key]:

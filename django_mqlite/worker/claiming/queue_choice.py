@@ -44,6 +44,7 @@ class Plan:
     limit: int = 0
     shares: Shares | None = None
     prefetch: int = 0
+    with_large: bool = True
     is_guess: bool = False
     """True if no query has shown that the queues have messages."""
 

@@ -1,0 +1,41 @@
+"""The limit on the bytes that a worker runs at once, where its slots do not bound them."""
+
+from collections.abc import Sequence
+
+from ...conf import get_settings
+from ...message.mail import MAIL
+from ...models import Message
+from ...store.rules import LARGE_BYTES
+from ..delivery.pool import Pool
+
+MAX_RUNNING_BYTES = 32 * 1024 * 1024
+"""A worker claims no large message while the counted ones have this size in total."""
+
+
+class LargeMessages:
+    """The sizes of a worker's large mails, and of other large messages above MAX_BODY_BYTES.
+
+    A project that raises that setting expects each slot to run such a message.
+    """
+
+    def __init__(self, pool: Pool) -> None:
+        self._pool = pool
+        self._sizes: dict[str | None, int] = {}
+
+    def add(self, messages: Sequence[Message]) -> bool:
+        """Count the messages of a claim; return whether one of them is large."""
+        has_large = False
+        for message in messages:
+            if (size := len(message.body)) > LARGE_BYTES:
+                has_large = True
+                if message.content_type == MAIL or size > get_settings().max_body_bytes:
+                    self._sizes[message.claimed_token] = size
+        return has_large
+
+    def have_reached_limit(self) -> bool:
+        """Return whether the next claim has to pass over large messages."""
+        if not self._sizes:
+            return False
+        running = {message.claimed_token for message in self._pool.running}
+        self._sizes = {token: size for token, size in self._sizes.items() if token in running}
+        return sum(self._sizes.values()) >= MAX_RUNNING_BYTES
