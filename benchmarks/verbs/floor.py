@@ -72,6 +72,7 @@ class Floor:
             "worker": None,
             "lock_duration": None,
             "within_limits": False,
+            "with_large": True,
         }
         with self._transaction():
             rows = self._driver.execute(CLAIM, values).fetchall()
