@@ -1,6 +1,6 @@
 """The arguments and results of a claim in one round trip: see `common/round_trip.py`."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from ..utils.validation import MAX_INTEGER
@@ -19,7 +19,8 @@ class Lane(NamedTuple):
 class ClaimRequest(NamedTuple):
     """The messages to claim: at most `limit`, from the lanes in their order.
 
-    `shares` limits individual queues; the key None limits all other queues together.
+    `shares` limits individual queues; the key None limits all other queues together. The `watched`
+    queues may be missing or have limits, as long as they have no claimable message.
     """
 
     lanes: Sequence[Lane]
@@ -27,6 +28,7 @@ class ClaimRequest(NamedTuple):
     shares: Mapping[str | None, int]
     secret: str
     worker: str | None
+    watched: Collection[str] = ()
 
 
 class RoundTripResult(NamedTuple):

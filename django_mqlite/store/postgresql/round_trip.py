@@ -29,6 +29,17 @@ class RoundTrip(PostgreSQL, common.RoundTrip):
             %(secret)s, %(worker)s, 0, %(clock)s, %(lock_wait)s, %(send_wait)s)
     """)
 
+    # The function declines if one of `names` has limits, and skips the other lanes of such queues.
+    # A watched queue is among the names only if it has a claimable message.
+    WATCH_AND_CLAIM = Statement(f"""
+        SELECT {COLUMNS} FROM mqlite_complete_and_claim(
+            NULL::mqlite_messages, %(ids)s, %(leases)s,
+            %(names)s::text[] || ARRAY(SELECT claimable FROM mqlite_claimable(
+                %(watched)s, coalesce(%(clock)s::text::bigint, mqlite_now()))),
+            %(lanes)s, %(rooms)s, %(total)s,
+            %(secret)s, %(worker)s, 0, %(clock)s, %(lock_wait)s, %(send_wait)s)
+    """)
+
     def complete_and_claim(
         self,
         completions: Mapping[Lease, Completion],
@@ -40,11 +51,17 @@ class RoundTrip(PostgreSQL, common.RoundTrip):
         places = {queue: place for place, queue in enumerate(request.shares, start=1)}
         names = list(dict.fromkeys(lane.queue for lane in request.lanes))
         lanes = [(*lane, places.get(lane.queue) or places[None]) for lane in request.lanes]
-        rows = self.COMPLETE_AND_CLAIM.all(
+        statement, unwatched, watched = self.COMPLETE_AND_CLAIM, names, None
+        if request.watched:
+            statement = self.WATCH_AND_CLAIM
+            unwatched = [name for name in names if name not in request.watched]
+            watched = json.dumps([Lane(name) for name in request.watched])
+        rows = statement.all(
             self.connection,
             ids=_array(str(lease.id) for lease in completions),
             leases=_encoded(completions),
-            names=_array(map(_quoted, names)),
+            names=_array(map(_quoted, unwatched)),
+            watched=watched,
             lanes=json.dumps(lanes),
             rooms=_array(map(str, request.shares.values())),
             total=request.limit,

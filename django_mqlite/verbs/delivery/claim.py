@@ -44,9 +44,12 @@ Shares = Mapping[str | None, int]
 """The most messages to claim from each of these queues; None stands for all others together."""
 
 
-def _request(lanes: Sequence[Lane], claim: Claim, shares: Shares) -> ClaimRequest:
+def _request(
+    queues: Sequence[str], positions: ScanPositions, claim: Claim, shares: Shares
+) -> ClaimRequest:
     limit = min(claim.limit, most_per_statement(claim.max_bytes))
-    return ClaimRequest(lanes, limit, shares, claim.secret or secrets.token_hex(16), claim.worker)
+    secret, watched = claim.secret or secrets.token_hex(16), positions.watched.intersection(queues)
+    return ClaimRequest(positions.lanes(queues), limit, shares, secret, claim.worker, watched)
 
 
 def _claim_in_order(
@@ -73,7 +76,7 @@ def _claim_in_order(
             continue
         part, rows = claim._replace(limit=limit), None
         if uses_lanes:
-            request = _request(positions.lanes([queue]), part, {None: limit})
+            request = _request([queue], positions, part, {None: limit})
             rows = claim_from_positions(connection, request, positions)
         if rows is None:
             claimed = claim_rows(connection, queue, part, now=now)
@@ -282,7 +285,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         connection = self.connection
         may_use_lanes = for_connection(connection).round_trip and claim.with_large
         if may_use_lanes and positions.declined.isdisjoint(queues):
-            request = _request(positions.lanes(queues), claim, shares)
+            request = _request(queues, positions, claim, shares)
             rows = complete_and_claim(connection, settlements, request, positions, claim)
             if rows is not None:
                 messages = self._readable(connection, Claimed(rows))

@@ -38,6 +38,8 @@ class ScanPositions:
     def __init__(self) -> None:
         self.declined: set[str] = set()
         """The queues that are missing or have limits, and so need the general statements."""
+        self.watched: set[str] = set()
+        """The queues that were declined, but are empty: a round trip only checks that they are."""
         self._lanes: dict[str, list[Lane]] = {}
         """The lanes of each queue, in claim order. Together they cover every priority."""
         self._started_at = math.inf
@@ -52,7 +54,7 @@ class ScanPositions:
 
     def covers(self, queue: str) -> bool:
         """Return whether claims from the queue use positions."""
-        return queue in self._lanes and queue not in self.declined
+        return queue in self._lanes and queue not in self.declined and queue not in self.watched
 
     def is_at_beginning(self, queue: str) -> bool:
         """Return whether the next claim from the queue may read all of its dead entries."""
@@ -78,6 +80,8 @@ class ScanPositions:
 
     def advance(self, result: RoundTripResult) -> None:
         """Move the positions past the messages that a claim has taken or found to be gone."""
+        if self.watched:  # a queue whose limits were removed can use positions again
+            self.watched.difference_update(row.queue for row in result.rows)
         if not self._lanes and result.entries_read < MANY_ENTRIES:
             return
         if result.first_large is not None:  # the messages after it are given back

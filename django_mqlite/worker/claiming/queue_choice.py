@@ -35,6 +35,10 @@ MAX_GUESSED_QUEUES = 16
 GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
+WATCH_INTERVAL = 1.0
+"""Seconds between attempts to watch empty queues. A round trip declines one that only seems empty,
+because its messages wait for their keys."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
@@ -65,7 +69,7 @@ class QueueChoice:
         """The shortest period of a rate per key among the claimable queues, in seconds."""
         self._skipped: set[str] = set()
         """The queues that the last query left out, because their threads were busy."""
-        self._guess_until = 0.0
+        self._guess_until = self._watch_at = 0.0
         self._version = -1
         self._rotation = 0
         self._empty_claims = 0
@@ -90,6 +94,12 @@ class QueueChoice:
         if not self._skipped <= full:
             self.expect_messages()
         outcomes = [settlement.outcome for settlement in settlements]
+        if watched := self.positions.watched:
+            # A round trip checks them before it settles, which may make a message claimable.
+            self.positions.declined.update(
+                watched.intersection(settlement.message.queue for settlement in settlements),
+                watched.intersection(new.queue for new in successors_of(outcomes)),
+            )
         # Outcomes other than completions need a transaction with statements for each queue.
         is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
         is_likely = free and (was_woken or settlements)
@@ -183,8 +193,8 @@ class QueueChoice:
     def _can_guess(self) -> bool:
         """True if a claim may replace the query.
 
-        On a server, a claim from queues without limits is one statement, which writes nothing if
-        it finds nothing.
+        On a server, a claim from queues that are empty or have no limits is one statement, which
+        writes nothing if it finds nothing.
         """
         return (
             self._has_round_trip
@@ -235,9 +245,19 @@ class QueueChoice:
         if may_end and any(map(positions.covers, own)):
             limits = self._messages.claimable_limits()  # a message may be behind a position
             positions.start_again()
+        if positions.declined:
+            self._watch(positions.declined - limits.keys())
+        positions.watched -= limits.keys()
         positions.declined -= limits.keys()
         positions.declined.update(queue for queue in limits if limits[queue].is_set)
         return dict.fromkeys(unread, UNLIMITED) | limits
+
+    def _watch(self, empty: set[str]) -> None:
+        """Let the other queues use round trips while these declined ones are empty."""
+        if empty and (now := time.monotonic()) >= self._watch_at:
+            self._watch_at = now + WATCH_INTERVAL
+            self.positions.declined -= empty
+            self.positions.watched |= empty
 
     def _wait_for_limits(self, waits_ms: list[int]) -> None:
         """Check limited queues again after the shortest wait, and each second for clock changes."""

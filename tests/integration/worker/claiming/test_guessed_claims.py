@@ -14,7 +14,7 @@ from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.verbs.delivery import scan_positions
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
-from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
+from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES, WATCH_INTERVAL
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     SLOW_POLL,
@@ -390,3 +390,80 @@ def test_worker_sweeps_and_registers_while_guesses_succeed(idle, pool, clock, ha
         clock.advance(REAP_BESIDE_BACKLOG + 2 * REAP_DELAY_LIMIT)
 
     assert events == (["swept", "registered"] if has_reaper else ["registered"]) * 3
+
+
+# Queues with limits
+
+each_order = pytest.mark.parametrize("queues", [("mail", "jobs"), ("jobs", "mail")], ids=",".join)
+
+
+def deliver(consumer, pool, queue):
+    enqueue(queue, 1)
+    wake(consumer)
+    poll_until_idle(consumer)
+    (message,) = pool.running
+    pool.end(message)
+    wake(consumer)
+    poll_until_idle(consumer)
+
+
+@each_order
+@pytest.mark.parametrize("has_had_mail", [False, True])
+def test_empty_limited_queue_costs_no_statement(
+    idle, make_queue, pool, statements, clock, queues, has_had_mail
+):
+    make_queue("mail", max_in_flight=3)
+    consumer = idle(queues=queues)
+    for queue in ["mail", "jobs"] if has_had_mail else ["jobs"]:
+        deliver(consumer, pool, queue)
+    clock.advance(WATCH_INTERVAL)
+    deliver(consumer, pool, "jobs")
+    enqueue("jobs", 1)
+
+    with statements() as sent:
+        wake(consumer)
+        pool.end(pool.running[0])
+        wake(consumer)
+
+    assert sent == ["complete_and_claim"] * 2
+
+
+@pytest.fixture
+def watching(idle, make_queue, pool, clock):
+    """Make a consumer that guesses, although it serves the empty queue `mail` with limits."""
+
+    def watching(queues=("mail", "jobs"), **options):
+        make_queue("mail", **options)
+        consumer = idle(queues=queues)
+        deliver(consumer, pool, "jobs")
+        assert consumer._queues._can_guess
+        return consumer
+
+    return watching
+
+
+@each_order
+def test_guess_keeps_the_order_and_limit_of_a_queue_that_was_empty(watching, pool, queues):
+    consumer = watching(queues, max_in_flight=1)
+    enqueue("jobs", 1)
+    enqueue("mail", 2)
+    pool.threads = 3
+
+    wake(consumer)
+
+    assert tuple(message.queue for message in pool.running) == queues
+
+
+def test_group_of_a_limited_queue_continues_without_a_wait(watching, pool, clock):
+    consumer = watching(max_in_flight=1, ordering_mode="group_fifo")
+    _, second = enqueue("mail", 2, group_id="a")
+    wake(consumer)
+    clock.advance(WATCH_INTERVAL)
+    poll_until_idle(consumer)
+    assert consumer._queues._can_guess
+
+    pool.end(pool.running[0])
+    assert wake(consumer) == 0
+    consumer.poll()
+
+    assert pool.running_ids == [second.pk]
