@@ -52,7 +52,7 @@ class ActivateVerbs(Verbs[M]):
     def activate_many(self, ids: Iterable[int | str]) -> int:
         """Activate the deferred messages with these ids; return their number.
 
-        Each batch of 1,000 is one transaction.
+        Each batch of up to 1,000 is one transaction.
         """
         numbers = sequence_numbers(self.connection, ids, UNFINISHED)
         return int(change_ids(self.database, numbers, self._activate))

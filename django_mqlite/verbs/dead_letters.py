@@ -37,6 +37,7 @@ from .support.batches import (
     no_later_than,
     optional_limit,
     repeat_step,
+    within_bytes,
 )
 from .support.decorator import async_twin, verb
 from .support.message_ids import sequence_number, sequence_numbers
@@ -328,8 +329,9 @@ class DeadLetterVerbs(Verbs[MessageT]):
             )
             if not batch:
                 return 0, 0
-            last = batch[-1]
-            return len(batch), action([letter.id for letter in batch])
+            ids = within_bytes(self.database, [letter.id for letter in batch])
+            last = batch[len(ids) - 1]
+            return size if len(ids) < len(batch) else len(ids), action(ids)
 
         return repeat_step(self.database, step, limit=limit, progress=selection.progress)
 

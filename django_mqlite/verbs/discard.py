@@ -14,7 +14,7 @@ from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text, optional_error_class, optional_text
 from .support.base import M, Verbs, require_queue
-from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step
+from .support.batches import Change, Progress, change_ids, optional_limit, repeat_step, within_bytes
 from .support.decorator import async_twin, verb
 from .support.message_ids import sequence_number, sequence_numbers
 from .support.task_names import AnyTask, task_path
@@ -169,7 +169,8 @@ def change_unfinished(
     def step(size: int, done: int) -> tuple[int, int]:
         with write_transaction(using):
             ids = store.discard.unfinished_ids(queue, state, newest=newest, limit=size)
-            return len(ids), change(ids)
+            batch = within_bytes(using, ids)
+            return size if len(batch) < len(ids) else len(ids), change(batch)
 
     return int(repeat_step(using, step, limit=limit, progress=progress))
 

@@ -182,15 +182,15 @@ def test_settle_and_claim_is_one_transaction_of_three_statements(limit):
     assert (held, len(messages)) == ([True] * limit, limit)
 
 
-def test_discards_and_activations_are_one_statement_whatever_their_number():
+def test_discards_and_activations_read_sizes_and_write_once():
     claimed = Message.objects.claim("jobs", limit=64)
     for message in claimed:
         message.defer()
     ids = [message.pk for message in claimed]
 
-    with counted(3):
+    with counted(4):
         assert Message.objects.activate_many(ids) == 64
-    with counted(3):
+    with counted(4):
         assert Message.objects.discard_many(ids) == 64
 
 

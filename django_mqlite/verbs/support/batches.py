@@ -7,6 +7,7 @@ from datetime import datetime
 from django.db import connections
 
 from ...libsql import is_libsql
+from ...store import for_connection
 from ...timing import epoch_ms
 from ...transactions import yield_to_other_writers
 from ...types import BulkCount
@@ -15,6 +16,9 @@ from ...utils.validation import checked_integer
 
 BATCH = 1_000
 """Maximum messages that are changed in one transaction."""
+
+MAX_BATCH_BYTES = 32 * 1024 * 1024
+"""Maximum size of their bodies on SQLite, which rewrites each row under the write lock."""
 
 Progress = Callable[[int], object]
 """A function that is called after each batch with the number of messages so far."""
@@ -25,7 +29,8 @@ Change = Callable[[Sequence[int]], int]
 Step = Callable[[int, BulkCount], tuple[int, int]]
 """A function that selects and changes a batch, given its maximum size and the result so far.
 
-It returns how many messages it has selected, and how many of them it has changed.
+It returns how many messages it has selected, and how many of them it has changed. If it has
+left some of them to the next step, it returns the maximum size as the first number.
 """
 
 
@@ -44,15 +49,25 @@ def _sizes(using: str) -> Iterator[int]:
             size = min(BATCH, int(size / max(time.monotonic() - started, 0.25)) + 1)
 
 
+def within_bytes(using: str, ids: Sequence[int]) -> Sequence[int]:
+    """Return the ids, or only the first ones if their bodies are too large for one transaction."""
+    if (connection := connections[using]).vendor == "sqlite":
+        total_bytes = for_connection(connection).find.total_bytes
+        while len(ids) > 1 and total_bytes(ids) > MAX_BATCH_BYTES:
+            ids = ids[: len(ids) // 2]
+    return ids
+
+
 def change_ids(
     using: str, ids: Sequence[int], change: Change, *, progress: Progress | None = None
 ) -> BulkCount:
     """Change the messages with these ids."""
     done, sizes, end = BulkCount(), _sizes(using), 0
     while end < len(ids):
-        start, end = end, end + next(sizes)
+        batch = within_bytes(using, ids[end : end + next(sizes)])
+        end += len(batch)
         with yield_to_other_writers(using):
-            done = done.plus(change(ids[start:end]))
+            done = done.plus(change(batch))
         if progress is not None:
             progress(done)
     return done

@@ -16,7 +16,14 @@ from ...transactions import write_transaction, yield_to_other_writers
 from ...types import UNFINISHED, BulkCount, State
 from ...utils.validation import checked_text, optional_text
 from ..support.base import M, Verbs, require_queue
-from ..support.batches import BATCH, Progress, no_later_than, optional_limit, repeat_step
+from ..support.batches import (
+    BATCH,
+    Progress,
+    no_later_than,
+    optional_limit,
+    repeat_step,
+    within_bytes,
+)
 from ..support.decorator import async_twin, verb
 from ..support.message_ids import sequence_numbers
 from ..support.references import referenced
@@ -50,7 +57,9 @@ class DeletionVerbs(Verbs[M]):
                 ids = store.deletion.waiting_ids(
                     queue, kept=done.referenced, newest=newest, limit=size
                 )
-                return len(ids), self._delete_waiting(connection, ids)
+                batch = within_bytes(self.database, ids)
+                selected = size if len(batch) < len(ids) else len(ids)
+                return selected, self._delete_waiting(connection, batch)
 
         return repeat_step(self.database, step, limit=limit, progress=progress)
 
