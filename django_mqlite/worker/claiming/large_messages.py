@@ -32,10 +32,15 @@ class LargeMessages:
                     self._sizes[message.claimed_token] = size
         return has_large
 
-    def have_reached_limit(self) -> bool:
-        """Return whether the next claim has to pass over large messages."""
+    def forget_ended(self) -> bool:
+        """Stop counting the messages that have left the pool; return whether there was one."""
         if not self._sizes:
             return False
-        running = {message.claimed_token for message in self._pool.running}
+        running, count = {m.claimed_token for m in self._pool.running}, len(self._sizes)
         self._sizes = {token: size for token, size in self._sizes.items() if token in running}
+        return len(self._sizes) < count
+
+    @property
+    def have_reached_limit(self) -> bool:
+        """True if a claim has to pass over large messages."""
         return sum(self._sizes.values()) >= MAX_RUNNING_BYTES

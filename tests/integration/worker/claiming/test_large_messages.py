@@ -140,6 +140,18 @@ def test_small_messages_pass_the_large_ones_that_have_to_wait(consumer, pool, op
     assert [row_of(id)["delivery_count"] for id in (third, fourth, waiting)] == [1, 0, 0]
 
 
+def test_large_message_is_settled_in_a_transaction_without_a_claim(consumer, pool):
+    failing, running, waiting = store("LLL")
+    wake(consumer)
+    pool.end(pool.running[0], ValueError("no"))
+
+    assert consumer.poll() == 0
+    assert (row_of(failing)["state"], pool.running_ids) == ("scheduled", [running])
+
+    consumer.poll()
+    assert pool.running_ids == [running, waiting]
+
+
 @pytest.mark.parametrize(("content_type", "count"), [("text/plain", 4), (MAIL, 2)])
 def test_only_mail_is_limited_within_max_body_bytes(consumer, pool, settings, content_type, count):
     settings.MQLITE = {"MAX_BODY_BYTES": 2 * LARGE_BYTES}
