@@ -9,6 +9,8 @@ import psutil
 
 IN_ATTRIB = 0x4
 
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
+
 
 def boot_id() -> str | None:
     try:
@@ -29,6 +31,14 @@ def started_at(pid: int) -> float:
     stat = Path(psutil.PROCFS_PATH, str(pid), "stat").read_bytes()
     after_name = stat.rpartition(b")")[2].split()
     return int(after_name[19]) / os.sysconf("SC_CLK_TCK")
+
+
+def release_freed_blocks(size: int) -> None:
+    """Fix the thresholds of glibc, which otherwise raises them and keeps up to 64 MB per thread."""
+    with suppress(AttributeError):  # musl has no mallopt()
+        mallopt = ctypes.CDLL(None).mallopt
+        mallopt(M_MMAP_THRESHOLD, size)
+        mallopt(M_TRIM_THRESHOLD, 2 * size)
 
 
 class FileWatch:

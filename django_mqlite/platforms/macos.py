@@ -33,6 +33,10 @@ def pid_namespace() -> int:
     return 0
 
 
+def release_freed_blocks(size: int) -> None:
+    pass
+
+
 def started_at(pid: int) -> float:
     """Return the time that the kernel has recorded.
 

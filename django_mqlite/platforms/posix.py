@@ -170,3 +170,8 @@ def max_open_files() -> float:
     """Return the limit of open files and sockets, which may be infinite."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return math.inf if limit == resource.RLIM_INFINITY else limit
+
+
+def release_freed_blocks(size: int) -> None:
+    """Make the C library return each freed block of at least `size` bytes to the system."""
+    kernel.release_freed_blocks(size)

@@ -254,3 +254,7 @@ def file_system_of(directory: Path) -> str:
 
 def max_open_files() -> float:
     return 512  # the limit of select()
+
+
+def release_freed_blocks(size: int) -> None:
+    pass

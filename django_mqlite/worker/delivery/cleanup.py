@@ -64,7 +64,7 @@ def _end_sessions_if_stopped(delivery: Delivery) -> None:
 
 
 def clear_frame_locals(error: BaseException | None) -> None:
-    """Clear the local variables of the frames in the error's traceback.
+    """Clear the local variables of the frames in the error's traceback, and of their callers.
 
     Some of them, for example in asgiref and Django's database errors, refer to the error. Such a
     cycle would keep objects of the handler alive, for example a half-read query, until the garbage
@@ -82,19 +82,23 @@ def clear_frame_locals(error: BaseException | None) -> None:
             seen.add(id(error))
             for frame, _ in traceback.walk_tb(error.__traceback__):
                 _clear(frame)
+            caller = error.__traceback__ and error.__traceback__.tb_frame.f_back
+            while caller and _clear(caller):
+                caller = caller.f_back
             errors += [error.__cause__, error.__context__]
             if isinstance(error, BaseExceptionGroup):
                 errors += error.exceptions
 
 
-def _clear(frame: FrameType) -> None:
-    """Clear a frame that has ended.
+def _clear(frame: FrameType) -> bool:
+    """Clear the frame if it has ended; return whether it has.
 
     An error that several deliveries raise has frames of coroutines that are still running, and
     Python before 3.13 would end them. Only a frame that has ended refers to its code object.
     """
-    if frame.f_code in gc.get_referents(frame):
+    if has_ended := frame.f_code in gc.get_referents(frame):
         frame.clear()
+    return has_ended
 
 
 def sync_state_from_database(message: Message) -> None:

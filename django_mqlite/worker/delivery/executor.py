@@ -80,7 +80,10 @@ class Executor:
             if own_thread.is_used:  # by an event loop that the handler ran itself
                 result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
             finish(result.error)
-        return result
+        try:
+            return result
+        finally:
+            del result  # its error refers to this frame, and the cycle would keep the body alive
 
     def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
         with Activity(message.delivery).as_current() as activity:

@@ -12,6 +12,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from ...delivery import Delivery
 from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
+from ...platforms import system
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.settle import Settlement
 from .event_loop import EventLoop
@@ -23,6 +24,9 @@ from .stacks import sample_stacks
 from .watcher import Watcher
 
 logger = get_logger("django_mqlite.worker")
+
+LARGE_BLOCK = 4 * 1024 * 1024
+"""After a body of this size, a process returns freed blocks of this size to the system."""
 
 
 class Parent(Protocol):
@@ -120,6 +124,8 @@ class ThreadPool(Pool):
         return any(m.delivery.own_queries or has_open_transaction() for m in self.awaited)
 
     def _start(self, message: Message) -> None:
+        if len(message.body) >= LARGE_BLOCK:
+            system.release_freed_blocks(LARGE_BLOCK)
         self._waiting.append(message)
         self._wake_thread()
 
