@@ -33,11 +33,10 @@ LOCK = f"""SET state = 'locked',
 
 TAKEN = "(SELECT array_agg(id) AS ids, max(at) AS at FROM taken) AS taken"
 
-UP_TO_LARGE = """SELECT * FROM heads
-             WHERE NOT EXISTS (SELECT FROM heads AS large
-                                WHERE large.is_large
-                                  AND (large.priority, heads.id) > (heads.priority, large.id))"""
-"""The rows of `heads` that follow no large message in claim order."""
+FOLLOWS_LARGE = """EXISTS (
+            SELECT FROM heads AS large
+             WHERE large.is_large AND (large.priority, heads.id) > (heads.priority, large.id))"""
+"""The condition that a row of `heads` comes after a large one in claim order."""
 
 # The delivery is counted, although the row that stores the count is deleted.
 DELETED_COLUMNS = (
@@ -67,7 +66,7 @@ class Claim(PostgreSQL, common.Claim):
              ORDER BY priority DESC, id
              LIMIT %(limit)s
                FOR NO KEY UPDATE SKIP LOCKED),
-        taken AS ({UP_TO_LARGE})
+        taken AS (SELECT id, at FROM heads WHERE NOT {FOLLOWS_LARGE})
         UPDATE mqlite_messages AS m
            {LOCK}
           FROM {TAKEN}
@@ -136,7 +135,7 @@ class Claim(PostgreSQL, common.Claim):
              ORDER BY priority DESC, id
              LIMIT %(limit)s
                FOR UPDATE SKIP LOCKED),
-        taken AS ({UP_TO_LARGE})
+        taken AS (SELECT id FROM heads WHERE NOT {FOLLOWS_LARGE})
         DELETE FROM mqlite_messages AS m
          WHERE m.id = ANY (ARRAY(SELECT id FROM taken))
            AND m.state || '' = 'active' AND NOT m.blocked
