@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from itertools import repeat
 
@@ -208,7 +208,7 @@ class QueueChoice:
         waiting = self.dormant.waiting
         return [q for q in self._queues_in_order() if q not in full and q not in waiting]
 
-    def _claimable(self, full: set[str], expected: Iterable[str]) -> list[str]:
+    def _claimable(self, full: set[str], expected: set[str]) -> list[str]:
         """Return the served queues with claimable messages, in order, except the `full` ones.
 
         A queue that has reached a limit is not among them. It is checked again after a commit, such
@@ -217,6 +217,7 @@ class QueueChoice:
         The `expected` queues will get a message in the transaction of the claim.
         """
         self._skipped, limits = full, self._claimable_limits()
+        self.positions.declined |= self.positions.watched.intersection(expected)
         self.dormant.add_those_with_tasks(limits)
         limits = dict.fromkeys(expected, UNLIMITED) | limits  # the claim enforces any limit
         waits = {
