@@ -59,7 +59,7 @@ class DiscardVerbs(Verbs[M]):
     def discard_many(self, ids: Iterable[int | str]) -> int:
         """Discard the unfinished messages with these ids; return their number.
 
-        Each batch of 1,000 is one transaction. Repeating the call discards nothing twice.
+        Each batch of up to 1,000 is one transaction. Repeating the call discards nothing twice.
         """
         discard = partial(self._discard, states=UNFINISHED)
         numbers = sequence_numbers(self.connection, ids, UNFINISHED)

@@ -43,7 +43,7 @@ class DeletionVerbs(Verbs[M]):
         deletes them. Messages that are enqueued during the call are not deleted, nor are those that
         a foreign key of the project refers to, which the result's `referenced` lists.
 
-        `limit` is the maximum number to delete. Each batch of 1,000 is one transaction, and
+        `limit` is the maximum number to delete. Each batch of up to 1,000 is one transaction, and
         `progress` is called after each with the number so far. Raises QueueNotFound.
         """
         queue = checked_text(queue, "queue")
