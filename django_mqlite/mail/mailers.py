@@ -71,8 +71,8 @@ def mail_queues() -> list[str]:
     """Return the mail queues that the settings name, with the default one first."""
     own = get_settings()
     options = [own.mail_options, *(entry.get("OPTIONS", {}) for entry in mailers().values())]
-    names = (MAIL_QUEUE, *own.queues, *(mailer.get(QUEUE) for mailer in options))
-    return sorted({name for name in names if isinstance(name, str) and is_mail_queue(name)})
+    names: tuple[Any, ...] = (MAIL_QUEUE, *own.queues, *(mailer.get(QUEUE) for mailer in options))
+    return sorted({name for name in names if is_mail_queue(name)})
 
 
 def checked_queue(name: object) -> str:

@@ -22,9 +22,9 @@ MAX_MAIL_BYTES = 50_000_000
 """The size limit of a stored mail. Base64 adds a third to the size of its attachments."""
 
 
-def is_mail_queue(name: str) -> bool:
+def is_mail_queue(name: object) -> bool:
     """Return whether workers send the mail in this queue."""
-    return name == MAIL_QUEUE or name.startswith(f"{MAIL_QUEUE}-")
+    return isinstance(name, str) and (name == MAIL_QUEUE or name.startswith(f"{MAIL_QUEUE}-"))
 
 
 def read_envelope(body: bytes) -> Any:
