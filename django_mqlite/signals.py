@@ -17,6 +17,7 @@ from .doorbell import ring_after_commit
 from .extensions.tasks import extension_for
 from .formatting import printable
 from .logs import result_id_of, task_suffix
+from .message.mail import is_mail_queue
 from .store.rows import Released
 from .timing import moment
 from .transactions import after_commit
@@ -148,8 +149,10 @@ def _printable(text: str | None) -> str | None:
 
 
 def _log_abandoned(**facts: Any) -> None:
+    # While a mail server is down, all waiting mail is postponed, and the worker logs that once.
+    if_requested = logging.DEBUG if is_mail_queue(facts["queue"]) else logging.INFO
     logger.log(
-        logging.INFO if facts["requested"] else logging.WARNING,
+        if_requested if facts["requested"] else logging.WARNING,
         "message #%s of %s will be delivered again%s: %s",
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),

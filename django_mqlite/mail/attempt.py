@@ -13,6 +13,7 @@ from .failures import (
     NotAccepted,
     Verdict,
     failure_of,
+    recipient_verdict,
     refusal_of_recipients,
     summary_of,
 )
@@ -32,6 +33,8 @@ class Attempt:
     sent: dict[str, str] = field(default_factory=dict)
     """The server's reply or the provider's id, for each recipient who gets the mail."""
     refused: list[str] = field(default_factory=list)
+    deferred: list[str] = field(default_factory=list)
+    """The recipients that were refused only for now."""
     unanswered: list[str] = field(default_factory=list)
     """The recipients that were neither accepted nor refused, for example because of a limit."""
     failure: Failure | None = None
@@ -42,6 +45,11 @@ class Attempt:
     is_limited: bool = False
     """True if the server takes only some of the recipients at a time."""
     has_sent_data: bool = False
+
+    @property
+    def remaining(self) -> list[str]:
+        """The recipients who have not got the mail, with the most promising ones first."""
+        return list(dict.fromkeys((*self.unanswered, *self.deferred, *self.refused)))
 
 
 def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt:
@@ -69,9 +77,11 @@ def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt
 
 
 def _smtp_attempt(replies: smtp.SmtpReplies, error: Exception | None) -> Attempt:
+    verdicts = {address: recipient_verdict(*reply) for address, reply in replies.refused.items()}
     attempt = Attempt(
         sent=replies.sent,
-        refused=list(replies.refused),
+        refused=[address for address in verdicts if verdicts[address] == Verdict.REFUSED],
+        deferred=[address for address in verdicts if verdicts[address] != Verdict.REFUSED],
         unanswered=replies.over_limit,
         is_limited=bool(replies.over_limit),
         has_sent_data=replies.has_sent_data,
@@ -135,7 +145,7 @@ def _by_status(status: Any) -> Attempt:
         elif own.status in ACCEPTED:
             attempt.sent[address] = attempt.provider_id = str(own.message_id or "")
         else:
-            attempt.refused.append(address)
+            (attempt.deferred if own.status == "failed" else attempt.refused).append(address)
     return attempt
 
 
@@ -170,10 +180,11 @@ def _as_written(attempt: Attempt, recipients: Sequence[str]) -> Attempt:
 
     sent = {name: id[:MAX_ID] for address, id in attempt.sent.items() for name in own(address)}
     attempt.sent, attempt.refused = sent, unsent(attempt.refused, sent)
+    attempt.deferred = unsent(attempt.deferred, sent)
     attempt.unanswered = unsent(attempt.unanswered, sent)
     if attempt.late_error and not sent.keys().isdisjoint(recipients) and attempt.has_sent_data:
         # A backend that sends to each recipient separately has not reached the later ones.
-        answered = {*sent, *attempt.refused}
+        answered = {*sent, *attempt.refused, *attempt.deferred}
         attempt.unanswered = [name for name in recipients if name not in answered]
     return attempt
 

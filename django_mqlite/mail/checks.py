@@ -3,8 +3,10 @@
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from email.utils import getaddresses
 from typing import Any
 
+from django.conf import settings
 from django.core.checks import CheckMessage, Error, Warning, register
 from django.core.exceptions import ImproperlyConfigured
 from django.core.mail.backends import smtp
@@ -77,6 +79,8 @@ def _check_mailer(alias: str | None) -> Iterator[CheckMessage]:
     kind = real_backend_class(options["backend"])
     if not callable(getattr(kind, "send_messages", None)):
         raise ImproperlyConfigured(f"{options['backend']!r} is not an email backend.")
+    if options["backend"].startswith("anymail."):
+        _check_anymail_options(alias)
     # Other constructors may need credentials or the database, or create a directory.
     package, _, module = kind.__init__.__module__.rpartition(".")
     if package == "django.core.mail.backends" and module != "filebased":
@@ -84,6 +88,14 @@ def _check_mailer(alias: str | None) -> Iterator[CheckMessage]:
         backend = real_backend(alias, {"host": "localhost"} if is_from_environment else None)
         for text in _smtp_mistakes(vars(backend)) if kind is smtp.EmailBackend else ():
             yield Warning(text, hint=f"Correct {_setting(alias)}.", id="mqlite.W045")
+
+
+def _check_anymail_options(alias: str | None) -> None:
+    try:
+        real_backend(alias)
+    except ImproperlyConfigured as error:
+        if "Unknown options" in str(error):  # rather than a missing key
+            raise
 
 
 def _smtp_mistakes(options: Mapping[str, Any]) -> Iterator[str]:
@@ -98,3 +110,7 @@ def _smtp_mistakes(options: Mapping[str, Any]) -> Iterator[str]:
         yield "The SMTP option ssl_keyfile requires ssl_certfile."
     if (port == "465" and options["use_tls"]) or (port == "587" and options["use_ssl"]):
         yield "SMTP servers expect use_ssl on port 465, and use_tls on port 587."
+    if {options["use_tls"], options["use_ssl"]} & {"False", "false", "0"}:
+        yield "The SMTP options use_tls and use_ssl must be True or False, not a string."
+    if len(getaddresses([str(settings.DEFAULT_FROM_EMAIL)])) > 1:
+        yield "DEFAULT_FROM_EMAIL must be one address: put a name with a comma in double quotes."

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 CREDENTIAL = re.compile(
     r"(password|passwd|passphrase|pwd|(\b|_)(pass|auth)|secret|credential"
-    r"|(access|api|private|secret)[-_]?key|(access|api|auth|bearer|refresh|server)[-_]?token)s?$",
+    r"|(access|api|private|secret)[-_]?key|(access|api|auth|bearer|refresh|server)[-_]?token)[s\d]?$",
     re.IGNORECASE,
 )
 

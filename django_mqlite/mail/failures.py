@@ -101,12 +101,12 @@ def summary_of(error: Exception) -> str:
     if isinstance(error, SMTPResponseException):
         return f"SMTP {error.smtp_code}"
     *_, origin = _chain(error)
-    return "not sent" if origin is error else f"caused by {type(origin).__name__}"
+    return "see the traceback" if origin is error else f"caused by {type(origin).__name__}"
 
 
 def refusal_of_recipients(error: Exception, replies: Collection[Reply]) -> Failure:
     """Judge the replies of an SMTP server that has accepted none of the recipients."""
-    verdict = max((_recipient_verdict(*reply) for reply in replies), default=Verdict.REFUSED)
+    verdict = max((recipient_verdict(*reply) for reply in replies), default=Verdict.REFUSED)
     codes = sorted({code for code, _ in replies})
     return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}")
 
@@ -118,7 +118,8 @@ def is_recipient_limit(code: int, reply: bytes | str) -> bool:
     return code != 421 and (bool(is_explicit) or (code == 452 and not FULL_MAILBOX.search(text)))
 
 
-def _recipient_verdict(code: int, reply: bytes | str) -> Verdict:
+def recipient_verdict(code: int, reply: bytes | str) -> Verdict:
+    """Judge the refusal of one recipient."""
     text = _words(reply)
     if code in (421, 530):
         return Verdict.UNAVAILABLE

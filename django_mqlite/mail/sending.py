@@ -85,7 +85,7 @@ def _unknown_outcomes(message: Message, envelope: Mapping[str, Any]) -> int:
 def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt:
     """Offer the mail to its next recipients. If some of them stop it, offer it to the others."""
     candidates = recipients = envelope["recipients"]
-    failures = []
+    failures, refused, deferred = [], list[str](), list[str]()
     while True:
         offered = candidates[: envelope.get("round_size")]
         is_whole = len(offered) == len(recipients) and not envelope.get("is_remainder")
@@ -94,13 +94,15 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
         attempt = servers.of(backend).send(Mail(message, envelope["from"], email), backend)
         attempt.unanswered += candidates[len(offered) :]
         if attempt.failure is None:
-            kept = set(candidates)
-            attempt.refused += [recipient for recipient in recipients if recipient not in kept]
+            attempt.refused += refused
+            attempt.deferred += deferred
             return attempt
         failures.append(attempt.failure)
         others = _not_to_blame(attempt, attempt.failure.verdict, candidates)
         if not 0 < len(others) < len(candidates):
             return Attempt(failure=max(failures, key=attrgetter("verdict")))
+        kept, is_final = set(others), attempt.failure.verdict == Verdict.REFUSED
+        (refused if is_final else deferred).extend(name for name in candidates if name not in kept)
         candidates = others
 
 
@@ -112,7 +114,7 @@ def _not_to_blame(attempt: Attempt, verdict: Verdict, candidates: list[str]) -> 
         valid = list(filter(_is_well_formed, candidates))
         if 0 < len(valid) < len(candidates):
             return valid
-    return attempt.unanswered if attempt.refused else []
+    return attempt.unanswered if attempt.refused or attempt.deferred else []
 
 
 def _is_well_formed(recipient: str) -> bool:
@@ -129,31 +131,38 @@ def _is_well_formed(recipient: str) -> bool:
 def _completed(
     message: Message, body: bytes, envelope: Mapping[str, Any], attempt: Attempt
 ) -> HandlerResult:
-    """Complete the message, and in the same transaction enqueue one for the other recipients."""
+    """Complete the message, and in the same transaction enqueue the mail for the others."""
+    if envelope.get("is_remainder") and len(attempt.remaining) >= len(envelope["recipients"]):
+        text = "the real backend sends it to other addresses, which each retry would repeat"
+        raise Reject(REFUSED, text)
+    changes = {"unconfirmed": envelope["unconfirmed"]}
+    if attempt.is_limited:
+        changes["round_size"] = max(len(attempt.sent), MIN_ROUND_SIZE)
+    properties = json.dumps(message.properties) if message.properties else None
     successors = []
-    if remaining := list(dict.fromkeys((*attempt.unanswered, *attempt.refused))):
-        if envelope.get("is_remainder") and len(remaining) >= len(envelope["recipients"]):
-            text = "the real backend sends it to other addresses, which each retry would repeat"
-            raise Reject(REFUSED, text)
-        changes = {"recipients": remaining, "unconfirmed": envelope["unconfirmed"]}
-        if attempt.is_limited:
-            changes["round_size"] = max(len(attempt.sent), MIN_ROUND_SIZE)
-        remainder = new_mail(message.queue, remainder_of(body, changes))
-        properties = json.dumps(message.properties) if message.properties else None
-        successors.append(remainder._replace(priority=message.priority, properties=properties))
+    for recipients in filter(None, _groups(attempt)):
+        new = new_mail(message.queue, remainder_of(body, changes | {"recipients": recipients}))
+        successors.append(new._replace(priority=message.priority, properties=properties))
     record = record_of(envelope, attempt.sent)
     return HandlerResult(outcome=replacing_completion(record, successors))
 
 
+def _groups(attempt: Attempt) -> list[list[str]]:
+    """Separate unknown addresses from those to retry, but not in each round: it copies the mail."""
+    if attempt.unanswered:
+        return [attempt.remaining]
+    deferred = set(attempt.deferred)
+    return [attempt.deferred, [name for name in attempt.refused if name not in deferred]]
+
+
 def _log_sent(message: Message, attempt: Attempt) -> None:
-    remaining = len({*attempt.unanswered, *attempt.refused})
     provider_id = printable(attempt.provider_id[:MAX_ID])
     logger.info(
         "mail #%s <%s> was sent to %d of %d recipients%s",
         message.pk,
         printable(message.correlation_id or ""),
         len(attempt.sent),
-        len(attempt.sent) + remaining,
+        len(attempt.sent) + len(attempt.remaining),
         f", with the provider's id {provider_id}" if provider_id else "",
     )
     if attempt.late_error is not None:

@@ -15,10 +15,13 @@ from .. import timing
 from ..conf import declared_config, get_settings
 from ..exceptions import Retry
 from ..models import Message
+from ..utils.foreign_code import get_logger
 from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
 from .stored import StoredEmail
+
+logger = get_logger("django_mqlite.worker")
 
 CONNECT_TIMEOUT = 30.0
 """Seconds to wait for an SMTP connection if the project sets no timeout."""
@@ -36,7 +39,7 @@ MAX_KINDS = 10
 FIRST_PAUSE_MS, MAX_PAUSE_MS = 5_000, 60_000
 """The time without attempts after a server has refused mail. It doubles with each failure."""
 
-MAX_POSTPONEMENT_MS = 600_000
+MIN_POSTPONEMENT_MS, MAX_POSTPONEMENT_MS = 1_000, 600_000
 
 ACCOUNT = ("host", "port", "username", "password", "use_tls", "use_ssl", "ssl_certfile")
 """The options of an SMTP backend that its connection depends on."""
@@ -80,17 +83,33 @@ class Outage:
         if (affects_all or self._failures >= MAX_FAILURES) and now >= self._until:
             self._pause_ms = min(2 * self._pause_ms or FIRST_PAUSE_MS, MAX_PAUSE_MS)
             self._until = now + self._pause_ms
+            logger.warning(
+                "mail is paused for %d s after %s: %s; waiting mail is postponed",
+                self._pause_ms // 1_000, self._cause, failure.summary,
+            )  # fmt: skip
+
+    def end(self) -> None:
+        if self._until:
+            logger.info("the mail server accepts mail again")
 
     def postpone(self, mail: Mail) -> None:
-        """Raise Retry during a pause. The longer a mail has waited, the later it returns."""
+        """Raise Retry during a pause."""
         now = timing.now_ms()
         is_paused = 0 < self._until - now <= MAX_PAUSE_MS  # the clock may have been set back
         if is_paused and (self._affects_all or mail.kind in self._kinds):
-            waited = now - max(self._since, timing.epoch_ms(mail.message.enqueued_at))
-            # With jitter, so that some mail returns soon after each pause.
-            delay_ms = max(self._until - now, random() * min(2 * waited, MAX_POSTPONEMENT_MS))
             text = f"not attempted, because another mail has just failed with {self._cause}"
-            raise Retry(text, delay=delay_ms / 1_000, counts=False)
+            raise Retry(text, delay=self._delay_ms(mail.message, now) / 1_000, counts=False)
+
+    def _delay_ms(self, message: Message, now: int) -> float:
+        """Return a new mail soon, because another worker may be able to send it.
+
+        In a long outage, the delay outgrows the pause, and sooner for bulk mail: each postponement
+        is a write, and only 1,000 of them are not counted as attempts.
+        """
+        waited = now - max(self._since, timing.epoch_ms(message.enqueued_at))
+        share = random() / 2 if message.priority < 0 else 0.05
+        delay_ms = max(min(waited, self._until - now), share * waited, MIN_POSTPONEMENT_MS)
+        return min(delay_ms, MAX_POSTPONEMENT_MS)
 
 
 class NotConnected(Exception):
@@ -238,6 +257,7 @@ class Server:
     def _record(self, mail: Mail, attempt: Attempt) -> Attempt:
         with self._changed:
             if attempt.sent:
+                self._outage.end()
                 self._outage = Outage()
             elif attempt.failure and attempt.failure.verdict >= Verdict.UNAVAILABLE:
                 self._outage.record(mail, attempt.failure, affects_all=False)

@@ -55,7 +55,8 @@ def recipients_of(envelope: bytes | str | None) -> list[str]:
 def address_of(recipient: str) -> str:
     """Return the address without the name."""
     _, bracket, address = recipient.rpartition("<")  # parseaddr() fails on a comma in the name
-    return parseaddr(bracket + address)[1] or recipient
+    parsed = parseaddr(bracket + address)[1]
+    return parsed if "@" in parsed else recipient
 
 
 def has_address(recipients: Iterable[str], address: str) -> bool:

@@ -1,5 +1,7 @@
 """Much mail: its order, its queues, and the connections that it takes."""
 
+import logging
+import re
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import timedelta
@@ -213,28 +215,43 @@ def test_mails_that_always_fail_start_no_further_pause(server, as_worker, clock)
     assert (len(server.offered), received(server)) == (7, [ANN])
 
 
-def test_pauses_and_postponements_grow_until_a_success(server, as_worker, clock, monkeypatch):
-    monkeypatch.setattr(servers, "random", lambda: 0.5)
-    server.replies["AUTH"] = ["535 Invalid"] * 99
-    send_many(2)
-    waits = []
-    for seconds in (5, 10, 20, 3_600, 3_600):
+def test_pauses_grow_until_a_success_and_are_logged_once(server, as_worker, clock, caplog):
+    caplog.set_level(logging.INFO, "django_mqlite")
+    server.replies["AUTH"] = ["535 Invalid"] * 6
+    send_many(9)
+    for _ in range(7):
         drain(retries=False)
-        send(ANN)
-        drain(retries=False)
-        waits.append((Message.objects.latest("pk").visible_at - clock.now).total_seconds())
-        clock.advance(seconds)
-    drain(retries=False)
-    assert waits == [5, 10, 20, 40, 60]
-    assert Message.objects.latest("pk").visible_at - clock.now == timedelta(minutes=5)
-
-    server.replies = {}
-    drain()
+        clock.advance(3_600)
     server.hang_up()
     server.replies["AUTH"] = ["535 Invalid"]
-    send_many(2)
+    send()
     drain(retries=False)
-    assert Message.objects.latest("pk").visible_at - clock.now == timedelta(seconds=5)
+
+    pauses = re.findall(r"paused for (\d+) s after SMTPAuthenticationError", caplog.text)
+    assert list(map(int, pauses)) == [5, 10, 20, 40, 60, 60, 5]
+    assert caplog.text.count("accepts mail again") == 1
+    assert "not attempted" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("waited", "priority", "delay"),
+    [(0, 0, 1), (7, 0, 7), (100, 0, 10), (1_000, 0, 50), (1_000, -1, 250), (100_000, 0, 600)],
+)
+def test_postponement_grows_with_the_wait(
+    server, as_worker, clock, monkeypatch, waited, priority, delay
+):
+    monkeypatch.setattr(servers, "random", lambda: 0.5)
+    server.replies["AUTH"] = ["535 Invalid"] * 2
+    send(BOB)
+    drain(retries=False)
+    email_to(ANN, mqlite_priority=priority).send()
+    clock.advance(waited)
+    email_to(EVE, mqlite_priority=1).send()  # starts the second pause, if the first is over
+
+    drain(retries=False)
+
+    ann = Message.objects.order_by("pk")[1]
+    assert (ann.visible_at - clock.now, ann.delivery_count) == (timedelta(seconds=delay), 0)
 
 
 @pytest.mark.parametrize("reply", ["450 Greylisted", "550 This mailbox is suspended"])

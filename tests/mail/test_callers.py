@@ -180,7 +180,7 @@ def test_fail_silently_hides_the_refusal_of_an_error_report(server):
 
 
 CREDENTIALS = {
-    "password": "hunter2", "smtp_password": b"hunter2", "apiKey": "hunter2",
+    "password": "hunter2", "password1": b"hunter2", "apiKey": "hunter2",
     "auth": ("shop", "hunter2"), "account": {"logins": [{"secret": "hunter2"}]},
     "esp_extra": {"server_token": "hunter2"},
 }  # fmt: skip

@@ -48,6 +48,7 @@ def test_smtp_mailer_without_a_host_fails_the_check(use_backend):
         ({"host": None}, []),
         ({"host": "smtp://shop:hunter2@smtp.example.com"}, ["mqlite.W045"]),
         ({"host": "smtp.example.com:587"}, ["mqlite.W045"]),
+        ({"use_tls": "False"}, ["mqlite.W045"]),
         ({"port": 70_000}, ["mqlite.W045"]),
         ({"timeout": "30"}, ["mqlite.W045"]),
         ({"ssl_keyfile": "key.pem"}, ["mqlite.W045"]),
@@ -62,6 +63,14 @@ def test_smtp_options_are_checked(use_backend, options, expected):
 
     assert ids() == expected
     assert "hunter2" not in str(checks.run_checks(tags=["mqlite"], databases=[]))
+
+
+def test_sender_with_an_unquoted_comma_is_reported(queued, settings):
+    settings.DEFAULT_FROM_EMAIL = '"Shop, Inc" <shop@example.com>'
+    assert ids() == []
+
+    settings.DEFAULT_FROM_EMAIL = "Shop, Inc <shop@example.com>"
+    assert ids() == ["mqlite.W045"]
 
 
 def test_missing_api_key_is_reported_only_for_a_deployment(use_backend):
@@ -85,5 +94,10 @@ if HAS_MAILERS:
     def test_unknown_option_fails_the_check(queued, settings, path, real):
         options = {"backend": real, "host": "smtp.example.com", "user": "shop"}
         settings.MAILERS = {"default": {"BACKEND": path, "OPTIONS": options}}
+
+        assert ids() == ["mqlite.E025"]
+
+    def test_smtp_option_of_anymail_fails_the_check(use_backend):
+        use_backend(MAILGUN, api_key="key", host="smtp.example.com")
 
         assert ids() == ["mqlite.E025"]

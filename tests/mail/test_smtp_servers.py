@@ -74,6 +74,15 @@ def test_recipient_has_one_copy_or_a_dead_letter(server, request, caplog, name, 
     assert "@example.com" not in caplog.text
 
 
+def test_unknown_address_is_not_retried_with_a_full_mailbox(server):
+    server.replies = {BOB: ["550 Unknown"] * 9, EVE: ["552 5.2.2 Mailbox full"] * 9}
+    send(*ALL, "bob@")
+
+    drain(retries=False)
+
+    assert unsent() == {"waiting": [EVE], "MailRefused": [BOB, "bob@"]}
+
+
 def test_slow_confirmation_outlasts_the_timeout_of_the_project(server, login):
     login(timeout=0.3)
     server.replies["DATA"] = [LATE] * 9
