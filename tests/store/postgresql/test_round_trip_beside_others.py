@@ -13,6 +13,7 @@ from django_mqlite.store.postgresql.locks import LINES
 from django_mqlite.store.postgresql.round_trip import RoundTrip
 from django_mqlite.transactions import is_lock_timeout, service_connection, short_lock_waits
 from django_mqlite.types import Completion
+from django_mqlite.verbs.delivery import claim_rows
 from django_mqlite.verbs.delivery.scan_positions import MANY_ENTRIES, ScanPositions
 from django_mqlite.verbs.delivery.settle import Settlement
 from tests.store.postgresql.round_trips import round_trip, round_trips, states
@@ -92,9 +93,9 @@ def test_enqueue_and_a_busy_cycle_take_one_round_trip_each(make_queue, plain, ex
     assert (len(of_enqueue), len(of_cycle)) == (1, expected)
 
 
-def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, settings):
+def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, monkeypatch):
     make_queue("limited", max_in_flight=9)
-    settings.MQLITE = {"MAX_BODY_BYTES": 32 * 1024 * 1024}  # three messages per statement
+    monkeypatch.setattr(claim_rows, "LARGE_BYTES", 32 * 1024 * 1024)  # three messages per statement
     for name in ("jobs", "limited"):
         enqueue_many(name, range(9))
     positions = ScanPositions()
