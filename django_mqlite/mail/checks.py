@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.mail.backends import smtp
 
 from ..checks import settings_are_valid
-from ..extensions.mail import mailers
+from ..extensions.mail import mailers, uses_mail
 from ..utils.foreign_code import safe_repr
 from .mailers import (
     PRIORITY,
@@ -55,7 +55,7 @@ def check_real_backends(**_: Any) -> list[CheckMessage]:
 def _queueing_mailers() -> Iterator[str | None]:
     if not settings_are_valid():
         return
-    if not mailers():
+    if not mailers() and uses_mail():
         yield None
     for alias, entry in mailers().items():
         with suppress(ImportError, TypeError):  # not our backend
