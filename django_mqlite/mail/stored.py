@@ -19,7 +19,8 @@ from .credentials import MAX_DEPTH, has_credential
 from .mailers import ROUTING
 from .values import decode, encode, flatten
 
-VERSION = 1
+VERSION, REMAINDER_VERSION = 1, 2
+"""A worker of 0.3.0 refuses the second. Through an HTTP API, it would send to everyone again."""
 
 ATTRIBUTES = (
     "subject", "body", "from_email", "to", "cc", "bcc", "reply_to", "extra_headers", "attachments",
@@ -71,7 +72,8 @@ def body_of(email: EmailMessage, mailer: str | None) -> bytes:
 
 def remainder_of(body: bytes, changes: Mapping[str, Any]) -> bytes:
     """Return the same mail, with the same headers, for only the `recipients` of the changes."""
-    envelope = read_envelope(body) | {"overrides_recipients": True, "is_remainder": True, **changes}
+    marks = {"version": REMAINDER_VERSION, "overrides_recipients": True, "is_remainder": True}
+    envelope = read_envelope(body) | marks | changes
     return json.dumps(envelope).encode() + memoryview(body)[body.index(b"\n") :]
 
 
@@ -142,7 +144,7 @@ class StoredEmail(EmailMultiAlternatives):
     def __init__(self, body: bytes, only: Sequence[str] | None = None) -> None:
         super().__init__()
         self._envelope, content = map(json.loads, body.splitlines())
-        if self._envelope["version"] != VERSION:
+        if self._envelope["version"] not in (VERSION, REMAINDER_VERSION):
             raise ValueError("The mail was stored by a newer release of django-mqlite.")
         self._mime = decode(content.get("mime"))
         vars(self).update({name: decode(value) for name, value in content["attributes"].items()})

@@ -116,8 +116,9 @@ def test_worker_sends_several_of_the_largest_mails_once(site, server):
     assert sorted(server.recipients) == [[ANN], [BOB], [EVE]]
 
 
-def test_celery_worker_sends_mail(project, server):  # noqa: F811
-    project.install_celery(**smtp_settings(server))
+@pytest.mark.parametrize("options", [{}, {"mqlite_queue": "mqlite-mail-news"}])
+def test_celery_worker_sends_mail(project, server, options):  # noqa: F811
+    project.install_celery(MQLITE={"MAIL_OPTIONS": options}, **smtp_settings(server))
 
     assert_worker_sends(project, server, "-m", "celery", "-A", "mysite", "worker", "-c1")
 

@@ -7,7 +7,7 @@ import pytest
 from django.core.mail import EmailMessage
 from django.core.mail.backends import smtp
 
-from django_mqlite.message.mail import MAIL_QUEUE, read_envelope
+from django_mqlite.message.mail import MAIL, MAIL_QUEUE, read_envelope
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 from django_mqlite.verbs.upkeep.sweeps import interrupt
@@ -81,6 +81,27 @@ def test_unknown_address_is_not_retried_with_a_full_mailbox(server):
     drain(retries=False)
 
     assert unsent() == {"waiting": [EVE], "MailRefused": [BOB, "bob@"]}
+
+
+def test_remainder_has_a_version_that_earlier_workers_refuse(server):
+    server.replies[BOB] = ["450 Later"] * 2
+    send(ANN, BOB)
+    assert read_envelope(bytes(Message.objects.get().body))["version"] == 1
+
+    drain(retries=False)
+
+    assert read_envelope(bytes(Message.objects.get().body))["version"] == 2
+
+
+def test_record_of_a_sent_mail_is_never_sent(server):
+    Queue.objects.configure(MAIL_QUEUE, retain_completed="1d")
+    send()
+    drain()
+    Message.objects.enqueue(MAIL_QUEUE, bytes(Message.objects.get().body), content_type=MAIL)
+
+    (copy,) = drain()
+
+    assert (copy.state, server.recipients) == ("dead_lettered", [[ANN]])
 
 
 def test_slow_confirmation_outlasts_the_timeout_of_the_project(server, login):
