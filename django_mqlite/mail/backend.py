@@ -71,7 +71,7 @@ class EmailBackend(QueueingBackend):
         self._direct = self._real_backend() if is_direct else None
 
     def _real_backend(self) -> BaseEmailBackend:
-        # With Django's own `_ignore_unknown_kwargs`, without which some backends refuse these.
+        # The overrides include Django's `_ignore_unknown_kwargs`, so locmem accepts this option.
         silence = {"fail_silently": True} if self.fail_silently else {}
         return real_backend(self.alias, self._overrides | silence)
 

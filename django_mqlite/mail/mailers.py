@@ -20,7 +20,7 @@ QUEUE, PRIORITY = ROUTING = ("mqlite_queue", "mqlite_priority")
 
 
 class QueueingBackend(BaseEmailBackend):
-    """The base of the package's backend, by which it is told from a real one."""
+    """The base class of the package's backend, which distinguishes it from a real one."""
 
 
 def is_queueing(entry: Mapping[str, Any]) -> bool:

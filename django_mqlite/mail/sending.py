@@ -23,7 +23,8 @@ from .attempt import MAX_ID, Attempt
 from .backend import new_mail
 from .failures import Failure, Verdict
 from .mailers import real_backend
-from .servers import Mail, Servers
+from .outages import Mail
+from .servers import Servers
 from .stored import StoredEmail, record_of, remainder_of
 
 logger = get_logger("django_mqlite.worker")

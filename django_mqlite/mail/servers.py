@@ -1,27 +1,22 @@
-"""Keep a worker's SMTP connections open, and leave a server alone while it refuses mail."""
+"""Offer mail to a server, on the few SMTP connections that a worker keeps open."""
 
 import time
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from random import random
 from smtplib import SMTP, SMTPSenderRefused, SMTPServerDisconnected
 from threading import Condition, Thread
-from typing import Any, NamedTuple
+from typing import Any
 
 from django.core.mail.backends import smtp as django_smtp
 
 from .. import timing
 from ..conf import declared_config, get_settings
-from ..exceptions import Retry
 from ..models import Message
-from ..utils.foreign_code import get_logger
 from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
-from .stored import StoredEmail
-
-logger = get_logger("django_mqlite.worker")
+from .outages import MAX_PAUSE_MS, Mail, Outage
 
 CONNECT_TIMEOUT = 30.0
 """Seconds to wait for an SMTP connection if the project sets no timeout."""
@@ -30,86 +25,8 @@ QUIT_TIMEOUT = 1.0
 IDLE_TIMEOUT = 5.0
 """Seconds after which an unused connection is closed. Exchange Online takes a mail every two."""
 
-MAX_FAILURES = 3
-"""After this many failures in a row, the server is at fault rather than the mails."""
-
-MAX_KINDS = 10
-"""If mail fails for more senders and priorities than this, all mail is likely to."""
-
-FIRST_PAUSE_MS, MAX_PAUSE_MS = 5_000, 60_000
-"""The time without attempts after a server has refused mail. It doubles with each failure."""
-
-MIN_POSTPONEMENT_MS, MAX_POSTPONEMENT_MS = 1_000, 600_000
-
 ACCOUNT = ("host", "port", "username", "password", "use_tls", "use_ssl", "ssl_certfile")
 """The options of an SMTP backend that its connection depends on."""
-
-
-class Mail(NamedTuple):
-    """A mail to offer. Each offer creates its own `email`, because a backend may change it."""
-
-    message: Message
-    sender: str
-    email: Callable[[], StoredEmail]
-
-    @property
-    def kind(self) -> Hashable:
-        return self.sender, self.message.priority
-
-
-class Outage:
-    """The failures of a server since its last success, and the pause that follows from them.
-
-    A server may refuse only one newsletter or one sender. Unless it refuses the connection itself,
-    the pause therefore applies to mail with the sender and the priority of a failed one.
-    """
-
-    def __init__(self) -> None:
-        self._failures = self._since = self._until = self._pause_ms = 0
-        self._kinds: set[Hashable] = set()
-        self._affects_all = False
-        self._cause = ""
-
-    def record(self, mail: Mail, failure: Failure, *, affects_all: bool) -> None:
-        """Count a failure, and start a pause if the server is at fault."""
-        if mail.message.delivery_count > 1 and not affects_all:
-            return  # a few mails that always fail would keep the others waiting
-        now = timing.now_ms()
-        self._failures, self._since = self._failures + 1, self._since or now
-        self._affects_all = affects_all or len(self._kinds) == MAX_KINDS
-        if not self._affects_all:
-            self._kinds.add(mail.kind)
-        self._cause = type(failure.error).__name__
-        if (affects_all or self._failures >= MAX_FAILURES) and now >= self._until:
-            self._pause_ms = min(2 * self._pause_ms or FIRST_PAUSE_MS, MAX_PAUSE_MS)
-            self._until = now + self._pause_ms
-            logger.warning(
-                "mail is paused for %d s after %s: %s; waiting mail is postponed",
-                self._pause_ms // 1_000, self._cause, failure.summary,
-            )  # fmt: skip
-
-    def end(self) -> None:
-        if self._until:
-            logger.info("the mail server accepts mail again")
-
-    def postpone(self, mail: Mail) -> None:
-        """Raise Retry during a pause."""
-        now = timing.now_ms()
-        is_paused = 0 < self._until - now <= MAX_PAUSE_MS  # the clock may have been set back
-        if is_paused and (self._affects_all or mail.kind in self._kinds):
-            text = f"not attempted, because another mail has just failed with {self._cause}"
-            raise Retry(text, delay=self._delay_ms(mail.message, now) / 1_000, counts=False)
-
-    def _delay_ms(self, message: Message, now: int) -> float:
-        """Return a new mail soon, because another worker may be able to send it.
-
-        In a long outage, the delay outgrows the pause, and sooner for bulk mail: each postponement
-        is a write, and only 1,000 of them are not counted as attempts.
-        """
-        waited = now - max(self._since, timing.epoch_ms(message.enqueued_at))
-        share = random() / 2 if message.priority < 0 else 0.05
-        delay_ms = max(min(waited, self._until - now), share * waited, MIN_POSTPONEMENT_MS)
-        return min(delay_ms, MAX_POSTPONEMENT_MS)
 
 
 class NotConnected(Exception):
@@ -212,7 +129,7 @@ class Server:
                 self._release(idle, None)
 
     def _may_open(self, message: Message) -> bool:
-        """Connections are opened one by one, so that a wrong password is tried only once."""
+        """Open connections one by one, so that a wrong password is tried only once."""
         queue = message.queue
         limit = (get_settings().queues.get(queue) or declared_config(queue, {}, "")).max_in_flight
         is_full = 0 < limit <= self._in_use or timing.now_ms() < self._full_until
@@ -311,7 +228,7 @@ class Servers:
 
     @contextmanager
     def remembered(self) -> Iterator[None]:
-        """Keep connections and failures from one mail to the next, as drain() must not."""
+        """Keep connections and failures between mails. drain() does not, so tests share none."""
         known: dict[Hashable, Server] = {}
         self._known = known
         try:

@@ -12,7 +12,7 @@ from django.core import mail
 from django.core.mail.backends import smtp
 
 from django_mqlite.exceptions import QueueNotFound
-from django_mqlite.mail import EmailBackend, servers
+from django_mqlite.mail import EmailBackend, outages, servers
 from django_mqlite.message.mail import MAIL_QUEUE
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
@@ -240,7 +240,7 @@ def test_pauses_grow_until_a_success_and_are_logged_once(server, as_worker, cloc
 def test_postponement_grows_with_the_wait(
     server, as_worker, clock, monkeypatch, waited, priority, delay
 ):
-    monkeypatch.setattr(servers, "random", lambda: 0.5)
+    monkeypatch.setattr(outages, "random", lambda: 0.5)
     server.replies["AUTH"] = ["535 Invalid"] * 2
     send(BOB)
     drain(retries=False)
