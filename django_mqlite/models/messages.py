@@ -2,6 +2,7 @@
 
 from datetime import datetime
 from functools import partial
+from threading import get_ident
 from typing import Any, ClassVar
 
 from django.db import models
@@ -164,6 +165,8 @@ class Message(GuardedModel):
         delivery = self.delivery
         if delivery.token is None:
             return None
+        if delivery.is_lost and delivery.is_interruptible and delivery.thread == get_ident():
+            delivery.reveal_loss()
         kind = LostLease if delivery.is_lost else Lease
         return kind(self.queue, self.id, delivery.token)
 

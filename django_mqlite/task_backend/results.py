@@ -159,7 +159,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
     @property
     def lease_lost(self) -> bool:
         """True once the worker knows that the result of this attempt will be ignored."""
-        return self.message.delivery.is_lost
+        return self.message.delivery.reveal_loss()
 
     @property
     def batch(self) -> BatchLike | Any:

@@ -282,8 +282,9 @@ class Attempt:
             self.message.delivery.on_completed, self.message.result = send_succeeded, None
             return _completed_with_none(self.retain_ms)
         check_has_run(value)
+        encode = self.message.delivery.encode_result or encoded_value
         try:
-            encoded = encoded_value(value, typed=self.typed_results)
+            encoded = encode(value, typed=self.typed_results)
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)

@@ -32,7 +32,7 @@ class UnknownType(MqliteError):
 class Missing:
     """A stand-in for a value that a workflow cannot restore. Using it raises the error."""
 
-    def __init__(self, error: Exception) -> None:
+    def __init__(self, error: BaseException) -> None:
         self._error = error
 
     def __repr__(self) -> str:

@@ -22,7 +22,8 @@ from django.utils.duration import duration_iso_string
 
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_name
-from .value_errors import InstanceDoesNotExist, UnknownType
+from .compat import ReturnValueRefused
+from .value_errors import InstanceDoesNotExist, Missing, UnknownType
 
 T = TypeVar("T")
 
@@ -167,7 +168,12 @@ SURROGATES = ValueType(
 )
 """Values that Django's own backends accept, and that are not valid in JSON or UTF-8."""
 
-_by_name = {kind.name: kind for kind in (*BUILT_IN, NOT_FINITE, SURROGATES)}
+UNSTORED = ValueType(
+    name="unstored", cls=Missing, encode=repr, decode=lambda text: Missing(ReturnValueRefused(text))
+)
+"""The result of a workflow's child whose value cannot be stored. Its text is the cause."""
+
+_by_name = {kind.name: kind for kind in (*BUILT_IN, NOT_FINITE, SURROGATES, UNSTORED)}
 _registered: dict[type, ValueType] = {}
 
 PREFIX = "project."

@@ -10,12 +10,14 @@ if typing.TYPE_CHECKING:
     from .batches import Batch, abatch, batch
     from .events import acancel, asend, cancel, send
     from .flow import Flow
+    from .resuming import aresume, resume
     from .runs import workflow
     from .waits import Event
 else:
     _MODULES = {
         **dict.fromkeys(("Batch", "abatch", "batch"), ".batches"),
         **dict.fromkeys(("acancel", "asend", "cancel", "send"), ".events"),
+        **dict.fromkeys(("aresume", "resume"), ".resuming"),
         "Call": "..task_backend",
         "Event": ".waits",
         "Flow": ".flow",
@@ -41,9 +43,11 @@ __all__ = [
     "WorkflowError",
     "abatch",
     "acancel",
+    "aresume",
     "asend",
     "batch",
     "cancel",
+    "resume",
     "send",
     "workflow",
 ]

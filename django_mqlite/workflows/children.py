@@ -1,10 +1,10 @@
-"""Enqueue the children of a step, and read their outcomes."""
+"""Enqueue the children of a step."""
 
 import json
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import Any, cast
+from typing import cast
 
 from django.db import connections
 
@@ -15,10 +15,8 @@ from ..models import Message
 from ..store.rows import Stored
 from ..task_backend import Call, MqliteBackend
 from ..task_backend.bulk import announce, checked_calls, draft_calls, insert_drafts
-from ..task_backend.values import decoded
 from ..types import NewMessage
-from .exceptions import StepOutcome
-from .store import Row, steps_of
+from .store import steps_of
 
 MAX_CHILDREN = 100_000
 """Maximum calls that are added at once, because one transaction stores them."""
@@ -118,23 +116,3 @@ class Children:
     def announce(self) -> None:
         """Send task_enqueued for the stored calls, after the caller's commit if there is one."""
         announce(self._calls, self._messages)
-
-
-def value_of(row: Row) -> Any:
-    """Return the value of a step or a child that has succeeded. It may load model instances."""
-    if row.value is None or row.value == "null":
-        return None
-    return decoded(json.loads(row.value), allow_deleted=True)
-
-
-def outcome_of(row: Row) -> StepOutcome:
-    """Return the outcome of a step or a child that has ended. It may load model instances."""
-    if row.state in ("done", "read"):
-        return StepOutcome(row.child, value_of(row))
-    document = json.loads(row.value or "null")
-    reason, error_class, text = (document.get(key) for key in ("reason", "class", "message"))
-    if reason in ("Discarded", "TTLExpired"):  # the class is that of an earlier attempt
-        error_class = None
-    label = error_class if reason in (None, "MaxDeliveryCountExceeded") else None
-    error = ": ".join(filter(None, (label or reason, text)))
-    return StepOutcome(row.child, error=error, error_class=error_class)

@@ -31,7 +31,7 @@ def send(run: Any, name: str, value: Any = None, *, append: bool = False) -> boo
     if the event is not stored. Raises TypeError or ValueError for an invalid argument.
     """
     name = checked_name(name)
-    if (message := _run_of(run)) is None:
+    if (message := run_of(run)) is None:
         return False
     typed = shared_backend(message.properties.get("backend", "default")).conversion.typed
     try:
@@ -54,7 +54,7 @@ def cancel(run: Any) -> bool:
     Work that has begun ends first. The run then raises Cancelled at its current wait or its next
     step, or succeeds if no step is left. Until it has raised, another call returns False.
     """
-    if (message := _run_of(run)) is None or not store_cancel(str(message._state.db), message.pk):
+    if (message := run_of(run)) is None or not store_cancel(str(message._state.db), message.pk):
         return False
     resume_when_committed(message)
     return True
@@ -87,9 +87,9 @@ def store_event(using: str, run: int, name: str, value: str, *, append: bool = F
     return True
 
 
-def _run_of(run: Any) -> Message | None:
+def run_of(run: Any) -> Message | None:
     """Return the message of a run, or None if it has been deleted."""
-    require_app("Sending to a run or cancelling it")
+    require_app("Acting on a run")
     message = run if isinstance(run, Message) else _message_of(run)
     if message is not None and not is_run(message):
         raise ValueError(

@@ -70,11 +70,24 @@ class WorkflowError(_RunError):
         super().__init__("WorkflowError", description)
 
 
-class UnknownVersion(MqliteError):
-    """The run has recorded a version that this code does not have, so it is postponed."""
+class InDoubt(_RunError):
+    """A step or a child was interrupted, and may have had its effect. It cannot be caught."""
 
-    def __init__(self, name: str, number: int) -> None:
+    def __init__(self, step: str, children: Sequence[int] = ()) -> None:
+        others = f" and {len(children) - 1:,} more" if len(children) > 1 else ""
+        place = f" in #{children[0]}{others}" if children else ""
+        super().__init__(
+            "InDoubt",
+            f"step {step!r} was interrupted{place}, and may have had its effect: resume the run "
+            "as done, as failed, or to retry",
+        )
+
+
+class UnknownVersion(MqliteError):
+    """The run has recorded a version that this code does not follow, so it is postponed."""
+
+    def __init__(self, name: str, number: int, problem: str = "does not call it") -> None:
         self.name, self.number = name, number
         super().__init__(
-            f"The run needs code that calls flow.version({name!r}, {number}) before any new step."
+            f"The run has recorded flow.version({name!r}, {number}), but this code {problem}."
         )

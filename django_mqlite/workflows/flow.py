@@ -16,13 +16,15 @@ from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
 from ..utils.validation import checked_integer
 from .attempts import Attempts
-from .children import Children, listed, outcome_of, value_of
+from .children import Children, listed
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
 from .gathers import check_same_calls, digests_of, join, record_gather
+from .look_ahead import STAND_IN, unknown_version
 from .replay import Replay
 from .restarts import restart_with
 from .store import Row
 from .validation import as_misuse, checked_events, checked_name
+from .values import outcome_of, value_of
 from .waits import Event, deadline_of, event_of, record_wait
 
 P = ParamSpec("P")
@@ -106,17 +108,21 @@ class Flow:
     def version(self, name: str, number: int, *, retired: bool = False) -> int:
         """Return `number`, or 1 if the run passed this point before the call was added.
 
-        Code without this call postpones the run, unless the call was `retired`.
+        Code that does not reach this call postpones the run, unless the call was `retired`.
         """
-        with self._replay.reach(name, "version") as step:
+        replay = self._replay
+        if replay.look_ahead.is_active and name not in replay.history.recorded:
+            return 1  # the run has passed this point
+        with replay.reach(name, "version") as step:
             with as_misuse(name):
                 number = checked_integer(number, "the version")
             if step.state == "open":
-                own = 1 if self._replay.history.may_have_passed else number
+                own = 1 if replay.history.may_have_passed else number
                 state = "done" if retired or own == 1 else "pinned"
                 step = self._journal.record_end(step, state, str(own))
             elif int(step.value or 1) > number:
-                self._replay.postpone(step)
+                replay.postpone(unknown_version(step, f"knows only version {number}"))
+        replay.look_ahead.pass_version(replay.history, step, is_retired=retired)
         return int(step.value or 1)
 
     def idempotency_key(self, name: str) -> str:
@@ -129,6 +135,8 @@ class Flow:
     def _step(self, name: str, function: Any, args: Any, kwargs: Any, *, atomic: bool) -> Any:
         if done := self._replay.pass_done(name, "step"):
             return self._value_of(done)
+        if self._replay.skips(name, "step"):
+            return STAND_IN
         with self._replay.reach(name, "step") as step:
             if step.state == "open":
                 if not callable(function):
@@ -147,6 +155,8 @@ class Flow:
 
     def _gather(self, name: str, given: object, caller: str) -> list[Any]:
         replay = self._replay
+        if replay.skips(name, "gather"):
+            return [STAND_IN] * len(given if isinstance(given, list) else ())
         with replay.reach(name, "gather") as step:
             rows = replay.history.children.pop(name, [])
             with as_misuse(name):
@@ -193,6 +203,8 @@ class Flow:
         replay = self._replay
         if done := replay.pass_done(name, kind):
             return self._value_of(done)
+        if replay.skips(name, kind):
+            return STAND_IN
         with replay.reach(name, kind) as step:
             if step.state == "open":
                 with as_misuse(name):
@@ -222,7 +234,7 @@ class Flow:
         if step.state != "done":
             self._replay.forget_restart()
         if step.state == "failed":
-            self._replay.note_failure(step)
+            self._replay.failures.note(step)
             raise StepFailed(step.name, outcomes)
         if step.state == "unstored":
             return [Missing(StepFailed(step.name, [outcome_of(step)]))]

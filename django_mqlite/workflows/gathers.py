@@ -13,11 +13,13 @@ from ..task_backend.values import Conversion, Encoder
 from ..transactions import write_transaction
 from ..verbs.support.batches import change_ids
 from .cancellation import stop_children
-from .children import Children, outcome_of
-from .exceptions import StepFailed, WorkflowError
+from .children import Children
+from .doubts import mark_children
+from .exceptions import InDoubt, StepFailed, WorkflowError
 from .journal import Journal
-from .redrives import interrupted_runs, reopened_steps
+from .redrives import reopened_steps
 from .store import BATCH, Row
+from .values import outcome_of
 
 MAX_COMPARED = 1_000
 """Maximum calls of a gather whose order is checked, because each replay encodes them."""
@@ -42,7 +44,8 @@ def record_gather(journal: Journal, step: Row, children: Children) -> Row:
 def join(journal: Journal, step: Row) -> Row:
     """End an open gather if all its children have ended; return it.
 
-    If a child workflow has to be resumed first, raise StepFailed and leave the step open.
+    The step stays open if a child is in doubt, which raises InDoubt, or if a child workflow has to
+    be resumed first, which raises StepFailed.
     """
     return journal.retrying(partial(_join, journal, step), partial(journal.find_changed, step))
 
@@ -67,7 +70,8 @@ def _join(journal: Journal, step: Row) -> Row:
         if counts.open:  # a child was redriven
             return step
         failed = _failed_children(journal, step.name) if counts.failed and not is_batch else {}
-        if not (interrupted := interrupted_runs(journal.using, list(failed))):
+        halfway, in_doubt = mark_children(journal.using, journal.run, list(failed.values()))
+        if not (halfway or in_doubt):
             state = "failed" if failed else "done"
             is_due = (
                 (failed or is_batch) and not journal.state.is_shielded and journal.is_cancelled()
@@ -77,8 +81,10 @@ def _join(journal: Journal, step: Row) -> Row:
                 journal.end_request(now)
             steps.end(journal.run, step.name, state, now=now)
             return step._replace(state=state, finished_at=now)
+    if in_doubt:
+        raise InDoubt(step.name, in_doubt)
     journal.update(owes_compensation=True)
-    error = StepFailed(step.name, [outcome_of(failed[interrupted[0]])])
+    error = StepFailed(step.name, [outcome_of(failed[halfway[0]])])
     error.description += ", a workflow that stopped halfway: redrive this run to resume both"
     raise error
 

@@ -57,6 +57,14 @@ class History:
         """Return the versions that the code must know, but has not asked for yet."""
         return [row for row in self._pinned if row.name not in self.reached]
 
+    def successor_of(self, version: Row) -> str | None:
+        """Return the step with an effect that followed this version, which was just reached."""
+        place = max((row.ordinal for row in self._steps if row.name in self.reached), default=0)
+        for row in self.unreached():
+            if row.ordinal > place and row.started_at >= version.started_at:
+                return row.name if row.kind in WORK else None
+        return min(self.begun - self.reached - {UNKNOWN_STEP}, default=None)
+
     @property
     def may_have_passed(self) -> bool:
         """True unless the run is certainly at this point for the first time."""

@@ -1,9 +1,10 @@
 """The delivery of a child: keep its value, store the siblings that it adds, and wake its run."""
 
+from asyncio import Task, current_task
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from asgiref.sync import sync_to_async
 from django.db import connections
@@ -21,7 +22,9 @@ from .exceptions import WorkflowError
 from .journal import retrying_database_errors
 from .store import steps_of
 from .sweep import discard_unstarted, wake_parents
+from .timeouts import accept_late_return
 from .validation import as_misuse
+from .values import encoded_result
 
 
 class Member(Batch):
@@ -34,6 +37,7 @@ class Member(Batch):
 
     def __enter__(self) -> Self:
         self._message.delivery.batch = self
+        self._message.delivery.encode_result = partial(encoded_result, self._message)
         return self
 
     def __exit__(self, *details: object) -> None:
@@ -58,12 +62,15 @@ def as_member(handler: Handler) -> Handler:
 def _run(function: Any, message: Message) -> HandlerResult:
     with Member(message) as member:
         result = function(message)
+    accept_late_return(message)
     return _finish(message, result, member.siblings)
 
 
 async def _arun(function: Any, message: Message) -> HandlerResult:
     with Member(message) as member:
         result = await function(message)
+    if not cast(Task[object], current_task()).cancelling():  # it has blocked its event loop
+        accept_late_return(message)
     if member.siblings:
         return await sync_to_async(_finish)(message, result, member.siblings)
     return _finish(message, result, [])

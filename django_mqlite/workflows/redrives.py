@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import cache
+from typing import Any
 
 from django.db import connections
 from django.db.models import Max, Q, QuerySet
@@ -12,7 +13,7 @@ from ..types import UNFINISHED, State
 from ..verbs.support.batches import BATCH as QUERY_SIZE
 from .models import Step
 from .run_state import RunState
-from .store import CANCEL, STATE, steps_of
+from .store import CANCEL, IN_DOUBT, STATE, steps_of
 
 NO_CALLBACK = "django_mqlite.workflows.batches.end_of_batch"
 
@@ -20,14 +21,14 @@ OUTCOMES = ("StepFailed", "WaitTimeout", "Cancelled")
 
 FAILURES = (
     "MaxDeliveryCountExceeded", "NotRetried", "WorkflowError", "InstanceDoesNotExist", "Discarded",
-    "TTLExpired",
+    "TTLExpired", "InDoubt",
 )  # fmt: skip
 """The reasons of a dead letter that the workflow has not chosen as its end."""
 
 INTERRUPTIONS = (
     "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted", "TimeoutError", "JournalError",
     "UnknownTask", "UnknownType", "UnknownVersion", "WorkflowError", "OperationalError",
-    "InterfaceError", "ConnectionError",
+    "InterfaceError", "ConnectionError", "InDoubt",
 )  # fmt: skip
 """The classes of the errors that end a run by accident, and not by its own decision."""
 
@@ -109,12 +110,22 @@ class Family:
     def __init__(self, using: str, redriven: Sequence[int] = ()) -> None:
         self._using, self._redriven = using, set(redriven)
         self._steps = steps_of(connections[using])
+        self._decisions: dict[Any, str | None] = {}
         self._parent, self._find = cache(self._steps.parent), cache(self._steps.find)
         self._reopened = cache(lambda run: reopened_steps(using, run))
         runs = Message.objects.using(using).only(
             "state", "subject", "reply_to", "dead_letter_reason"
         )
         self._run = cache(lambda run: runs.filter(pk=run).first())
+
+    def _decision(self, child: int) -> str | None:
+        """Return "done" or "failed" if an operator has resumed the child's run with that."""
+        if child not in self._decisions:
+            ids = {child, *self._redriven} - self._decisions.keys()
+            rows = Step.objects.using(self._using).filter(child__in=ids)
+            rows = rows.filter(Q(state="done") | Q(value__contains=f'"{IN_DOUBT}": false'))
+            self._decisions |= dict.fromkeys(ids) | dict(rows.values_list("child", "state"))
+        return self._decisions[child]
 
     def step_of(self, child: int) -> tuple[int, str] | None:
         """Return the run and the step of a child, or None if the run was deleted."""
@@ -131,13 +142,17 @@ class Family:
     def left_behind(self, children: Sequence[int]) -> list[int]:
         """Return the children whose redrive would do work that their run no longer expects."""
         others = [id for id in children if not (self.is_awaited(id) or self.is_independent(id))]
-        compensating = set(filter(self._only_compensates, interrupted_runs(self._using, others)))
+        undecided = [id for id in others if not self._decision(id)]
+        compensating = set(filter(self._only_compensates, interrupted_runs(self._using, undecided)))
         return [id for id in others if id not in compensating]
 
     def is_awaited(self, child: int, *, stays_dead: bool = False) -> bool:
         """Return whether every ancestor will learn a new outcome before it acts on the old one."""
         step = self.step_of(child)
         if step is None or (run := self._run(step[0])) is None or self._is_cancelling(run.pk):
+            return False
+        decision = self._decision(child)
+        if decision == "done" or (decision and run.state in UNFINISHED):
             return False
         if run.state in UNFINISHED:
             row = self._find(*step)

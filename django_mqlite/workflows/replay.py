@@ -1,10 +1,8 @@
 """One delivery of a run: find its recorded steps, enforce the rules, and end the delivery."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from traceback import walk_tb
-from types import CodeType, FrameType
 from typing import NoReturn
 
 from django.db import connections
@@ -15,14 +13,16 @@ from ..logs import queue_and_task
 from ..transactions import in_callers_transaction
 from ..utils.foreign_code import get_logger
 from .exceptions import Cancelled, StepFailed, UnknownVersion, WorkflowError
+from .failures import Failures
 from .gathers import has_open_children
 from .history import History
 from .journal import Journal
+from .look_ahead import EndOfLookAhead, LookAhead, unknown_version
 from .restarts import Restart
 from .run_state import UNKNOWN_STEP
-from .shields import OUTCOMES, WORK, Shields, chain_of
-from .source import CLEANUP, Block, versions_in
-from .store import Row
+from .shields import OUTCOMES, WORK, Shields
+from .source import CLEANUP, Block
+from .store import STATE, Row
 from .validation import as_misuse, checked_name
 
 logger = get_logger("django_mqlite.tasks")
@@ -31,6 +31,9 @@ MAX_STEPS = 10_000
 """Maximum steps of a run, because each delivery reads and replays all of them."""
 
 UNUSED_RESTART = "The workflow itself must return the restart: write `return flow.restart(…)`."
+
+AT_ONCE = Row(STATE, "state", "open", due=1)
+"""A wait that is due in the past, so that the run goes on in a new delivery."""
 
 
 class Suspension(BaseException):
@@ -42,20 +45,18 @@ class DeliveryAborted(BaseException):
 
 
 class Replay:
-    """The progress of a delivery through the workflow's function, whose code is `code`."""
+    """The progress of a delivery through the workflow's function."""
 
-    def __init__(self, journal: Journal, code: CodeType) -> None:
+    def __init__(self, journal: Journal) -> None:
         self.journal = journal
         self.history = History(journal.load(), journal.state)
         self.shields = Shields(Replay._call.__code__)
-        self._code = code
+        self.failures = Failures(journal, self.shields)
+        self.look_ahead = LookAhead(journal, self.shields)
         self._running: str | None = None
         self._waits_at: Row | None = None
         self._error: BaseException | None = None
-        self._failed_cleanups: list[tuple[Row, bool]] = []
-        self._cancellable_failure: Row | None = None
         self._cancels_at: Row | None = None
-        self._versions_since_step: list[str] = []
         self._owes_restart = False
 
     def run(self, function: Callable[[], object]) -> object:
@@ -63,10 +64,11 @@ class Replay:
         try:
             value = self._call_or_cancel(function)
         except Exception as error:
-            self._check_versions(frame for frame, _ in walk_tb(error.__traceback__))
-            self._reopen_cleanups(error)
-            self._retire_last_versions(error)
+            self._check_versions(f"raises {type(error).__name__} before that call")
+            self.failures.prepare_redrive(error, last=self.history.ordinal)
             raise
+        if self.look_ahead.is_active:
+            self._conclude_look_ahead()
         if self._error is not None:
             raise self._error
         if self._waits_at is None:
@@ -105,7 +107,7 @@ class Replay:
         try:
             return self._call(function)
         except StepFailed as error:
-            failure, step = error, self._cancellable_failure
+            failure, step = error, self.failures.cancellable
             if not (step and step.name == error.step and self.journal.is_cancelled()):
                 raise
         self.history = History(self.journal.load(), self.journal.state)
@@ -126,14 +128,17 @@ class Replay:
     def _call(self, function: Callable[[], object]) -> object:
         try:
             value = function()
-        except (Suspension, DeliveryAborted) as stop:
+        except (Suspension, DeliveryAborted, EndOfLookAhead) as stop:
             if self._error is not None:
                 _prepend_traceback(self._error, stop)
             return None
         except Exception:
-            if self._error is None:  # otherwise the workflow has replaced a DeliveryAborted
+            # The workflow may have replaced a DeliveryAborted, or missed a step that was skipped.
+            if self._error is None and not self.look_ahead.is_active:
                 raise
             return None
+        finally:
+            self.look_ahead.allow_writes()
         if self._waits_at is not None:
             raise WorkflowError(
                 f"The workflow caught its suspension at step {self._waits_at.name!r} and "
@@ -143,7 +148,7 @@ class Replay:
 
     def _finish(self) -> None:
         """Check a run whose function has returned."""
-        self._check_versions(())
+        self._check_versions("returns without that call")
         self._record_reaction()
         self._await_unreached_children()
         if names := self.history.steps_ahead:
@@ -163,30 +168,6 @@ class Replay:
             ):
                 self.suspend_if_open(step)
 
-    def note_failure(self, step: Row) -> None:
-        """Remember the place in the workflow at which this step raises StepFailed."""
-        self._cancellable_failure = None if self.shields.cover(step.kind) else step
-        if self.shields.is_compensating():
-            self._failed_cleanups.append((step, self.shields.is_irreplaceable()))
-
-    def _reopen_cleanups(self, error: BaseException) -> None:
-        """Make the failed compensations the last steps, which are those that a redrive reopens."""
-        names = {cause.step for cause in chain_of(error) if isinstance(cause, StepFailed)}
-        last = self.history.ordinal
-        if steps := [step for step, _ in self._failed_cleanups if step.name in names]:
-            self.journal.update(owes_compensation=True, begun=tuple(step.name for step in steps))
-            for step in steps:
-                self.journal.save(step._replace(ordinal=last))
-
-    def _retire_last_versions(self, error: BaseException) -> None:
-        """Retire the versions after a failed last step: if a redrive succeeds, it skips them."""
-        journal = self.journal
-        has_failed_step = any(isinstance(cause, StepFailed) for cause in chain_of(error))
-        if self._versions_since_step and has_failed_step and journal.is_last_attempt(error):
-            for name in self._versions_since_step:
-                if version := journal.retrying(partial(journal.steps.find, journal.run, name)):
-                    journal.save(version._replace(state="done"))
-
     def pass_done(self, name: str, kind: str) -> Row | None:
         """Pass a step that has succeeded, and return it; None if the step needs reach().
 
@@ -196,11 +177,17 @@ class Replay:
         step = history.recorded.get(name) if type(name) is str else None
         if step is None or step.state != "done" or step.kind != kind or name in history.reached:
             return None
-        is_unusual = self._cancellable_failure or self._failed_cleanups or self._versions_since_step
+        is_unusual = self.failures.is_pending or self.look_ahead.is_active
         if is_unusual or self._running or self._waits_at or self._error is not None:
             return None
         history.reached.add(name)
         return step
+
+    def skips(self, name: str, kind: str) -> bool:
+        """Return whether the step must not run yet, because the replay has to look ahead."""
+        self.raise_if_ending()
+        is_valid = self._running is None and isinstance(name, str)  # or else reach() reports it
+        return is_valid and self.look_ahead.skips(self.history, name, kind)
 
     @contextmanager
     def reach(self, name: str, kind: str) -> Iterator[Row]:
@@ -216,7 +203,7 @@ class Replay:
             step = self._checked_step(name, kind)
             self._running = name
             yield step
-        except (Suspension, DeliveryAborted):
+        except (Suspension, DeliveryAborted, EndOfLookAhead):
             raise
         except BaseException as error:  # noqa: BLE001 - run() raises it
             raise self.abort(error) from None
@@ -226,24 +213,14 @@ class Replay:
     def _checked_step(self, name: str, kind: str) -> Row:
         history = self.history
         recorded, has_begun = history.recorded.get(name), name in self.journal.state.begun
-        # An open gather has already started its children.
-        is_replayed = (
-            recorded and recorded.kind == kind and (recorded.state != "open" or kind == "gather")
-        )
-        if not (kind == "version" or is_replayed or has_begun):
-            self._check_versions(self.shields.frames())
         self._check(name, kind)
         if not (recorded or has_begun):
             self._check_direction(name)
             if kind != "version":
                 self._check_inserted(name)
-        has_failed = self._cancellable_failure or self._failed_cleanups
-        if has_failed and Block.FINALLY not in self.shields.blocks():  # the workflow reacts to it
-            self._cancellable_failure = None
-            self._failed_cleanups = [(step, kept) for step, kept in self._failed_cleanups if kept]
+        self.failures.reach(name, kind)
         if not recorded:
             self._record_reaction()
-        self._versions_since_step = [*self._versions_since_step, name] if kind == "version" else []
         return history.reach(name, kind)
 
     def _check_direction(self, name: str) -> None:
@@ -277,18 +254,21 @@ class Replay:
                 f"reached step {ahead[0]!r}: guard the new step with flow.version()."
             )
 
-    def _check_versions(self, frames: Iterable[FrameType]) -> None:
-        """Postpone the run if it has a version that none of the running functions asks for."""
-        if versions := self.history.unreached_versions():
-            functions = [(self._code, {}), *((frame.f_code, frame.f_globals) for frame in frames)]
-            known = [name for function in functions for name in versions_in(*function)]
-            for version in versions:
-                if version.name not in known:
-                    self.postpone(version)
+    def _check_versions(self, problem: str) -> None:
+        """Postpone a run that ends without one of its versions, unless at an inserted step."""
+        versions = self.history.unreached_versions()
+        if versions and self.history.reached.isdisjoint(self.journal.state.inserted):
+            self.postpone(unknown_version(versions[0], problem))
 
-    def postpone(self, version: Row) -> NoReturn:
+    def _conclude_look_ahead(self) -> None:
+        """Postpone the run, or let its next delivery run the steps that this one has skipped."""
+        if doubt := self.look_ahead.doubt:
+            self.postpone(self._error if isinstance(self._error, UnknownVersion) else doubt)
+        self.journal.update(inserted=(*self.journal.state.inserted, *self.look_ahead.skipped))
+        self._waits_at = AT_ONCE
+
+    def postpone(self, error: UnknownVersion) -> NoReturn:
         """End the delivery without counting it, so that a worker with newer code can take over."""
-        error = UnknownVersion(version.name, int(version.value or 1))
         self.journal.update(warning=str(error))
         self.journal.retrying(partial(postpone, self.journal.message))
         raise error
@@ -306,9 +286,10 @@ class Replay:
         is_inserted = step.kind in WORK and self.history.has_work_ahead
         return step.name in self.history.begun or is_inserted or self.shields.cover(step.kind)
 
-    def begin(self, step: Row) -> None:
+    def begin(self, step: Row, *, interrupted: tuple[str, ...]) -> None:
         """Store that the function of the step is about to be called."""
-        self.journal.update(begun=(*self._begun_ahead(), step.name), ordinal=step.ordinal)
+        begun = (*self._begun_ahead(), step.name)
+        self.journal.update(begun=begun, interrupted=interrupted, ordinal=step.ordinal)
 
     def prepare_wait(self, step: Row) -> None:
         """Store what send(), cancel() and the sweep must know while the run waits at the step."""
@@ -361,6 +342,7 @@ class Replay:
             raise DeliveryAborted
         if self._waits_at is not None:
             raise Suspension
+        self.look_ahead.raise_if_ended()
 
 
 def _prepend_traceback(error: BaseException, stop: BaseException) -> None:

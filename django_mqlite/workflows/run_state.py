@@ -1,7 +1,7 @@
 """The facts about a run that its recorded steps do not show."""
 
 import json
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from .. import timing
 from .store import STATE, Row
@@ -15,11 +15,14 @@ class RunState(NamedTuple):
 
     `begun`: the steps whose function has been called. Those that are not recorded may have had
     their effect. They have no row of their own, because a worker of 0.2.0 could not end it.
+    `interrupted`: those with an attempt that has neither returned nor raised, as the running one.
+    It is None if an earlier release has stored the state; see `interrupted_steps()`.
     `ordinal`: that of the step that began last. It keeps a redrive from reopening an earlier one.
     `is_shielded`: a cancellation does not affect the current wait or the open children.
     `is_receiving`: the run waits in receive(), so every new event wakes it.
     `owes_compensation`: the last delivery ended because a compensation, or a child's, had failed.
     `ahead`: recorded work, and the steps after it, in front of which new code has put a step.
+    `inserted`: new steps after which a replay has found the run's versions; see look_ahead.py.
     `undoing`: the first step of a cleanup after an error in the workflow's own code.
     `warning`: the way in which the code of the last delivery did not match the recorded steps.
     `restarts`: how often flow.restart() has deleted the steps.
@@ -27,11 +30,13 @@ class RunState(NamedTuple):
     """
 
     begun: tuple[str, ...] = ()
+    interrupted: tuple[str, ...] | None = None
     ordinal: int = 0
     is_shielded: bool = False
     is_receiving: bool = False
     owes_compensation: bool = False
     ahead: tuple[str, ...] = ()
+    inserted: tuple[str, ...] = ()
     undoing: str = ""
     warning: str = ""
     restarts: int = 0
@@ -41,8 +46,12 @@ class RunState(NamedTuple):
     def from_json(cls, value: str | None) -> Self:
         """Return the state that as_row() has stored, without fields of a later release."""
         stored = json.loads(value or "{}")
-        state = cls(**{name: stored[name] for name in cls._fields if name in stored})
-        return state._replace(begun=tuple(state.begun), ahead=tuple(state.ahead))
+        fields: dict[str, Any] = {
+            name: tuple(field) if isinstance(field, list) else field
+            for name, field in stored.items()
+            if name in cls._fields
+        }
+        return cls(**fields)
 
     def as_row(self) -> Row:
         """Return the row to store."""

@@ -26,6 +26,7 @@ from .models import Step
 from .replay import Replay
 from .source import source_of
 from .store import steps_of
+from .timeouts import accept_late_return
 from .validation import require_app
 
 P = ParamSpec("P")
@@ -46,8 +47,7 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
         return partial(workflow, **options)
     _check_function(function, options)
     require_app("@workflow")
-    code = getattr(inspect.unwrap(function), "__code__", function.__code__)
-    source_of(code.co_filename)
+    source_of(getattr(inspect.unwrap(function), "__code__", function.__code__).co_filename)
 
     @wraps(function)
     def run(context: Any = None, /, *args: Any, **kwargs: Any) -> object:
@@ -59,8 +59,10 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
         journal = Journal(context.message)
         if not is_run(context.message):
             journal.mark_as_run()
-        replay = Replay(journal, code)
-        return replay.run(partial(function, Flow(context, replay), *args, **kwargs))
+        replay = Replay(journal)
+        value = replay.run(partial(function, Flow(context, replay), *args, **kwargs))
+        accept_late_return(context.message)
+        return value
 
     # The framework requires the name "context", and calls are checked against this signature.
     signature = inspect.signature(function)

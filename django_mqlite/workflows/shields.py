@@ -23,7 +23,7 @@ class Shields:
         self._caller = caller
         self._outer_error = sys.exception()  # drain() may be called in an `except` block
 
-    def frames(self) -> Iterator[FrameType]:
+    def _frames(self) -> Iterator[FrameType]:
         """Yield the running functions of the workflow, from the inside out."""
         frame = inspect.currentframe()
         while frame is not None and frame.f_code is not self._caller:
@@ -46,7 +46,7 @@ class Shields:
 
     def blocks(self) -> list[Block]:
         """Return the blocks around the step, from the inside out."""
-        return list(enclosing_blocks(self.frames()))
+        return list(enclosing_blocks(self._frames()))
 
     def handles(self, classes: type | tuple[type, ...]) -> bool:
         """Return whether the workflow is handling an error of one of these classes."""
@@ -59,6 +59,14 @@ class Shields:
     def is_irreplaceable(self) -> bool:
         """Return whether a failure here would end the cleanup after an error unfinished."""
         return self.handles(BaseException) and bool(CLEANUP.intersection(self.blocks()[:1]))
+
+    def is_in_cleanup(self) -> bool:
+        """Return whether the workflow is certainly winding down."""
+        return self.handles(Cancelled) or bool(CLEANUP.intersection(self.blocks()))
+
+    def handled_steps(self) -> set[str]:
+        """Return the names of the steps whose errors the workflow is handling."""
+        return {error.step for error in self._errors() if isinstance(error, OUTCOMES)}
 
     def own_error(self) -> BaseException | None:
         """Return the error that the workflow is handling, unless a step has raised it."""

@@ -1,17 +1,15 @@
-"""Inspect the code around a step, for two facts that Python does not expose at run time.
+"""Find the `try` blocks around a step, which Python does not expose at run time.
 
 A `finally` block that is entered without an exception looks like any other code, yet a cancellation
-must not interrupt it. And at a new step, a replay cannot see a call of version() that comes later.
+must not interrupt it.
 """
 
 import ast
-import dis
 import linecache
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from functools import cache
-from itertools import pairwise
-from types import CodeType, FrameType
+from types import FrameType
 
 
 class Block(Enum):
@@ -75,13 +73,3 @@ def _parts_of(node: ast.Try | ast.TryStar) -> Iterator[tuple[list[ast.stmt], Blo
             yield handler.body, Block.UNDOING
         elif isinstance(last, ast.Return) and isinstance(last.value, ast.Constant | None):
             yield handler.body, Block.RETURNING
-
-
-def versions_in(code: CodeType, constants: Mapping[str, object]) -> Iterator[object]:
-    """Yield the names in the calls of version(). Only the loaded code can be trusted for this."""
-    for method, argument in pairwise(dis.get_instructions(code)):
-        if method.opname in ("LOAD_METHOD", "LOAD_ATTR") and method.argval == "version":
-            if argument.opname == "LOAD_CONST":
-                yield argument.argval
-            elif argument.opname == "LOAD_GLOBAL":
-                yield constants.get(argument.argval)

@@ -1,9 +1,10 @@
 """The manual's saga in several shapes and two versions, with providers that fail at random.
 
-It uses only the API of 0.2.0, so that the same test can be run against that release.
+It uses only the API of 0.2.0, so that the same test can be run against earlier releases.
 """
 
 from collections import defaultdict
+from datetime import date
 
 from django_mqlite.models import Message
 from django_mqlite.task_backend.compat import task
@@ -11,35 +12,51 @@ from django_mqlite.workflows import Call, Cancelled, StepFailed, WaitTimeout, ca
 
 UNDONE = (StepFailed, WaitTimeout, Cancelled)
 
+TIMEOUT = 20
+
+ENDS = ["date", "object", "late return", "discard", "late crash"]
+"""The ways in which a request ends after it has had its effect."""
+
 
 class World:
     """The providers, which honor idempotency keys, and the version of the next worker's code."""
 
-    def reset(self, random):
-        self.random = random
+    def reset(self, random, clock):
+        self.random, self.clock = random, clock
         self.ledger = defaultdict(list)
-        self.keys, self.down = set(), set()
+        self.keys, self.unanswered, self.down = set(), set(), set()
         self.runs, self.roots = {}, {}
         self.version, self.is_calm = 1, False
 
+    def has_flag(self):
+        """Return whether the feature flag is on in the worker that happens to ask."""
+        return self.random.random() < 0.7
+
     def request(self, context, action, order, key):
         # No queue can tell a shipment whose every reply is lost from one that has failed.
-        is_shipment = action in ("ship", "reserve")
-        if is_shipment and key in self.keys:
-            return
-        faults = ["crash", "cancel", *[None] * 8]
-        if context.message.delivery_count == 1 or not is_shipment:
-            faults += ["late crash", "lost reply"]
+        is_shipment, message = action in ("ship", "reserve"), context.message
+        if is_shipment and key in self.unanswered:
+            return None
+        faults = ["crash", "cancel", *ENDS, *[None] * 8]
+        if message.delivery_count == 1 or not is_shipment:
+            faults += ["lost reply"]
         fault = None if self.is_calm else self.random.choice(faults)
         if fault == "cancel":
             cancel(self.roots[order])
         if action not in self.down and fault != "crash" and key not in self.keys:
             self.keys.add(key)
             self.ledger[order].append(action)
+            if fault == "lost reply":
+                self.unanswered.add(key)
         if fault in ("crash", "late crash"):
-            Message.objects.release(context.message.pk, seen=context.message.lease_fingerprint)
-        if action in self.down or fault not in (None, "cancel"):
+            Message.objects.release(message.pk, seen=message.lease_fingerprint)
+        if fault == "discard":
+            Message.objects.discard(message.pk)
+        if fault == "late return":
+            self.clock.advance(TIMEOUT + 1)
+        if action in self.down or fault in ("crash", "late crash", "lost reply"):
             raise ConnectionError(action)
+        return {"date": date(2026, 1, 31), "object": object()}.get(fault)
 
 
 world = World()
@@ -47,7 +64,7 @@ world = World()
 
 @task(takes_context=True)
 def request(context, action, order):
-    world.request(context, action, order, context.message.idempotency_key)
+    return world.request(context, action, order, context.message.idempotency_key)
 
 
 def perform(flow, name, order, how):
@@ -55,10 +72,10 @@ def perform(flow, name, order, how):
     if how == "step":
         flow.step(name, world.request, flow.context, action, order, flow.idempotency_key(name))
     else:
-        flow.call(name, Call(request, action, order))
+        flow.call(name, Call(request.using(timeout=TIMEOUT), action, order))
 
 
-@workflow
+@workflow(timeout=TIMEOUT)
 def dispatch(flow, order, shape):
     perform(flow, "reserve", order, "step")
     try:
@@ -69,17 +86,32 @@ def dispatch(flow, order, shape):
         raise
 
 
-def charge_in_version_2(flow, order, how):
-    perform(flow, "charge-new" if flow.version("pay", 2) == 2 else "charge", order, how)
+def is_version_2(flow):
+    return flow.version("pay", 2) == 2
 
 
-@workflow
+def refund(flow, order, shape):
+    if not shape["has_alert"]:
+        perform(flow, "refund", order, shape["refund"])
+        return
+    try:
+        perform(flow, "refund", order, shape["refund"])
+    except StepFailed:
+        flow.step("alert", int)
+        raise
+
+
+@workflow(timeout=TIMEOUT)
 def fulfill(flow, order, shape):
     world.runs[order] = flow.id
-    if world.version == 2:
-        charge_in_version_2(flow, order, shape["charge"])
-    else:
-        perform(flow, "charge", order, shape["charge"])
+    match shape["version"]:
+        case "deployment":
+            is_new = world.version == 2 and is_version_2(flow)
+        case "flag first":
+            is_new = world.has_flag() and flow.version("pay", 2) == 2
+        case "flag last":
+            is_new = flow.version("pay", 2) == 2 and world.has_flag()
+    perform(flow, "charge-new" if is_new else "charge", order, shape["charge"])
     try:
         flow.wait("packed", timeout=300)
         if shape["is_nested"]:
@@ -87,7 +119,7 @@ def fulfill(flow, order, shape):
         else:
             perform(flow, "ship", order, shape["ship"])
     except UNDONE:
-        perform(flow, "refund", order, shape["refund"])
+        refund(flow, order, shape)
         raise
     finally:
         perform(flow, "close", order, "step")

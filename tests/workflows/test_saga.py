@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from django_mqlite import workflows
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 from django_mqlite.worker.inline.worker import deliver
@@ -28,8 +29,11 @@ WEIGHTS = {
     "cancel": 1,
     "outage": 2,
     "redrive": 2,
+    "decide": 3,
     "wait": 8,
 }
+
+VERSIONS = ["deployment", "flag first", "flag last"]
 
 RIGHT = [
     [],
@@ -45,13 +49,14 @@ class Day:
 
     def __init__(self, seed, clock):
         self.random, self.clock, self.held = Random(seed), clock, []
-        world.reset(self.random)
+        world.reset(self.random, clock)
 
     def order(self):
         choice, orders = self.random.choice, []
         for number in range(choice([1, 1, 2])):
             shape = {name: choice(["step", "call"]) for name in ("charge", "ship", "refund")}
-            orders.append([len(world.roots) + number, shape | {"is_nested": choice([True, False])}])
+            shape |= {name: choice([True, False]) for name in ("is_nested", "has_alert")}
+            orders.append([len(world.roots) + number, shape | {"version": choice(VERSIONS)}])
         root = (
             fulfill.using(ttl=60).enqueue(*orders[0])
             if len(orders) == 1
@@ -84,6 +89,15 @@ class Day:
         limit = self.random.choice([None, None, 2])
         DeadLetter.objects.redrive_queue("default", error_class=error_class, limit=limit)
 
+    def decide(self):
+        """Ask the provider about interrupted work, and resume its run with the truth or retry."""
+        for letter in Message.objects.filter(state="dead_lettered").order_by("pk"):
+            why = letter.explain()
+            if why.code == "in_doubt" and (action := why.facts["step"].split("-")[0]) in ACTIONS:
+                order = fulfill.get_backend().get_result(letter.message_id).args[0]
+                truth = "done" if action in world.ledger.get(order, ()) else "failed"
+                workflows.resume(letter, self.random.choice([truth, truth, "retry"]))
+
     def wait(self):
         self.clock.advance(self.random.choice([1, 10, 30]))
         run_round(urgent_sweeps(), "default")
@@ -93,7 +107,7 @@ class Day:
         world.down, world.version, world.is_calm = set(), 2, True
         for message in self.held:
             deliver(message, {}, "default")
-        for _ in range(2):
+        for _ in range(3):
             DeadLetter.objects.redrive_queue("default")
             for _ in range(4):
                 drain()

@@ -39,6 +39,7 @@ GROUPS = {
     "Act on messages": (
         "enqueue", "publish", "redrive", "purge", "cancel", "release", "run-now", "discard",
         "activate", "empty", "prune", "export", "import", "send-event", "cancel-run",
+        "resume-run",
     ),
     "Configure queues, topics and access": (
         "pause", "resume", "subscribe", "unsubscribe", "schedules", "keys",

@@ -1,7 +1,7 @@
 """The hooks through which an extension adds to the commands."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from django.utils.module_loading import import_string
@@ -24,6 +24,23 @@ class CommandHooks(ABC):
     @abstractmethod
     def cancel_run(self, run: Message, /) -> bool:
         """Cancel a run; return False if nothing has changed. Raises ValueError."""
+
+    @abstractmethod
+    def doubts_of(self, run: Message, /) -> Sequence[tuple[str, int | None]]:
+        """Return the step of a run that is in doubt, once for each of its children in doubt."""
+
+    @abstractmethod
+    def resume_run(
+        self,
+        run: Message,
+        outcome: Any,
+        value: object,
+        /,
+        *,
+        children: Collection[int] | None,
+        step: str | None,
+    ) -> bool:
+        """Resume a run; return False if there is nothing to resume. Raises ValueError."""
 
 
 def command_hooks(extensions: Iterable[Extension]) -> list[CommandHooks]:

@@ -1,4 +1,4 @@
-"""Commands that send an event to a workflow's run, and cancel a run or a batch."""
+"""Commands that act on a workflow's run: send it an event, cancel it, and resume it."""
 
 import json
 from argparse import ArgumentParser
@@ -13,6 +13,12 @@ from django_mqlite.types import State
 from .arguments import Options, Subcommand, add_yes, sequence_number
 from .hooks import CommandHooks, command_hooks
 from .output import Output, as_command_error
+
+QUESTIONS = {
+    "done": "Treat {} as done, and go on?",
+    "failed": "Treat {} as failed? The workflow may compensate.",
+    "retry": "Run {} again?",
+}
 
 
 def _add_run(parser: ArgumentParser) -> None:
@@ -32,13 +38,31 @@ def _add_cancel_arguments(parser: ArgumentParser) -> None:
     add_yes(parser)
 
 
-def _send(options: Options, output: Output) -> None:
-    app, run = _find_run(options)
+def _add_resume_arguments(parser: ArgumentParser) -> None:
+    _add_run(parser)
+    text = "done if the interrupted work has had its effect, failed if not, or retry"
+    parser.add_argument("outcome", metavar="OUTCOME", choices=tuple(QUESTIONS), help=text)
+    text = "the return value of work that is done, as JSON"
+    parser.add_argument("value", metavar="VALUE", nargs="?", default="null", help=text)
+    text = "only this child; can be repeated (default: all children in doubt)"
+    parser.add_argument("--child", metavar="ID", type=int, action="append", help=text)
+    text = "only this step; with retry, it may be a failed step that later steps have followed"
+    parser.add_argument("--step", metavar="NAME", help=text)
+    add_yes(parser)
+
+
+def _value_of(options: Options) -> object:
     try:
         value = json.loads(options["value"])
         json.dumps(value, allow_nan=False)
     except (ValueError, RecursionError) as error:
         raise CommandError(f"VALUE must be JSON, such as 42 or '\"text\"': {error}") from None
+    return value
+
+
+def _send(options: Options, output: Output) -> None:
+    app, run = _find_run(options)
+    value = _value_of(options)
     with as_command_error(TypeError):
         is_sent = app.send_event(run, options["name"], value, append=options["append"])
     refusal = "not sent: the run or this wait has ended, or the run already has this event"
@@ -55,6 +79,28 @@ def _cancel(options: Options, output: Output) -> None:
     text = f"was asked to cancel{_caveat(run)}" if is_requested else refusal
     document = {"id": run.pk, "requested": is_requested}
     output.answer(document, f"#{run.pk} {text}.", failed=not is_requested)
+
+
+def _resume(options: Options, output: Output) -> None:
+    app, run = _find_run(options)
+    outcome, value, doubts = options["outcome"], _value_of(options), app.doubts_of(run)
+    step = options["step"] or (doubts[0][0] if doubts else None)
+    children = options["child"] or [id for name, id in doubts if id and name == step] or None
+    is_resumed = False
+    if step is not None:  # only the work that the question names is changed
+        calls = f"{len(children):,} of the calls of " if children else ""
+        work = f"{calls}step {step!r} of run #{run.pk}"
+        output.confirm(QUESTIONS[outcome].format(work), options)
+        with as_command_error(TypeError):
+            is_resumed = app.resume_run(run, outcome, value, children=children, step=step)
+    run.refresh_from_db()
+    left = len(app.doubts_of(run))
+    if not is_resumed:
+        text = "not resumed: it has no such step in doubt"
+    else:
+        text = f"still has calls in doubt: {left:,}" if left else "was resumed"
+    document = {"id": run.pk, "stored": is_resumed, "in_doubt": left}
+    output.answer(document, f"#{run.pk} {text}.", failed=not is_resumed)
 
 
 def _caveat(run: Message) -> str:
@@ -83,5 +129,7 @@ SUBCOMMANDS = (
         _send, _add_send_arguments, "mqlite send-event 21 packed 42"),
     Subcommand("cancel-run", "Cancel a workflow's run or a batch, and let it compensate.",
         _cancel, _add_cancel_arguments, "mqlite cancel-run 21"),
+    Subcommand("resume-run", "Resume a workflow's run whose step is in doubt.",
+        _resume, _add_resume_arguments, "mqlite resume-run 21 done"),
 )
 # fmt: on

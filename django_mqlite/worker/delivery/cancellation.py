@@ -116,7 +116,9 @@ class Activity:
             time.sleep(REPEAT_AFTER)
 
     def kill_processes(self) -> None:
-        kill(with_descendants(self._processes))
+        if processes := with_descendants(self._processes):
+            self.delivery.is_cut_short = True
+            kill(processes)
 
     async def end(self) -> None:
         """Cancel the tasks and calls, wait until they have ended, and kill the subprocesses."""

@@ -39,7 +39,7 @@ IDLE_AFTER = 0.1
 def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResult:
     """Clean up the connections of this thread and return the result of the delivery."""
     clear_frame_locals(result.error)
-    if result.error is not None:
+    if result.error is not None or result.message.delivery.is_lost:
         _end_sessions_if_stopped(result.message.delivery)
     rolled_back = clean_up_connections()
     is_certain = handler.atomic or result.message.delivery.is_settled

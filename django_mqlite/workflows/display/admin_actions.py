@@ -3,6 +3,7 @@
 import json
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any, cast
 
 from django import forms
 from django.contrib import messages
@@ -25,9 +26,12 @@ from ...task_backend.runner import encoded_value
 from ...transactions import write_transaction
 from ...types import BulkCount
 from ..cancellation import store_cancel
+from ..doubts import Doubt, doubts_of
 from ..events import store_event
+from ..resuming import Outcome, store_outcome
 from ..runs import is_run
 from ..validation import checked_name
+from .timeline import MAX_LISTED
 
 
 def _cancel(runs: Sequence[Message], options: Options) -> BulkCount:
@@ -88,23 +92,107 @@ class EventForm(forms.Form):
     )
 
 
+class ResumeForm(forms.Form):
+    """The outcome of work in doubt. Only the work that the page has shown can be chosen."""
+
+    doubts = forms.TypedMultipleChoiceField(label=_("In doubt"), widget=forms.SelectMultiple)
+    outcome = forms.ChoiceField(
+        label=_("Outcome"),
+        choices=[
+            ("", "---------"),
+            ("done", _("Done: it has had its effect, so go on")),
+            ("failed", _("Failed: it has had no effect, so the workflow may compensate")),
+            ("retry", _("Retry: run it again")),
+        ],
+    )
+    value = JSONValueField(
+        label=_("Value"),
+        required=False,
+        help_text=_("The return value of work that is done, as JSON. Leave empty for null."),
+        widget=forms.Textarea(attrs={"rows": 4, "class": "mqlite-body", "spellcheck": "false"}),
+    )
+
+    def __init__(self, data: Any, doubts: Sequence[Doubt], *, with_value: bool) -> None:
+        by_key = {json.dumps(doubt): doubt for doubt in doubts}
+        super().__init__(data, initial={"doubts": list(by_key) if len(doubts) == 1 else []})
+        field = cast(forms.TypedMultipleChoiceField, self.fields["doubts"])
+        field.choices = [(key, str(doubt)) for key, doubt in by_key.items()]
+        field.coerce = by_key.__getitem__
+        if not with_value:
+            del self.fields["value"]
+
+    def clean_value(self) -> str:
+        value: str = self.cleaned_data["value"]
+        if value != "null" and self.cleaned_data.get("outcome") in ("failed", "retry"):
+            raise forms.ValidationError(gettext("Only work that is done has a value."))
+        return value
+
+
 def may_send(model_admin: MessagePage, request: HttpRequest, run: Message | None = None) -> bool:
     """Return whether the user may send events, which wake a run and also put data into it."""
     return is_permitted(model_admin, request, ACTIVATE, run) and may_enqueue(model_admin, request)
 
 
 def act(model_admin: MessagePage, request: HttpRequest, id: int, name: str) -> HttpResponse:
-    """Cancel the run, or send it an event."""
+    """Cancel the run, resume it, or send it an event."""
     if not model_admin.has_view_permission(request):
         raise PermissionDenied
     run = model_admin.get_object(request, str(id))
     if run is None:
         return model_admin.render_gone(request, id)
-    if not is_run(run) or name not in ("cancel", "send"):
+    if not is_run(run) or name not in ("cancel", "resume", "send"):
         raise Http404
     if name == "cancel":
         return act_on_message(model_admin, request, id, CANCEL_RUN)
-    return _event_page(model_admin, request, run)
+    return (_resume_page if name == "resume" else _event_page)(model_admin, request, run)
+
+
+def _resume_page(model_admin: MessagePage, request: HttpRequest, run: Message) -> HttpResponse:
+    if not is_permitted(model_admin, request, RESUME, run):
+        raise PermissionDenied
+    back = HttpResponseRedirect(model_admin.page_or_list_url(request, run.pk))
+    if not (doubts := doubts_of(run)[:MAX_LISTED]):
+        text = gettext("Nothing was changed: no step of the run is in doubt.")
+        model_admin.message_user(request, text, messages.ERROR)
+        return back
+    form = ResumeForm(request.POST or None, doubts, with_value=may_enqueue(model_admin, request))
+    if form.is_valid():
+        try:
+            _resume(model_admin, request, run, **form.cleaned_data)
+        except REFUSALS as error:
+            form.add_error(None, str(error))
+        else:
+            return back
+    return model_admin.render(
+        request,
+        "form",
+        form=form,
+        title=gettext("Resume #%(id)d") % {"id": run.pk},
+        note=_(
+            "This work was interrupted. Check whether it has had its effect, for example with "
+            "the provider. The run goes on when nothing is in doubt any more."
+        ),
+        button=_("Resume"),
+        back=model_admin.url("change", run.pk),
+    )
+
+
+def _resume(
+    model_admin: MessagePage,
+    request: HttpRequest,
+    run: Message,
+    *,
+    doubts: list[Doubt],
+    outcome: Outcome,
+    value: str = "null",
+) -> None:
+    using, names = Message.objects.database, ", ".join(map(str, doubts))
+    with write_transaction(using):
+        if not store_outcome(using, run.pk, doubts, outcome, value):
+            raise ValueError(gettext("Nothing was changed: this work is no longer in doubt."))
+        log(request, [Message(pk=run.pk, queue=run.queue)], CHANGE, f"Resumed {names}: {outcome}.")
+        resume_when_committed(run)
+    model_admin.message_user(request, gettext("The outcome was stored."), messages.SUCCESS)
 
 
 def _event_page(model_admin: MessagePage, request: HttpRequest, run: Message) -> HttpResponse:

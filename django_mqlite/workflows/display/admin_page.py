@@ -22,6 +22,7 @@ from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
 from ..apps import WorkflowsConfig
+from ..doubts import doubts_of
 from ..models import Step
 from ..redrives import Family, has_ended
 from ..runs import is_run
@@ -51,6 +52,7 @@ KINDS = {
 STATUSES = {
     "done": _("done"),
     "failed": _("error"),
+    "in_doubt": _("in doubt"),
     "timed_out": _("timed out"),
     "cancelled": _("cancelled"),
     "pending": _("pending"),
@@ -92,6 +94,10 @@ class Panel:
             actions = [(RESUME if a is REDRIVE else a, url) for a, url in actions]
         is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
         links = []
+        if (doubts := doubts_of(run)) and is_permitted(admin, request, RESUME, run):
+            url = admin.url("extension", run.pk, WorkflowsConfig.label, "resume")
+            links.append((gettext("Resume…"), url))
+            actions = [(action, url) for action, url in actions if action is not RESUME]
         if is_open and is_permitted(admin, request, CANCEL_RUN, run):
             actions.append(
                 (CANCEL_RUN, admin.url("extension", run.pk, WorkflowsConfig.label, "cancel"))
@@ -107,7 +113,8 @@ class Panel:
             "actions": actions,
             "links": links,
             "wakes": [action.label for action, _url in actions if waits and action.name in WAKES],
-            "is_waiting": bool(waits),
+            "doubt": doubts[0] if doubts else None,
+            "is_waiting": bool(waits or doubts),
             "is_awaiting_event": any(step["events"] for step in waits),
         }
 

@@ -1,7 +1,9 @@
-"""The hooks for `mqlite show`, `mqlite send-event` and `mqlite cancel-run`."""
+"""The hooks for `mqlite show`, and for the commands that act on a run."""
 
 from ...management.cli.hooks import CommandHooks
+from ..doubts import doubts_of
 from ..events import cancel, send
+from ..resuming import resume
 from .timeline_text import show
 
 
@@ -9,3 +11,5 @@ class RunCommandHooks(CommandHooks):
     show = staticmethod(show)
     send_event = staticmethod(send)
     cancel_run = staticmethod(cancel)
+    doubts_of = staticmethod(doubts_of)
+    resume_run = staticmethod(resume)

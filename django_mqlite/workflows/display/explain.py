@@ -5,13 +5,15 @@ from typing import Any
 from django.utils.translation import gettext as _
 
 from ...formatting import format_time
+from ...models import Message
 from ...store.rows import MessageStatus
 from ...timing import epoch_ms, iso
 from ...types import UNFINISHED, Explanation, State
 from ...verbs.inspection.explain.context import reaper_text
+from ..doubts import doubts_of
 from ..models import Step
 from ..store import BATCH, CANCEL, Counts
-from .timeline import Timeline, awaited_events
+from .timeline import MAX_LISTED, Timeline, awaited_events
 
 
 def explain(
@@ -19,7 +21,7 @@ def explain(
 ) -> Explanation:
     """Return what the run waits for, or `usual` if it waits for nothing but the queue."""
     if message.state not in UNFINISHED:
-        return usual
+        return _dead_letter(using, message, usual)
     timeline = Timeline(using, message.id)
     is_suspended = usual.code in ("deferred", "redrive_paced") and not message.delivery_count
     reached = timeline.reached()  # after a deployment, the open step need not be the last
@@ -52,6 +54,22 @@ def explain(
     words = {"usual": usual.text, "due": format_time(due, now=now), **reaper_text(reaper_runs)}
     words["events"] = _("” or “").join(facts.get("events", ()))
     return Explanation(code=code, text=text % (facts | words), facts=facts)
+
+
+def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Explanation:
+    run = Message.objects.using(using).filter(pk=message.id).only("state", "errors").first()
+    if run is None or not (doubts := doubts_of(run)):
+        return usual
+    children = [doubt.child for doubt in doubts if doubt.child]
+    facts = {**usual.facts, "step": doubts[0].step, "children": children[:MAX_LISTED]}
+    text = (
+        _("stopped because %(count)d of the calls of step “%(step)s” may have had their effect")
+        if children
+        else _("stopped because step “%(step)s” was interrupted, and may have had its effect")
+    )
+    text += _("; check that, and use `mqlite resume-run`. Now: %(usual)s")
+    words = {"step": doubts[0].step, "count": len(children), "usual": usual.text}
+    return Explanation(code="in_doubt", text=text % words, facts=facts)
 
 
 def _cancelling(step: Step | None, counts: Counts, *, is_shielded: bool) -> str:

@@ -13,13 +13,24 @@ from ...types import UNFINISHED, State
 from ..models import Step
 from ..redrives import reopened_steps
 from ..run_state import RunState
-from ..store import EVENT, STATE, Counts
+from ..store import EVENT, IN_DOUBT, STATE, Counts
+from ..values import unstored_cause
 
 FIRST_CHILDREN = 5
 """The number of children that are shown with their step."""
 
+MAX_LISTED = 100
+"""Maximum children in doubt that are named at once."""
+
+IS_IN_DOUBT = Q(state="failed", value__contains=f'"{IN_DOUBT}": true')
+
 CHILD_ORDER = (
-    Case(When(state="failed", then=0), When(state="open", then=1), default=2),
+    Case(
+        When(IS_IN_DOUBT, then=-1),
+        When(state="failed", then=0),
+        When(state="open", then=1),
+        default=2,
+    ),
     F("position"),
 )
 
@@ -98,6 +109,8 @@ def status_of(step: Step, run: Message) -> str:
     """Return the state of a step, or a word for what that state means in this run."""
     if step.kind in ("wait", "event") and not step.ordinal:
         return "early"
+    if step.position and step.state == "failed" and _is_in_doubt(step):
+        return "in_doubt"
     if step.state != "open":
         return "done" if step.state in ("pinned", "unstored") else step.state
     if step.kind == "cancel" and run.state == State.DEAD_LETTERED and can_resume(run):
@@ -105,6 +118,11 @@ def status_of(step: Step, run: Message) -> str:
     if step.kind != "child" and run.state not in UNFINISHED:
         return "stopped"
     return {"child": "pending", "cancel": "requested"}.get(step.kind, "waiting")
+
+
+def _is_in_doubt(child: Step) -> bool:
+    gather = Step.objects.using(child._state.db).filter(pk=(child.run, child.name, 0), state="open")
+    return json.loads(child.value or "{}").get(IN_DOUBT) is True and gather.exists()
 
 
 def can_resume(run: Message) -> bool:
@@ -122,6 +140,8 @@ def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
         return None, None
     if step.kind == "receive":
         return {name: plain_value(value) for name, value in document.items()}, None
+    if step.state == "done" and step.child and (cause := unstored_cause(document)):
+        return None, {"class": "ReturnValueRefused", "message": cause, "traceback": ""}
     if step.state in ("done", "pinned"):
         return document, None
     reason = document.get("reason")

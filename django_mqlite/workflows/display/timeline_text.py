@@ -11,9 +11,11 @@ from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import State
 from ...utils.error_text import format_error
+from ..doubts import doubts_of
 from ..models import Step
 from ..runs import is_run
 from .timeline import (
+    MAX_LISTED,
     Timeline,
     awaited_events,
     can_resume,
@@ -45,7 +47,11 @@ def show(message: Message) -> tuple[dict[str, Any], list[str]]:
             text.append(f"Warning: {cell(warning)}")
         if message.state == State.DEAD_LETTERED:
             keys["can_resume"] = can_resume(message)
-            if not keys["can_resume"]:
+            if doubts := doubts_of(message):
+                keys["in_doubt"] = [doubt._asdict() for doubt in doubts]
+                names = cell(", ".join(map(str, doubts[:MAX_LISTED])))
+                text.append(f"In doubt: {names}. Check the effect, and use `mqlite resume-run`.")
+            elif not keys["can_resume"]:
                 text.append("A redrive would end in the same way: enqueue a new run.")
     return keys, text
 

@@ -3,10 +3,10 @@
 from ...store.statement import Connection
 from .common import Steps
 from .postgresql import PostgreSQLSteps
-from .rows import BATCH, CANCEL, EVENT, STATE, Counts, Row
+from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, STATE, Counts, Row
 from .sqlite import SQLiteSteps
 
-__all__ = ["BATCH", "CANCEL", "EVENT", "STATE", "Counts", "Row", "Steps", "steps_of"]
+__all__ = ["BATCH", "CANCEL", "EVENT", "IN_DOUBT", "STATE", "Counts", "Row", "Steps", "steps_of"]
 
 
 def steps_of(connection: Connection) -> Steps:

@@ -9,6 +9,10 @@ has raised Cancelled."""
 STATE, EVENT = ":state", ":event:"
 """The name of the row that stores a RunState, and the prefix of the rows of unread events."""
 
+IN_DOUBT = "in_doubt"
+"""A key in the value of a failed child. It is true if the run has stopped because the child may
+have had its effect, and false if an operator has decided that it has not."""
+
 
 class Row(NamedTuple):
     """A step, or one of its children. Times are epoch milliseconds, and 0 means none.
@@ -21,6 +25,7 @@ class Row(NamedTuple):
     that the run has not waited for yet, and for a version, a request to cancel and a child.
     `value`: the result as JSON, or an object with the error's `reason`, `class` and `message`.
     A gather has the digests of its calls, and an open receive has the names of its events.
+    `due`: the deadline of a wait. A child's interruptions up to this time are no longer in doubt.
     `position`: 0 for the step. A sibling that a child has added has its own id as its position.
     `redriven`: the run was redriven, and has yet to redrive the failed children of this step.
     """

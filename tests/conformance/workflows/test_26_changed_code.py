@@ -39,6 +39,10 @@ from tests.support.runs import (
 PAY = "pay"
 
 
+class Names:
+    PAY = "pay"
+
+
 def old(flow, pay=note):
     flow.step("charge", pay, "charge")
     flow.wait("go")
@@ -94,8 +98,10 @@ def test_run_that_no_code_knows_becomes_a_dead_letter_and_resumes():
     [
         lambda flow: [flow.step("a", note, "a"), flow.version("pay", 2), flow.wait("go")],
         lambda flow: [flow.step("a", note, "a"), flow.version(PAY, 2), flow.wait("go")],
+        lambda flow: [flow.step("a", note, "a"), flow.version(Names.PAY, 2), flow.wait("go")],
+        lambda flow: [flow.step("a", note, "a"), partial(flow.version, PAY)(2), flow.wait("go")],
     ],
-    ids=["literal", "constant"],
+    ids=["literal", "constant", "attribute", "helper"],
 )
 def test_step_can_be_added_before_a_version(newer):
     run = start(new)

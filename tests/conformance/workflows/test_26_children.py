@@ -222,19 +222,30 @@ def test_siblings_are_stored_with_the_members_completion(kind):
 
 @pytest.mark.rule("26.15")
 @pytest.mark.parametrize("atomic", [False, rare(True)])
-@pytest.mark.parametrize("trouble", ["error", "lost lease", rare("timeout"), rare("bad value")])
+@pytest.mark.parametrize("trouble", ["error", "lost lease", rare("timeout")])
 def test_member_that_does_not_complete_adds_nothing(clock, atomic, trouble):
     then = {
         "error": fail,
         "lost lease": lambda: clock.advance(timedelta(days=365)),
-        "timeout": lambda: clock.advance(11),
-        "bad value": object,
+        "timeout": lambda: [clock.advance(11), fail()],
     }[trouble]
     timeout = 10 if trouble == "timeout" else None
     batch([adding(noted("added"), then=then, atomic=atomic, timeout=timeout)])
 
     assert deliver() is not None
     assert (Message.objects.count(), Step.objects.filter(position__gt=0).count()) == (2, 1)
+
+
+@pytest.mark.rule("26.15", "26.40")
+@pytest.mark.parametrize("atomic", [False, rare(True)])
+@pytest.mark.parametrize("trouble", ["late", "bad value"])
+def test_member_whose_function_returns_adds_its_calls(clock, atomic, trouble):
+    then = object if trouble == "bad value" else lambda: clock.advance(11)
+    batch([adding(noted("added"), then=then, atomic=atomic, timeout=10)], then=counting())
+
+    drain()
+
+    assert done == ["added", (2, 0)]
 
 
 @pytest.mark.rule("26.15")

@@ -150,21 +150,29 @@ def test_workflow_can_be_schedulable():
     assert (options_of(impatient).schedulable, options_of(twice).schedulable) == (True, False)
 
 
-def test_timeout_covers_the_steps_of_one_delivery_and_no_child(clock):
-    def work(seconds):
+@pytest.mark.parametrize("method", ["step", "atomic_step"])
+def test_timeout_starts_over_with_each_step_and_covers_no_child(clock, caplog, method):
+    def work(name, seconds):
         clock.advance(seconds)
+        note(name)
 
     def flow_of(flow):
-        flow.step("a", work, 40)
-        flow.call("child", child(lambda context: work(100)))
-        for name in "bc":
-            flow.step(name, work, 40)
+        flow.call("child", child(lambda context: work("child", 100)))
+        for name in "abc":
+            clock.advance(40)
+            getattr(flow, method)(name, work, name, 40)
+        clock.advance(40)
 
-    run = start(flow_of, timeout=60)
+    run = start(flow_of, timeout=60, max_attempts=1)
 
-    assert [type(deliver()) for _ in range(3)] == [type(None), type(None), TimeoutError]
-    drain()
-    assert value_of(run) is None
+    assert [deliver() for _ in range(3)] == [None] * 3
+    assert (value_of(run), done, caplog.text) == (None, ["child", *"abc"], "")
+
+
+def test_timeout_still_limits_the_code_between_two_steps(clock):
+    start(lambda flow: [clock.advance(61), flow.step("a", note, "a")], timeout=60)
+
+    assert (type(deliver()), done) == (TimeoutError, [])
 
 
 @task_options(atomic=True)

@@ -5,9 +5,10 @@ from functools import partial
 
 import pytest
 
+from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import StepFailed, batch, cancel, send
+from django_mqlite.workflows import Cancelled, StepFailed, WaitTimeout, batch, cancel, resume, send
 from tests.support.runs import (
     broken,
     children_of,
@@ -157,6 +158,109 @@ def test_failed_refund_is_resumed_although_cleanup_has_followed(refund, also_bro
         redrive_all()
 
     assert sorted(done) == ["charge", "refund", "release"]
+
+
+def refund_or_alert(flow, how="step", end=None):
+    try:
+        flow.step("refund", note, "refund") if how == "step" else flow.call(
+            "refund", noted("refund")
+        )
+    except StepFailed as error:
+        flow.version("pager", 2)
+        flow.step("alert", note, "alert")
+        if end:
+            raise end from error
+        raise
+    flow.step("mail", note, "mail")
+
+
+@pytest.mark.rule("26.22")
+@pytest.mark.parametrize("how", ["step", "call"])
+@pytest.mark.parametrize("end", [None, Reject("BankIsDown")], ids=["raise", "another error"])
+def test_failed_refund_is_resumed_although_an_alert_has_followed(how, end):
+    broken.update(["ship", "refund"])
+    run = start(saga(shipping, refund=partial(refund_or_alert, how=how, end=end)))
+    drain()
+    redrive(run)  # during the outage
+    drain()
+    assert done == ["charge", "alert"]
+
+    for _ in range(2):
+        redrive_all()
+
+    assert done == ["charge", "alert", "refund", "mail"]
+    assert failure_of(run).startswith("StepFailed: step 'ship' failed")
+
+
+@pytest.mark.rule("26.22")
+def test_run_that_returns_after_its_resumed_refund_has_no_warning():
+    def flow_of(flow):
+        try:
+            flow.wait("packed", 0)
+        except (WaitTimeout, Cancelled):
+            refund_or_alert(flow)
+        return "refunded"
+
+    broken.add("refund")
+    run = start(flow_of)
+    drain()
+
+    redrive_all()
+
+    assert (value_of(run), done) == ("refunded", ["alert", "refund", "mail"])
+    assert "Warning" not in mqlite("show", run.id)
+
+
+@pytest.mark.rule("26.22")
+def test_refund_that_a_voucher_has_replaced_is_not_resumed():
+    def refund(flow):
+        try:
+            flow.step("refund", note, "refund")
+        except StepFailed:
+            flow.step("voucher", note, "voucher")
+
+    broken.update(["ship", "refund", "voucher"])
+    start(saga(shipping, refund=refund))
+    drain()
+
+    for _ in range(2):
+        redrive_all(force=True, error_class="StepFailed")
+
+    assert done == ["charge", "voucher"]
+
+
+@pytest.mark.rule("26.22")
+def test_fallback_with_its_own_refund_is_not_resumed():
+    def flow_of(flow):
+        try:
+            shipping(flow)
+        except StepFailed:
+            saga(lambda flow: flow.step("courier", note, "ship"))(flow)
+            return "by courier"
+
+    broken.add("ship")
+    start(flow_of)
+    drain()
+
+    redrive_all(force=True, error_class="StepFailed")
+
+    assert done == ["charge", "refund"]
+
+
+@pytest.mark.rule("26.42")
+@pytest.mark.parametrize("how", ["step", "call"])
+def test_operator_can_retry_a_failed_step_outside_a_cleanup(how):
+    broken.add("refund")
+    run = start(partial(refund_or_alert, how=how))
+    drain()
+    redrive_all()
+    assert done == ["alert"]
+
+    assert not resume(run, "retry", step="alert")
+    assert "was resumed" in mqlite("resume-run", run.id, "retry", "--step=refund", "--yes")
+    drain()
+
+    assert (value_of(run), done) == (None, ["alert", "refund", "mail"])
 
 
 @pytest.mark.rule("26.22")

@@ -231,18 +231,19 @@ def test_atomic_step_writes_exactly_once(clock, trouble):
 @pytest.mark.rule("26.6")
 @pytest.mark.any_database
 @pytest.mark.parametrize("attempt", [1, ATTEMPTS], ids=["first attempt", "last attempt"])
-def test_error_after_the_commit_does_not_fail_an_atomic_step(attempt):
+def test_error_after_the_commit_does_not_fail_an_atomic_step(attempt, caplog):
     def write():
         if len(done) + 1 < attempt:
             fail()
         transaction.on_commit(fail)
         return create_group()
 
-    run = start(lambda flow: flow.atomic_step("a", write))
+    run = start(lambda flow: flow.atomic_step("a", write), max_attempts=attempt)
     drain()
 
     assert (value_of(run), done) == ("effect", ["failure"] * attempt)
-    assert [error.exception_class for error in run.errors] == [OSError] * attempt
+    assert [error.exception_class for error in run.errors] == [OSError] * (attempt - 1)
+    assert "an on_commit() callback of step 'a' failed" in caplog.text
 
 
 @pytest.mark.rule("26.7")

@@ -8,6 +8,8 @@ from tests.model.runs.programs import Batch, Program, Stage
 
 UNFINISHED = ("active", "locked", "waiting")
 
+INTERRUPTIONS = ("crash", "Discarded", "InDoubt", "WorkflowError")
+
 
 @dataclass(eq=False)
 class Record:
@@ -19,7 +21,19 @@ class Record:
     due: int | None = None
     outcomes: "dict[Node, StepOutcome | None]" = field(default_factory=dict)
     reasons: "dict[Node, str | None]" = field(default_factory=dict)
+    last_errors: "dict[Node, str | None]" = field(default_factory=dict)
+    marks: "dict[Node, str]" = field(default_factory=dict)
+    """The children at which the run has stopped: "halfway" or "in doubt"."""
     is_redriven: bool = False
+
+    def is_in_doubt(self, child: "Node") -> bool:
+        """Return whether a failed child that is not halfway may have had its effect."""
+        if child.state == "gone":
+            mark = self.marks.get(child)
+            return mark == "in doubt" if mark else self.last_errors[child] in INTERRUPTIONS
+        if child.is_workflow:
+            return self.reasons[child] == "Discarded" and child.has_work
+        return child.was_interrupted
 
     @property
     def open_children(self) -> "list[Node]":
@@ -52,8 +66,11 @@ class Node:
     """The step whose function was called last."""
     is_shielded: bool = False
     owes_compensation: bool = False
-    has_crashed: bool = False
-    """True if the last failed delivery ended with its lease."""
+    last_error: str | None = None
+    """The end of the last failed delivery: "crash", "error", or the reason of a dead letter."""
+    was_interrupted: bool = False
+    interrupted_step: str | None = None
+    """The step with an attempt that has neither returned nor raised."""
     must_notice: bool = False
     """True from a request to cancel until the run has seen it."""
 
@@ -82,14 +99,22 @@ class Node:
     def has_ended(self) -> bool:
         if self.state != "dead_lettered":
             return self.state not in UNFINISHED
-        return self.result not in ("Discarded", "MaxDeliveryCountExceeded") and not self.reopened
+        accidents = ("Discarded", "MaxDeliveryCountExceeded", "InDoubt")
+        return self.result not in accidents and not self.reopened
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.begun) or any(step.kind == "gather" for step in self.steps.values())
 
     @property
     def is_halfway(self) -> bool:
-        steps = self.steps.values()
-        has_work = bool(self.begun) or any(step.kind == "gather" for step in steps)
         is_dead = self.state == "dead_lettered" and self.result != "Discarded"
-        return is_dead and (self.owes_compensation or (self.has_crashed and has_work))
+        has_crashed = self.last_error in ("crash", "InDoubt")
+        return is_dead and (self.owes_compensation or (has_crashed and self.has_work))
+
+    def note_error(self, kind: str) -> None:
+        self.last_error = kind
+        self.was_interrupted |= kind in INTERRUPTIONS
 
     @property
     def open_children(self) -> "list[Node]":

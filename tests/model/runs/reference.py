@@ -62,6 +62,8 @@ class Reference:
         if node.is_awaited:
             node.step.outcomes[node] = StepOutcome(0, result) if state == "completed" else FAILURE
             node.step.reasons[node] = result
+            node.step.last_errors[node] = None if state == "gone" else node.last_error
+            node.step.marks.pop(node, None)
 
     def claim(self, node: Node) -> object:
         assert node.state == "active"
@@ -76,12 +78,16 @@ class Reference:
     def release(self, node: Node, *, crashes: bool = True) -> bool:
         if node.state != "locked":
             return False
-        node.has_crashed = crashes
+        node.note_error("crash" if crashes else "error")
         if node.attempts >= MAX_ATTEMPTS:
             self.end(node, "dead_lettered", "MaxDeliveryCountExceeded")
         else:
             node.state, node.lease = "active", None
         return True
+
+    def reject(self, node: Node, reason: str) -> None:
+        node.note_error(reason)
+        self.end(node, "dead_lettered", reason)
 
     def wake(self, node: Node) -> bool:
         if node.state != "waiting":
@@ -92,6 +98,8 @@ class Reference:
     def discard(self, node: Node) -> bool:
         if node.state not in UNFINISHED:
             return False
+        if node.state == "locked":
+            node.note_error("Discarded")
         self.end(node, "dead_lettered", "Discarded")
         for child in node.open_children:
             child.is_doomed = True
@@ -201,13 +209,12 @@ class Reference:
         except Interruption:
             pass
         except Reject as error:
-            self.end(node, "dead_lettered", error.reason)
-            node.has_crashed = False
+            self.reject(node, error.reason)
         except ValueError:
             self.release(node, crashes=False)
         else:
             if flow.siblings and not node.is_awaited:
-                self.end(node, "dead_lettered", "WorkflowError")
+                self.reject(node, "WorkflowError")
                 return
             self.add_children(node.parent, node.step, flow.siblings)
             if flow.siblings:
@@ -272,14 +279,21 @@ class ModelFlow:
         node.state, node.waits_at, node.attempts, node.lease = "waiting", step, 0, None
         raise Interruption
 
-    def step(self, name: str, function: Any, *args: Any, **kwargs: Any) -> object:
+    def stop(self, reason: str) -> None:
+        """End the run with an error that the program cannot catch."""
+        self.model.reject(self.node, reason)
+        raise Interruption
+
+    def step(self, name: str, function: Any, *args: Any, atomic: bool) -> object:
         if (step := self.node.steps.get(name)) is None:
             step = Record("step")
             if self.notices_cancel() and name != self.node.begun:
                 state = "cancelled"
             else:
                 self.node.begun = name
-                state = self.attempt(step, lambda: function(*args, **kwargs))
+                was_interrupted = self.node.interrupted_step == name
+                self.node.interrupted_step = None if atomic else name
+                state = self.attempt(step, lambda: function(*args, atomic=atomic), was_interrupted)
             self.record(name, step, state)
         if step.state == "cancelled":
             raise Cancelled(name)
@@ -289,13 +303,17 @@ class ModelFlow:
 
     atomic_step = step
 
-    def attempt(self, step: Record, function: Any) -> str:
+    def attempt(self, step: Record, function: Any, was_interrupted: bool) -> str:
         written = len(self.model.effects)
         try:
             step.value = function()
         except (Reject, ValueError) as error:
             del self.model.effects[written:]
+            if not was_interrupted:
+                self.node.interrupted_step = None
             if isinstance(error, Reject) or self.node.attempts >= MAX_ATTEMPTS:
+                if was_interrupted:
+                    self.stop("InDoubt")
                 return "failed"
             self.model.release(self.node, crashes=False)
             raise Interruption from None
@@ -330,10 +348,8 @@ class ModelFlow:
             failed = {
                 c: step.reasons[c] for c, outcome in step.outcomes.items() if outcome == FAILURE
             }
-            if not is_batch and any(child.is_halfway for child in failed):
-                self.node.owes_compensation = True
-                self.model.end(self.node, "dead_lettered", "StepFailed")
-                raise Interruption
+            if not is_batch:
+                self.stop_unless_certain(step, list(failed))
             can_resume = any(
                 reason == "StepFailed" and child.state != "gone" and child.reopened
                 for child, reason in failed.items()
@@ -346,6 +362,16 @@ class ModelFlow:
         if step.state == "cancelled":
             raise Cancelled(name, list(step.outcomes.values()))
         return step
+
+    def stop_unless_certain(self, step: Record, failed: list[Node]) -> None:
+        halfway = [child for child in failed if child.is_halfway]
+        in_doubt = [child for child in failed if not child.is_halfway and step.is_in_doubt(child)]
+        step.marks |= dict.fromkeys(halfway, "halfway") | dict.fromkeys(in_doubt, "in doubt")
+        if in_doubt:
+            self.stop("InDoubt")
+        if halfway:
+            self.node.owes_compensation = True
+            self.stop("StepFailed")
 
     def redrive_children(self, step: Record) -> None:
         for child, outcome in step.outcomes.items() if step.is_redriven else ():

@@ -1,0 +1,83 @@
+"""Store and restore the values and the errors of steps and children."""
+
+import json
+from contextlib import suppress
+from typing import Any
+
+from ..logs import queue_and_task
+from ..message.typed_json import TYPES, Note, document_of, has_notes
+from ..models import Message
+from ..task_backend import ReturnValueRefused
+from ..task_backend.runner import encoded_value
+from ..task_backend.value_errors import Missing
+from ..task_backend.value_types import UNSTORED
+from ..task_backend.values import decoded
+from ..utils.error_text import describe_error
+from ..utils.foreign_code import get_logger
+from .exceptions import StepFailed, StepOutcome
+from .store import Row
+
+logger = get_logger("django_mqlite.tasks")
+
+UNSTORED_NOTE = Note([], UNSTORED.name, None)
+
+
+def encoded(value: object, *, typed: bool) -> str:
+    """Return the value as JSON, with its types if that is the only way to store it."""
+    if not typed:
+        with suppress(ReturnValueRefused):
+            return encoded_value(value, typed=False)
+    return encoded_value(value, typed=True)
+
+
+def encoded_result(child: Message, value: object, *, typed: bool) -> str:
+    """Return the value of a child as JSON, or else a stand-in, because its work is done."""
+    try:
+        return encoded(value, typed=typed)
+    except ReturnValueRefused as error:
+        warn_of_unstored(child, "the task", value)
+        return json.dumps(document_of(describe_error(error).message, [UNSTORED_NOTE]))
+
+
+def warn_of_unstored(message: Message, source: str, value: object) -> None:
+    """Log that a step or a child has succeeded without a usable value."""
+    text = "message #%s of %s: %s returned a %s that cannot be stored; using it raises StepFailed"
+    logger.warning(text, message.pk, queue_and_task(message), source, type(value).__name__)
+
+
+def error_as_json(error: BaseException) -> str:
+    """Return the value of a step that has failed."""
+    details = describe_error(error)
+    name = details.kind.rpartition(".")[2]
+    return json.dumps({"class": name, "message": details.message, "traceback": details.traceback})
+
+
+def unstored_cause(document: Any) -> str | None:
+    """Return the reason for which a child's value was not stored, or None if it was."""
+    is_stand_in = has_notes(document) and document[TYPES] == [list(UNSTORED_NOTE)]
+    return str(document["value"]) if is_stand_in else None
+
+
+def value_of(row: Row) -> Any:
+    """Return the value of a step or a child that has succeeded. It may load model instances."""
+    if row.value is None or row.value == "null":
+        return None
+    document = json.loads(row.value)
+    if row.child and (cause := unstored_cause(document)):
+        name = ReturnValueRefused.__name__
+        outcome = StepOutcome(row.child, error=f"{name}: {cause}", error_class=name)
+        return Missing(StepFailed(row.name, [outcome]))
+    return decoded(document, allow_deleted=True)
+
+
+def outcome_of(row: Row) -> StepOutcome:
+    """Return the outcome of a step or a child that has ended. It may load model instances."""
+    if row.state in ("done", "read"):
+        return StepOutcome(row.child, value_of(row))
+    document = json.loads(row.value or "null")
+    reason, error_class, text = (document.get(key) for key in ("reason", "class", "message"))
+    if reason in ("Discarded", "TTLExpired"):  # the class is that of an earlier attempt
+        error_class = None
+    label = error_class if reason in (None, "MaxDeliveryCountExceeded") else None
+    error = ": ".join(filter(None, (label or reason, text)))
+    return StepOutcome(row.child, error=error, error_class=error_class)

@@ -1,0 +1,449 @@
+"""26 Work that has returned has succeeded, and interrupted work waits for an operator."""
+
+import json
+from contextlib import suppress
+from datetime import date
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import OperationalError, connection
+
+from django_mqlite import Reject
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.task_backend import ReturnValueRefused
+from django_mqlite.testing import drain
+from django_mqlite.workflows import aresume, batch, cancel, resume
+from django_mqlite.workflows.models import Step
+from tests.support.runs import (
+    any_task,
+    broken,
+    child,
+    children_of,
+    claim,
+    counting,
+    default_queue,  # noqa: F401
+    deliver,
+    done,
+    fail,
+    failure_of,
+    lose_leases,
+    message_of,
+    mqlite,
+    nested,
+    note,
+    noted,
+    redrive,
+    saga,
+    start,
+    value_of,
+)
+
+HOW = pytest.mark.parametrize("how", ["step", "child"])
+
+
+def shipping(how, ship, **options):
+    """Start the saga; `ship` takes the context of the step's run, or of the child."""
+    if how == "step":
+        return start(saga(lambda flow: flow.step("ship", ship, flow.context)), **options)
+    return start(saga(lambda flow: flow.call("ship", child(ship, **options))))
+
+
+def first_then(first, then):
+    """Return a function that ships and calls `first` once, and afterwards only calls `then`."""
+
+    def ship(context):
+        if "ship" in done:
+            return then()
+        note("ship")
+        return first(context)
+
+    return ship
+
+
+def crash(context):
+    assert Message.objects.release(context.message.pk, seen=context.message.lease_fingerprint)
+
+
+def in_doubt(how, then=lambda: note("again")):
+    run = shipping(how, first_then(crash, then), max_attempts=1)
+    drain()
+    assert (message_of(run).explain().code, done) == ("in_doubt", ["charge", "ship"])
+    return run
+
+
+# The function has returned
+
+
+@pytest.mark.rule("26.40")
+@pytest.mark.parametrize("kind", ["task", "atomic", "coroutine", "workflow"])
+@pytest.mark.parametrize("value", [date(2026, 1, 31), object(), "x" * 2**20], ids=type)
+def test_child_that_returns_any_value_is_not_refunded(kind, value):
+    async def ship_async(context):
+        return [note("ship"), value][1]
+
+    def ship(context):
+        return [note("ship"), value][1]
+
+    call = {"coroutine": child(ship_async), "workflow": nested(ship)}.get(kind)
+    call = call or child(ship, atomic=kind == "atomic")
+    seen = []
+    run = start(saga(lambda flow: seen.append(flow.call("ship", call))))
+    drain()
+
+    assert (value_of(run), done) == (None, ["charge", "ship"])
+    assert seen[0] == value if isinstance(value, date) else "missing value" in repr(seen[0])
+
+
+@pytest.mark.rule("26.40")
+def test_value_of_a_child_that_was_not_stored_raises_when_used(caplog):
+    run = start(lambda flow: flow.call("label", child(lambda context: object())).url)
+    drain()
+
+    assert failure_of(run).startswith("StepFailed: step 'label' failed: ReturnValueRefused in #")
+    assert "the task returned a object that cannot be stored" in caplog.text
+    assert "done at" in (shown := mqlite("show", run.id))
+    assert "Unsupported type" in shown
+    result = any_task.get_result(Message.objects.get(pk=children_of(run)[0]).message_id)
+    assert result.status == "SUCCESSFUL"
+    with pytest.raises(ReturnValueRefused, match="Unsupported type"):
+        str(result.return_value)
+
+
+@pytest.mark.rule("26.40")
+@HOW
+def test_work_that_returns_after_its_timeout_has_succeeded(how, clock, caplog):
+    run = shipping(
+        how, lambda context: [clock.advance(11), note("ship")], timeout=10, max_attempts=1
+    )
+
+    drain()
+
+    assert (value_of(run), done) == ([None, "ship"], ["charge", "ship"])
+    assert "returned after its timeout, and has succeeded" in caplog.text
+
+
+@pytest.mark.rule("26.40")
+def test_run_whose_function_returns_after_its_timeout_has_succeeded(clock):
+    run = start(lambda flow: [flow.step("a", note, "a"), clock.advance(11)], timeout=10)
+
+    assert (deliver(), value_of(run)) == (None, ["a", None])
+
+
+def fail_a_query():
+    with suppress(OperationalError), connection.wrap_database_errors:
+        raise connection.Database.OperationalError("interrupted")
+
+
+@pytest.mark.rule("26.40", "26.41")
+@HOW
+@pytest.mark.parametrize(
+    "notice",
+    [
+        lambda context: context.lease_lost,
+        lambda context: context.message.lease.lost,
+        lambda context: fail_a_query(),
+    ],
+    ids=["lease_lost", "lease.lost", "cancelled query"],
+)
+def test_work_that_the_timeout_has_cut_short_is_in_doubt(how, notice, clock):
+    def ship(context):
+        clock.advance(11)
+        context.message.delivery.is_lost = True  # as the worker's watcher does
+        notice(context)
+
+    run = shipping(how, ship, timeout=10, max_attempts=1)
+    drain()
+
+    assert (message_of(run).explain().code, done) == ("in_doubt", ["charge"])
+
+
+# In doubt
+
+
+@pytest.mark.rule("26.41")
+@HOW
+@pytest.mark.parametrize("interruption", ["crash", "timeout"])
+@pytest.mark.parametrize(
+    ("attempts", "error"), [(1, None), (2, ConnectionError()), (3, Reject("AlreadyShipped"))]
+)
+def test_interrupted_work_that_never_succeeds_is_not_refunded(
+    how, interruption, attempts, error, clock
+):
+    first = crash if interruption == "crash" else lambda context: [clock.advance(11), 1 / 0]
+    run = shipping(how, first_then(first, lambda: fail(error)), max_attempts=attempts, timeout=10)
+
+    drain()
+
+    why = message_of(run).explain()
+    assert (why.code, why.facts["step"], why.facts["children"]) == (
+        "in_doubt", "ship", children_of(run)
+    )  # fmt: skip
+    assert "In doubt: step 'ship'" in mqlite("show", run.id)
+    assert "refund" not in done
+
+
+@pytest.mark.rule("26.41")
+@HOW
+def test_interrupted_work_that_then_succeeds_is_not_in_doubt(how):
+    run = shipping(how, first_then(crash, lambda: "parcel"))
+
+    drain()
+
+    assert value_of(run) == "parcel"
+
+
+@pytest.mark.rule("26.41")
+@HOW
+@pytest.mark.parametrize("error", [ConnectionError(), TimeoutError("timed out")], ids=repr)
+def test_work_that_only_raises_is_refunded(how, error):
+    run = shipping(how, lambda context: fail(error), timeout=10)
+
+    drain()
+
+    assert (done[-1], resume(run, "done")) == ("refund", False)
+
+
+@pytest.mark.rule("26.41")
+def test_crash_in_an_earlier_step_leaves_no_doubt_about_a_later_one():
+    def middle(flow):
+        flow.step("label", first_then(crash, int), flow.context)
+        flow.step("hand over", fail)
+
+    start(saga(middle))
+    drain()
+
+    assert done[-1] == "refund"
+
+
+@pytest.mark.rule("26.41")
+def test_interrupted_atomic_step_is_not_in_doubt(clock):
+    step = first_then(lambda context: [clock.advance(11), 1 / 0], fail)
+    start(saga(lambda flow: flow.atomic_step("book", step, flow.context)), timeout=10)
+
+    drain()
+
+    assert done[-1] == "refund"
+
+
+@pytest.mark.rule("26.41")
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("moment", ["before its start", "while it runs", "after a crash"])
+def test_discarded_child_is_in_doubt_if_it_was_interrupted(moment, is_cancelled):
+    run = start(saga(lambda flow: flow.call("ship", noted("ship"))))
+    deliver()
+    if moment != "before its start":
+        claim()
+    if moment == "after a crash":
+        lose_leases()
+
+    Message.objects.discard(children_of(run)[0])
+    if is_cancelled:
+        cancel(run)
+    drain()
+
+    assert ("refund" in done) == (moment == "before its start")
+    assert ("refund" in done) != failure_of(run).startswith("InDoubt: step 'ship' was interrupted")
+
+
+@pytest.mark.rule("26.41")
+def test_child_workflow_that_is_discarded_after_its_shipment_is_in_doubt():
+    inner = nested(lambda flow: [flow.step("ship", note, "ship"), flow.wait("delivered")])
+    run = start(saga(lambda flow: flow.call("dispatch", inner)))
+    drain()
+
+    Message.objects.discard(children_of(run)[0])
+    drain()
+    assert done == ["charge", "ship"]
+
+    assert resume(run, "done", "delivered")
+    drain()
+    assert value_of(run) == "delivered"
+
+
+@pytest.mark.rule("26.41")
+@HOW
+def test_doubt_survives_a_redrive_whose_attempts_fail(how):
+    run = in_doubt(how, then=fail)
+
+    DeadLetter.objects.redrive_queue("default")
+    drain()
+
+    assert (message_of(run).explain().code, done[2:]) == ("in_doubt", ["failure"])
+
+
+@pytest.mark.rule("26.41")
+def test_doubt_survives_the_purge_of_the_child():
+    run = in_doubt("child")
+
+    DeadLetter.objects.purge(children_of(run))
+    redrive(run)
+    drain()
+
+    assert (message_of(run).explain().code, done[2:]) == ("in_doubt", [])
+    with pytest.raises(ValueError, match="cannot run again"):
+        resume(run, "retry")
+    assert resume(run, "done")
+
+
+@pytest.mark.rule("26.41")
+def test_step_that_crashed_under_an_earlier_release_is_in_doubt():
+    run = in_doubt("step", then=fail)
+    state = Step.objects.get(kind="state")
+    state.value = json.dumps({"begun": ["ship"], "ordinal": state.ordinal})
+    state.save()
+
+    assert message_of(run).explain().code == "in_doubt"
+    redrive(run)
+    drain()
+
+    assert failure_of(run).startswith("InDoubt")
+
+
+@pytest.mark.rule("26.41")
+def test_batch_counts_an_interrupted_member_as_failed():
+    batch([child(crash, max_attempts=1)], then=counting())
+
+    drain()
+
+    assert done == [(0, 1)]
+
+
+# The operator's decision
+
+
+@pytest.mark.rule("26.42")
+@HOW
+@pytest.mark.parametrize(
+    ("outcome", "effects", "end"),
+    [("done", [], "null"), ("failed", ["refund"], None), ("retry", ["again"], '"again"')],
+)
+def test_operator_resumes_a_run_in_doubt(how, outcome, effects, end):
+    run = in_doubt(how)
+
+    assert resume(run, outcome)
+    assert not resume(run, "failed")
+    DeadLetter.objects.redrive_queue("default")  # must not undo the decision
+    drain()
+    DeadLetter.objects.redrive_queue("default")
+    drain()
+
+    assert done[2:] == effects
+    assert json.dumps(value_of(run)) == end if end else "StepFailed" in failure_of(run)
+
+
+@pytest.mark.rule("26.42")
+@HOW
+def test_work_that_is_resumed_as_done_returns_the_given_value(how):
+    run = in_doubt(how)
+
+    answer = mqlite("resume-run", run.id, "done", '{"parcel": 7}', "--yes")
+    drain()
+
+    assert (answer, value_of(run)) == (f"#{message_of(run).pk} was resumed.\n", {"parcel": 7})
+    with pytest.raises(SystemExit, match="1"):
+        mqlite("resume-run", run.id, "failed", "--yes")
+
+
+@pytest.mark.rule("26.42")
+@HOW
+def test_work_that_was_resumed_as_failed_is_no_longer_in_doubt(how):
+    ship = first_then(crash, fail)
+    run = start(
+        lambda flow: (
+            flow.step("a", ship, flow.context)
+            if how == "step"
+            else flow.call("a", child(ship, max_attempts=1))
+        ),
+        max_attempts=1,
+    )
+    drain()
+    assert async_to_sync(aresume)(run, "failed")
+    drain()
+
+    redrive(run)
+    drain()
+
+    assert (done, failure_of(run).partition(":")[0]) == (["ship", "failure"], "StepFailed")
+
+
+@pytest.mark.rule("26.42")
+def test_children_in_doubt_are_decided_one_by_one():
+    def crashes_once(name):
+        return child(
+            lambda c: note(name) if name in done else [note(name), crash(c)], max_attempts=1
+        )
+
+    broken.add("refused")
+    seen = []
+
+    def flow_of(flow):
+        try:
+            flow.gather("parcels", [*map(crashes_once, "abc"), noted("refused")])
+        except Reject as error:
+            seen.extend(outcome.value for outcome in error.outcomes if outcome.succeeded)
+
+    run = start(flow_of)
+    drain()
+    a, b, c, refused = children_of(run)
+    broken.clear()
+
+    with pytest.raises(ValueError, match=f"#{refused} is not a child in doubt"):
+        resume(run, "done", children=[a, refused])
+    assert resume(run, "done", "found", children=[a])
+    assert "in doubt: 1" in mqlite("resume-run", run.id, "retry", f"--child={b}", "--yes")
+    drain()
+    assert message_of(run).explain().facts["children"] == [c]
+    assert resume(run, "failed")
+    drain()
+
+    assert (value_of(run), seen, done) == (None, ["found", "b"], [*"abc", "b"])
+
+
+@pytest.mark.rule("26.42")
+@pytest.mark.parametrize("inner", ["step", "child"])
+@pytest.mark.parametrize(("outcome", "effects"), [("done", []), ("failed", ["refund"])])
+def test_decision_about_a_child_workflow_resumes_its_ancestors(inner, outcome, effects):
+    def dispatch(flow):
+        if inner == "step":
+            return flow.step("ship", crash, flow.context)
+        return flow.call("ship", child(crash, max_attempts=1))
+
+    middle = nested(lambda flow: flow.call("b", nested(dispatch, max_attempts=1)))
+    run = start(saga(lambda flow: flow.call("a", middle)))
+    drain()
+    innermost = Message.objects.get(pk=children_of(run)[0] + 1)
+    with pytest.raises(ValueError, match=f"resume #{innermost.pk}"):
+        resume(Message.objects.get(pk=children_of(run)[0]), outcome)
+
+    assert resume(innermost, outcome)
+    drain()
+
+    assert done[1:] == effects
+    assert effects or value_of(run) is None
+
+
+@pytest.mark.rule("26.42")
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [(["maybe"], ValueError), (["failed", 1], ValueError), (["done", object()], TypeError)],
+)
+def test_invalid_decision_changes_nothing(arguments, error):
+    run = in_doubt("child")
+
+    with pytest.raises(error):
+        resume(run, *arguments)
+
+    assert message_of(run).explain().code == "in_doubt"
+
+
+@pytest.mark.rule("26.42")
+def test_decision_is_not_stored_if_a_newer_run_has_the_unique_key():
+    step = first_then(crash, int)
+    run = start(lambda flow: flow.step("a", step, flow.context), max_attempts=1, unique="order")
+    drain()
+    start(lambda flow: flow.wait("go"), unique="order")
+
+    with pytest.raises(ValueError, match="unique key"):
+        resume(run, "done")
+
+    assert message_of(run).explain().code == "in_doubt"
