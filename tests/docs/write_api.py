@@ -57,7 +57,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "MqliteTaskContext": "set_progress lease_lost batch",
     },
     "django_mqlite.workflows": {
-        **without_members("workflow batch send cancel Call"),
+        **without_members("workflow batch send cancel resume Call"),
         "Flow": (
             "step atomic_step call gather wait receive sleep restart shield version idempotency_key"
         ),

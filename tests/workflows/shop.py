@@ -48,6 +48,9 @@ class World:
             self.ledger[order].append(action)
             if fault == "lost reply":
                 self.unanswered.add(key)
+        return self.end(message, action, fault)
+
+    def end(self, message, action, fault):
         if fault in ("crash", "late crash"):
             Message.objects.release(message.pk, seen=message.lease_fingerprint)
         if fault == "discard":
@@ -86,8 +89,16 @@ def dispatch(flow, order, shape):
         raise
 
 
-def is_version_2(flow):
-    return flow.version("pay", 2) == 2
+def charge_in_version_2(flow, order, how):
+    perform(flow, "charge-new" if flow.version("pay", 2) == 2 else "charge", order, how)
+
+
+def charge_behind_flag(flow, order, shape):
+    if shape["version"] == "flag first":
+        is_new = world.has_flag() and flow.version("pay", 2) == 2
+    else:
+        is_new = flow.version("pay", 2) == 2 and world.has_flag()
+    perform(flow, "charge-new" if is_new else "charge", order, shape["charge"])
 
 
 def refund(flow, order, shape):
@@ -104,14 +115,12 @@ def refund(flow, order, shape):
 @workflow(timeout=TIMEOUT)
 def fulfill(flow, order, shape):
     world.runs[order] = flow.id
-    match shape["version"]:
-        case "deployment":
-            is_new = world.version == 2 and is_version_2(flow)
-        case "flag first":
-            is_new = world.has_flag() and flow.version("pay", 2) == 2
-        case "flag last":
-            is_new = flow.version("pay", 2) == 2 and world.has_flag()
-    perform(flow, "charge-new" if is_new else "charge", order, shape["charge"])
+    if shape["version"] != "deployment":
+        charge_behind_flag(flow, order, shape)
+    elif world.version == 2:
+        charge_in_version_2(flow, order, shape["charge"])
+    else:
+        perform(flow, "charge", order, shape["charge"])
     try:
         flow.wait("packed", timeout=300)
         if shape["is_nested"]:

@@ -14,6 +14,7 @@ from django_mqlite import admin
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
+from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, batch, cancel, send
 from django_mqlite.workflows.display import admin_page
 from django_mqlite.workflows.models import Step
@@ -291,6 +292,53 @@ def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
     assert buttons(boss, members) == ["Cancel run", "Discard", "Activate"]
     for message, name in ((task, "cancel"), (Message(pk=999), "send"), (members, "other")):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404
+
+
+def in_doubt(count=2):
+    """Return a run whose children were all discarded while they ran, and their form values."""
+    run = fan_out.enqueue(count)
+    deliver(Message.objects.claim("default")[0], {}, "default")
+    ids = [message.pk for message in Message.objects.claim("default", limit=count)]
+    Message.objects.discard_many(ids)
+    return started(run), [f'["load", {id}]' for id in ids]
+
+
+def test_form_resumes_the_chosen_work_in_doubt(boss):
+    run, (first, second) = in_doubt()
+    assert buttons(boss, run) == ["Cancel run", "Resume…", "Send an event"]
+    assert "Step “load” is in doubt" in text_of(boss.get(page_of(run)))
+    assert timeline(boss, run).count("in doubt") == 2
+
+    boss.post(url_of(run, "resume"), {"doubts": first, "outcome": "done", "value": '"found"'})
+    stale = boss.post(url_of(run, "resume"), {"doubts": [first, second], "outcome": "failed"})
+    boss.post(url_of(run, "resume"), {"doubts": second, "outcome": "retry"})
+    drain()
+
+    assert b"errorlist" in stale.content
+    assert Message.objects.get(pk=run.pk).result == ["found", "item-1"]
+    assert [entry.change_message for entry in LogEntry.objects.order_by("pk")] == [
+        f"Resumed step 'load' (#{run.pk + 1}): done.",
+        f"Resumed step 'load' (#{run.pk + 2}): retry.",
+    ]
+    boss.get(url_of(run, "resume"))
+    assert "no step of the run is in doubt" in text_after(boss)
+
+
+def test_resume_form_needs_its_permissions_and_valid_input(make_staff, boss):
+    run, doubts = in_doubt(1)
+    url, fields = url_of(run, "resume"), {"doubts": doubts, "outcome": "done", "value": "7"}
+    clerk = make_staff(*VIEW, *SEND)
+
+    assert url not in text_of(clerk.get(page_of(run)))
+    assert clerk.post(url, fields).status_code == 403
+    assert without_csrf_token(boss).post(url, fields).status_code == 403
+    for wrong in ({"outcome": ""}, {"outcome": "failed"}, {"value": "{"}, {"doubts": []}):
+        assert b"errorlist" in boss.post(url, fields | wrong).content
+    assert run.explain().code == "in_doubt"
+
+    make_staff(*VIEW, "change_message", "redrive_message").post(url, fields)
+    drain()
+    assert Message.objects.get(pk=run.pk).result == [None]
 
 
 def timed_out():

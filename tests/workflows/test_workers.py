@@ -5,12 +5,22 @@ from django.core.management import call_command
 from django.test import override_settings
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.workflows import Call, batch, send
+from django_mqlite.workflows import Call, batch, resume, send
 from tests.support import workers
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
 
-from .worker_flows import compensate, one_slow_step, order, refuse, tree, two_steps, with_key
+from .worker_flows import (
+    compensate,
+    long_steps,
+    one_slow_step,
+    order,
+    refuse,
+    saga,
+    tree,
+    two_steps,
+    with_key,
+)
 
 
 @pytest.fixture(autouse=True)
@@ -37,6 +47,10 @@ def without_polls(set_constants):
 
 def wait_state(result, state):
     wait_until(lambda: Message.objects.of_task(result.id).state == state, f"the run to be {state}")
+
+
+def effects(database):
+    return (database.beside / "steps").read_text().split()
 
 
 def is_quiet(worker):
@@ -92,7 +106,7 @@ def test_events_and_children_wake_a_run_that_holds_no_thread(
 
 
 def test_stopping_worker_ends_the_step_and_leaves_the_next(database):
-    run = two_steps.enqueue(str(database.beside), "is_worker_stopping")
+    run = two_steps.enqueue(str(database.beside))
     worker = database.start()
     database.wait_started()
 
@@ -107,19 +121,74 @@ def test_stopping_worker_ends_the_step_and_leaves_the_next(database):
     assert steps.read_text() == "first\nsecond in attempt 1\n"
 
 
-def test_run_starts_no_step_after_its_timeout(database, shared_clock):
-    database.queue("default", backoff_base=0, lock_duration=HOUR)
-    run = two_steps.using(timeout=60).enqueue(str(database.beside), "is_lost")
+@pytest.mark.parametrize(
+    "options", [[], ["--pool=processes", "--processes=1"]], ids=["threads", "processes"]
+)
+def test_timeout_starts_over_with_each_step(database, shared_clock, options):
+    database.queue("default", lock_duration=HOUR)
+    run = long_steps.enqueue(str(database.beside))
+    worker = database.start(*options)
+
+    for number in (1, 2, 3):
+        database.wait_started(number)
+        shared_clock.advance(40)
+        (database.beside / f"end.{number}").touch()
+
+    assert run.wait(PATIENCE).status == "SUCCESSFUL"
+    assert (effects(database), is_quiet(worker)) == (["1", "2", "3"], True)
+
+
+@pytest.mark.rule("26.40", "26.41")
+@pytest.mark.parametrize("how", ["step", "child"])
+@pytest.mark.parametrize(
+    "end", ["returns", "gives up", pytest.param("subprocess", marks=pytest.mark.exhaustive)]
+)
+def test_work_that_outlasts_its_timeout_is_not_undone(database, shared_clock, long_grace, how, end):
+    database.queue("default", lock_duration=HOUR)
+    run = saga.enqueue(str(database.beside), how, end)
     database.start()
     database.wait_started()
 
     shared_clock.advance(61)
 
+    if end != "returns":
+        wait_state(run, "dead_lettered")
+        assert (Message.objects.explain(run.id).code, effects(database)) == ("in_doubt", ["ship"])
+        assert resume(run, "done")
     assert run.wait(PATIENCE).status == "SUCCESSFUL"
-    assert [error.exception_class for error in run.errors] == [TimeoutError]
-    steps = (database.beside / "steps").read_text().splitlines()
-    # The timeout may cancel the query that records the first step, which then runs again.
-    assert [step for step in steps if step != "first"] == ["second in attempt 2"]
+    assert effects(database) == ["ship", "mail"]
+
+
+@pytest.mark.rule("26.41")
+def test_child_whose_worker_is_killed_in_its_last_attempt_is_in_doubt(database):
+    run = saga.enqueue(str(database.beside), "child", "go-on")
+    worker = database.start()
+    database.wait_started()
+
+    worker.kill()
+    database.start()
+
+    wait_state(run, "dead_lettered")
+    assert (Message.objects.explain(run.id).code, effects(database)) == ("in_doubt", ["ship"])
+
+
+@pytest.mark.rule("26.42")
+def test_discarded_child_cannot_be_declared_failed_while_it_runs(database, long_grace):
+    database.queue("default", lock_duration=HOUR)
+    run = saga.enqueue(str(database.beside), "child", "go-on")
+    database.start("--threads=2")
+    database.wait_started()
+    wait_state(run, "deferred")
+    assert Message.objects.discard(Message.objects.get(state="locked").pk)
+    wait_state(run, "dead_lettered")
+
+    with pytest.raises(ValueError, match="still running"):
+        resume(run, "failed")
+    assert resume(run, "done")
+
+    assert run.wait(PATIENCE).status == "SUCCESSFUL"
+    assert effects(database) == ["ship", "mail"]
+    database.go_on()
 
 
 def test_freed_slot_wakes_a_worker_for_a_run_and_its_children(database, without_polls):

@@ -1,5 +1,7 @@
 """Workflows for the real workers of test_workers.py."""
 
+import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -8,7 +10,7 @@ from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, StepFailed, workflow
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.tasks import double, double_async
-from tests.support.worker_app.waiting import insist_on
+from tests.support.worker_app.waiting import LONGEST_WAIT, insist_on, wait_for, wait_for_condition
 
 
 @task
@@ -46,10 +48,10 @@ def append(path, line):
         file.write(f"{line}\n")
 
 
-def first_step(context, directory, until):
+def first_step(context, directory):
     append(f"{directory}/steps", "first")
     Path(f"{directory}/started.1").touch()
-    wait_until(lambda: context.attempt > 1 or getattr(context.message.delivery, until), until)
+    wait_until(lambda: context.message.delivery.is_worker_stopping, "the worker to stop")
 
 
 def slow_write(directory):
@@ -64,12 +66,57 @@ def one_slow_step(flow, directory):
 
 
 @workflow
-def two_steps(flow, directory, until):
-    """In attempt 1, the first step lasts until the attribute `until` of the delivery is true."""
-    flow.step("first", first_step, flow.context, directory, until)
+def two_steps(flow, directory):
+    flow.step("first", first_step, flow.context, directory)
     flow.step("second", append, f"{directory}/steps", f"second in attempt {flow.context.attempt}")
 
 
 @workflow
 def with_key(flow, key):
     return flow.gather("parts", [Call(double.using(limit_key=key), number) for number in range(3)])
+
+
+def work(context, directory, end):
+    """Ship, and then end in the way that the test has chosen."""
+    append(f"{directory}/steps", "ship")
+    started = Path(directory, "started.1")
+    if end == "subprocess":
+        code = f"import time; open({str(started)!r}, 'w'); time.sleep({LONGEST_WAIT})"
+        subprocess.run([sys.executable, "-c", code], check=False)
+    elif end == "go-on":
+        insist_on(Path(directory, "go-on"))
+    else:
+        started.touch()
+        wait_for_condition(
+            lambda: context.lease_lost if end == "gives up" else context.message.delivery.is_lost
+        )
+
+
+@task(takes_context=True)
+def ship(context, directory, end):
+    work(context, directory, end)
+
+
+@workflow(timeout=60, max_attempts=1)
+def saga(flow, directory, how, end):
+    try:
+        if how == "step":
+            flow.step("ship", work, flow.context, directory, end)
+        else:
+            flow.call("ship", Call(ship.using(timeout=60, max_attempts=1), directory, end))
+    except StepFailed:
+        flow.step("refund", append, f"{directory}/steps", "refund")
+        raise
+    flow.step("mail", append, f"{directory}/steps", "mail")
+
+
+def take_turn(directory, number):
+    append(f"{directory}/steps", number)
+    Path(directory, f"started.{number}").touch()
+    wait_for(Path(directory, f"end.{number}"))
+
+
+@workflow(timeout=60, max_attempts=1)
+def long_steps(flow, directory):
+    for number in (1, 2, 3):
+        flow.step(f"step {number}", take_turn, directory, number)
