@@ -62,14 +62,12 @@ def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Expl
         return usual
     children = [doubt.child for doubt in doubts if doubt.child]
     facts = {**usual.facts, "step": doubts[0].step, "children": children[:MAX_LISTED]}
-    text = (
-        _("stopped because %(count)d of the calls of step “%(step)s” may have had their effect")
-        if children
-        else _("stopped because step “%(step)s” was interrupted, and may have had its effect")
+    code = "in_doubt"
+    text = _(
+        "has stopped at step “%(step)s”, which was interrupted and may have had its effect; check "
+        "that, and use `mqlite resume-run`. Now: %(usual)s"
     )
-    text += _("; check that, and use `mqlite resume-run`. Now: %(usual)s")
-    words = {"step": doubts[0].step, "count": len(children), "usual": usual.text}
-    return Explanation(code="in_doubt", text=text % words, facts=facts)
+    return Explanation(code=code, text=text % (facts | {"usual": usual.text}), facts=facts)
 
 
 def _cancelling(step: Step | None, counts: Counts, *, is_shielded: bool) -> str:
