@@ -37,7 +37,7 @@ class World:
         is_shipment, message = action in ("ship", "reserve"), context.message
         if is_shipment and key in self.unanswered:
             return None
-        faults = ["crash", "cancel", *ENDS, *[None] * 8]
+        faults = ["crash", "cancel", *ENDS * (6 if is_shipment else 1), *[None] * 8]
         if message.delivery_count == 1 or not is_shipment:
             faults += ["lost reply"]
         fault = None if self.is_calm else self.random.choice(faults)

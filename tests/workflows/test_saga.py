@@ -25,7 +25,7 @@ WEIGHTS = {
     "order": 2,
     "work": 22,
     "hold": 3,
-    "pack": 5,
+    "pack": 9,
     "cancel": 1,
     "outage": 2,
     "redrive": 2,
