@@ -1,6 +1,6 @@
 """Value types that cross layers: states, leases, outcomes, configuration and statistics."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
@@ -52,7 +52,7 @@ class Lease(NamedTuple):
     @property
     def lost(self) -> bool:
         """True once the worker knows of the loss. Read `message.lease` again for updates."""
-        return isinstance(self, LostLease)
+        return False
 
     @property
     def message_id(self) -> int:
@@ -64,7 +64,14 @@ class Lease(NamedTuple):
 class LostLease(Lease):
     """A lease that is known to be lost. It compares equal to the original lease."""
 
-    __slots__ = ()
+    on_read: Callable[[], object] | None = None
+    """A callback for the moment at which the handler's code learns of the loss."""
+
+    @property
+    def lost(self) -> bool:
+        if self.on_read is not None:
+            self.on_read()
+        return True
 
 
 TEXT_OPTIONS = (

@@ -2,7 +2,6 @@
 
 from datetime import datetime
 from functools import partial
-from threading import get_ident
 from typing import Any, ClassVar
 
 from django.db import models
@@ -165,10 +164,11 @@ class Message(GuardedModel):
         delivery = self.delivery
         if delivery.token is None:
             return None
-        if delivery.is_lost and delivery.is_interruptible and delivery.thread == get_ident():
-            delivery.reveal_loss()
-        kind = LostLease if delivery.is_lost else Lease
-        return kind(self.queue, self.id, delivery.token)
+        if not delivery.is_lost:
+            return Lease(self.queue, self.id, delivery.token)
+        lease = LostLease(self.queue, self.id, delivery.token)
+        lease.on_read = delivery.reveal_loss
+        return lease
 
     @property
     def lease_fingerprint(self) -> str | None:

@@ -5,13 +5,12 @@ nothing: it may fail because the carrier is down, or just because the parcel is 
 """
 
 import json
-import operator
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from functools import reduce
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
-from django.db.models import Q, TextField
-from django.db.models.functions import Cast
+from django.db.models import Q
 
 from ..delivery import TIMED_OUT
 from ..message.task_properties import WORKFLOW_ROLE
@@ -19,8 +18,9 @@ from ..models import Message
 from ..types import State
 from ..utils.error_text import stored_failures
 from ..verbs.support.batches import BATCH as QUERY_SIZE
+from .journal import Journal
 from .models import Step
-from .redrives import interrupted_runs
+from .redrives import IS_DECIDED, interrupted_runs
 from .run_state import RunState
 from .store import BATCH, IN_DOUBT, STATE, Row
 
@@ -31,6 +31,12 @@ INTERRUPTIONS = (
 
 AFTER_RETURN = ("JournalError", "TransactionLeftOpen", "WorkflowError", "ReturnValueRefused")
 """The classes of the errors that fail a task although its function has returned."""
+
+HALFWAY = "is_halfway"
+"""A key beside IN_DOUBT. It is true for a child workflow that can be resumed."""
+
+IS_IN_DOUBT = Q(state="failed", value__contains=f'"{IN_DOUBT}": true')
+"""The condition that a run has stopped because of this child."""
 
 
 class Doubt(NamedTuple):
@@ -45,17 +51,25 @@ class Doubt(NamedTuple):
 
 def doubts_of(run: Message) -> list[Doubt]:
     """Return the step or the children that keep a dead letter from going on."""
-    if run.state != State.DEAD_LETTERED:
+    using = str(run._state.db)
+    if run.state != State.DEAD_LETTERED or _has_parent_moved_on(using, run.pk):
         return []
-    rows = Step.objects.using(run._state.db).filter(run=run.pk)
-    stored = rows.filter(name=STATE, position=0).first()
-    state = RunState.from_json(stored.value if stored else None)
+    rows, state = Step.objects.using(using).filter(run=run.pk), RunState.of(using, run.pk)
     recorded = rows.filter(name__in=state.begun, position=0).values_list("name", flat=True)
     if steps := interrupted_steps(state, run, {*state.begun} - {*recorded}):
         return [Doubt(steps[-1])]
     gathers = rows.filter(kind="gather", state="open").exclude(name=BATCH).values("name")
-    children = rows.filter(name__in=gathers, state="failed", value__contains=f'"{IN_DOUBT}": true')
+    children = rows.filter(IS_IN_DOUBT, name__in=gathers)
     return list(map(Doubt._make, children.order_by("child").values_list("name", "child")))
+
+
+def _has_parent_moved_on(using: str, run: int) -> bool:
+    steps = Step.objects.using(using)
+    own = steps.filter(child=run).exclude(name=BATCH)
+    if (step := own.values_list("run", "name").first()) is None:
+        return False
+    has_ended = steps.filter(pk=(*step, 0)).exclude(state="open").exists()
+    return has_ended or own.filter(IS_DECIDED).exists()
 
 
 def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> tuple[str, ...]:
@@ -66,7 +80,23 @@ def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> 
     return tuple(name for name in names if name in begun and not name.startswith(":"))
 
 
-def mark_children(using: str, run: int, failed: Sequence[Row]) -> tuple[list[int], list[int]]:
+def interruption_marker(child: Message) -> Callable[[], bool] | None:
+    """Return a precondition that marks the row of a task whose earlier attempt was interrupted.
+
+    The task's own `errors` do not suffice: only the last ones are kept, and it may be purged.
+    """
+    errors = filter(_is_interruption, stored_failures(child.errors))
+    at = max((error.get("failed_at", 0) for error in errors), default=0)
+    return partial(_mark_as_interrupted, child, at) if at else None
+
+
+def _mark_as_interrupted(child: Message, at: int) -> bool:
+    row = Step.objects.using(child._state.db).filter(child=child.pk, redriven=False, due__lt=at)
+    Journal(child).retrying(partial(row.update, redriven=True))
+    return True
+
+
+def mark_children(using: str, failed: Sequence[Row]) -> tuple[list[int], list[int]]:
     """Mark the failed children that keep their step from ending. Requires a write transaction.
 
     Return the ids of the workflows that have stopped halfway, and those of the others.
@@ -75,14 +105,25 @@ def mark_children(using: str, run: int, failed: Sequence[Row]) -> tuple[list[int
     others: list[int] = []
     for start in range(0, len(failed), QUERY_SIZE):
         rows = {row.child or 0: row for row in failed[start : start + QUERY_SIZE]}
-        errors = {id: json.loads(row.value or "{}") for id, row in rows.items()}
-        ids = [id for id, error in errors.items() if error.get(IN_DOUBT) is not False]
+        ids = [id for id, row in rows.items() if _error_of(row.value).get(IN_DOUBT) is not False]
         halfway += (runs := interrupted_runs(using, ids))
         others += (found := sorted(_interrupted(using, {id: rows[id] for id in {*ids} - {*runs}})))
-        for id in (*runs, *found):
-            value = json.dumps(errors[id] | {IN_DOUBT: True, "is_halfway": id in runs})
-            Step.objects.using(using).filter(run=run, child=id).update(value=value)
+        amend_errors(using, runs, {IN_DOUBT: True, HALFWAY: True})
+        amend_errors(using, found, {IN_DOUBT: True, HALFWAY: False})
     return halfway, others
+
+
+def amend_errors(using: str, children: Sequence[int], keys: Mapping[str, bool]) -> None:
+    """Add keys to the values of a batch of failed children, most of which have the same error."""
+    steps, by_error = Step.objects.using(using), defaultdict(list)
+    for child, value in steps.filter(child__in=children).values_list("child", "value"):
+        by_error[value].append(child)
+    for value, ids in by_error.items():
+        steps.filter(child__in=ids).update(value=json.dumps({**_error_of(value), **keys}))
+
+
+def _error_of(value: str | None) -> Mapping[str, Any]:
+    return dict(json.loads(value or "{}"))
 
 
 def _interrupted(using: str, rows: Mapping[int, Row]) -> Iterator[int]:
@@ -91,15 +132,14 @@ def _interrupted(using: str, rows: Mapping[int, Row]) -> Iterator[int]:
     roles = Message.objects.using(using).filter(pk__in=list(rows)).values_list("pk", "properties")
     runs = {id: RunState() for id, properties in roles if _is_workflow(properties)}
     runs |= {id: RunState.from_json(value) for id, value in states.values_list("run", "value")}
-    earlier = _last_interruptions(using, rows.keys() - runs.keys())
     for id, row in rows.items():
-        error = json.loads(row.value or "{}")
+        error = _error_of(row.value)
         if id in runs:
             if error.get("reason") == "Discarded" and _has_worked(using, id, runs[id]):
                 yield id
-        elif error.get("is_halfway"):  # an operator has purged it, to give up on it
+        elif error.get(HALFWAY):  # an operator has purged it, to give up on it
             continue
-        elif error.get(IN_DOUBT) or _is_interruption(error) or earlier.get(id, 0) > row.due:
+        elif row.redriven or error.get(IN_DOUBT) or _is_interruption(error):
             yield id
 
 
@@ -110,19 +150,6 @@ def _is_workflow(properties: object) -> bool:
 def _has_worked(using: str, run: int, state: RunState) -> bool:
     gathers = Step.objects.using(using).filter(run=run, kind="gather")
     return bool(state.ordinal or state.restarts) or gathers.exists()
-
-
-def _last_interruptions(using: str, ids: Collection[int]) -> dict[int, int]:
-    """Return the time of each task's last interruption. Only likely matches are read."""
-    texts = (Q(text__contains=text) for text in (*INTERRUPTIONS, *AFTER_RETURN, TIMED_OUT))
-    tasks = Message.objects.using(using).filter(pk__in=list(ids))
-    tasks = tasks.alias(text=Cast("errors", TextField())).filter(reduce(operator.or_, texts))
-    return {
-        id: error.get("failed_at", 0)
-        for id, errors in tasks.values_list("pk", "errors").iterator()
-        for error in stored_failures(errors)
-        if _is_interruption(error)
-    }
 
 
 def _is_interruption(error: Mapping[str, Any]) -> bool:

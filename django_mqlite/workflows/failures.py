@@ -44,11 +44,16 @@ class Failures:
         is_version = kind == "version"
         self._last_versions = [*self._last_versions, name] if is_version else []
         may_react = self.cancellable or self._unanswered or (is_version and self._in_cleanups)
-        if may_react and Block.FINALLY not in self._shields.blocks():
-            self.cancellable = None
-            self._unanswered = [(step, kept) for step, kept in self._unanswered if kept]
-            if is_version:
-                self._versions_in_handlers[name] = self._shields.handled_steps()
+        if not may_react or Block.FINALLY in (blocks := self._shields.blocks()):
+            return
+        if next((block for block in blocks if block != Block.GUARDED), None) == Block.CANCELLED:
+            # A compensation is never cancelled, so this block undoes a fallback, for example.
+            for step, _ in self._unanswered:
+                self._in_cleanups.pop(step.name, None)
+        self.cancellable = None
+        self._unanswered = [(step, kept) for step, kept in self._unanswered if kept]
+        if is_version:
+            self._versions_in_handlers[name] = self._shields.handled_steps()
 
     def prepare_redrive(self, error: BaseException, *, last: int) -> None:
         """Store what a redrive needs to know about the error. `last` is the highest ordinal."""

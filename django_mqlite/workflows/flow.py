@@ -232,6 +232,7 @@ class Flow:
     def _values(self, step: Row, outcomes: list[StepOutcome]) -> list[Any]:
         """Return the values of a step that has ended, or raise its error, which can be caught."""
         if step.state != "done":
+            self._replay.raised_at.add(step.name)
             self._replay.forget_restart()
         if step.state == "failed":
             self._replay.failures.note(step)

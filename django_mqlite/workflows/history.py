@@ -58,11 +58,11 @@ class History:
         return [row for row in self._pinned if row.name not in self.reached]
 
     def successor_of(self, version: Row) -> str | None:
-        """Return the step with an effect that followed this version, which was just reached."""
+        """Return the first step with an effect that followed the version just reached."""
         place = max((row.ordinal for row in self._steps if row.name in self.reached), default=0)
         for row in self.unreached():
-            if row.ordinal > place and row.started_at >= version.started_at:
-                return row.name if row.kind in WORK else None
+            if row.kind in WORK and row.ordinal > place and row.started_at >= version.started_at:
+                return row.name
         return min(self.begun - self.reached - {UNKNOWN_STEP}, default=None)
 
     @property

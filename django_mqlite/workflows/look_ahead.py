@@ -57,7 +57,7 @@ class LookAhead:
         self._journal, self._shields = journal, shields
         self._last_version: Row | None = None
         self._successor: str | None = None
-        self._has_ended = False
+        self._has_skipped_work = self._has_ended = False
         self._wrappers = ExitStack()
 
     def pass_version(self, history: History, version: Row, *, is_retired: bool) -> None:
@@ -81,7 +81,7 @@ class LookAhead:
             has_begun = name in history.begun or (kind, state) == ("gather", "open")
             if has_begun or not self._starts_at(history, name, None if state else version):
                 return False
-        self._skip(history, name, is_wait=kind not in WORK or state == "open")
+        self._skip(history, name, kind, is_open=state == "open")
         return True
 
     def _starts_at(self, history: History, name: str, last_version: Row | None) -> bool:
@@ -104,10 +104,12 @@ class LookAhead:
             self._wrappers.enter_context(connection.execute_wrapper(self._refuse_writes))
         return True
 
-    def _skip(self, history: History, name: str, *, is_wait: bool) -> None:
-        """Skip the step, unless it is a wait that would take the replay beyond the run's place."""
-        history.reached.update({name} if is_wait else ())
-        is_beyond = is_wait and all(row.kind == "step" for row in history.unreached())
+    def _skip(self, history: History, name: str, kind: str, *, is_open: bool) -> None:
+        """Skip the step, unless it is a wait that may take the replay beyond the run's place."""
+        history.reached.update({name} if is_open else ())
+        self._has_skipped_work |= kind in WORK
+        is_gate = is_open or (kind not in WORK and self._has_skipped_work)
+        is_beyond = is_gate and all(row.kind == "step" for row in history.unreached())
         if is_beyond or len(self.skipped) + len(self._journal.state.inserted) >= MAX_INSERTED:
             self._end()
         self.skipped.append(name)

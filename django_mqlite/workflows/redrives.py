@@ -25,12 +25,15 @@ FAILURES = (
 )  # fmt: skip
 """The reasons of a dead letter that the workflow has not chosen as its end."""
 
-INTERRUPTIONS = (
+ACCIDENTS = (
     "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted", "TimeoutError", "JournalError",
     "UnknownTask", "UnknownType", "UnknownVersion", "WorkflowError", "OperationalError",
     "InterfaceError", "ConnectionError", "InDoubt",
 )  # fmt: skip
 """The classes of the errors that end a run by accident, and not by its own decision."""
+
+IS_DECIDED = Q(state="done") | Q(value__contains=f'"{IN_DOUBT}": false')
+"""The condition that an operator has given the outcome of a child that is a dead letter."""
 
 
 def reopened_steps(using: str, run: int) -> list[str]:
@@ -59,8 +62,10 @@ def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
         for run, error_class in letters.values_list("pk", "error_class"):
             state, gathers = RunState.from_json(states[run]), steps.filter(kind="gather", run=run)
             has_begun = state.ordinal or state.restarts
-            has_worked = error_class in INTERRUPTIONS and (has_begun or gathers.exists())
-            if state.owes_compensation or has_worked:
+            has_worked = error_class in ACCIDENTS and (has_begun or gathers.exists())
+            recorded = steps.filter(run=run, name__in=state.interrupted or ())
+            is_in_doubt = recorded.count() < len(state.interrupted or ())
+            if state.owes_compensation or has_worked or is_in_doubt:
                 runs.add(run)
     return sorted(runs)
 
@@ -123,7 +128,7 @@ class Family:
         if child not in self._decisions:
             ids = {child, *self._redriven} - self._decisions.keys()
             rows = Step.objects.using(self._using).filter(child__in=ids)
-            rows = rows.filter(Q(state="done") | Q(value__contains=f'"{IN_DOUBT}": false'))
+            rows = rows.filter(IS_DECIDED)
             self._decisions |= dict.fromkeys(ids) | dict(rows.values_list("child", "state"))
         return self._decisions[child]
 

@@ -53,6 +53,8 @@ class Replay:
         self.shields = Shields(Replay._call.__code__)
         self.failures = Failures(journal, self.shields)
         self.look_ahead = LookAhead(journal, self.shields)
+        self.raised_at: set[str] = set()
+        """The steps that have failed, timed out or been cancelled."""
         self._running: str | None = None
         self._waits_at: Row | None = None
         self._error: BaseException | None = None
@@ -255,9 +257,9 @@ class Replay:
             )
 
     def _check_versions(self, problem: str) -> None:
-        """Postpone a run that ends without one of its versions, unless at an inserted step."""
+        """Postpone a run that ends without one of its versions, unless a new step made it end."""
         versions = self.history.unreached_versions()
-        if versions and self.history.reached.isdisjoint(self.journal.state.inserted):
+        if versions and self.raised_at.isdisjoint(self.journal.state.inserted):
             self.postpone(unknown_version(versions[0], problem))
 
     def _conclude_look_ahead(self) -> None:

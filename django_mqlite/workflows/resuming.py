@@ -14,10 +14,10 @@ from ..task_backend.eager import resume_when_committed
 from ..task_backend.from_messages import shared_backend
 from ..transactions import write_transaction
 from ..types import State
-from ..utils.error_text import stored_failures
 from ..utils.foreign_code import safe_repr
+from ..verbs.support.batches import BATCH as QUERY_SIZE
 from ..verbs.support.decorator import verb
-from .doubts import Doubt, doubts_of
+from .doubts import HALFWAY, Doubt, amend_errors, doubts_of
 from .events import run_of
 from .models import Step
 from .run_state import RunState
@@ -25,7 +25,7 @@ from .store import IN_DOUBT, STATE, Row, steps_of
 from .validation import checked_name
 from .values import encoded
 
-Outcome = Literal["done", "failed", "retry"]
+Outcome = Literal["done", "failed", "retry", "reopen"]
 
 DECLARED_FAILED = json.dumps({"class": "Interrupted", "message": "the run was resumed as failed"})
 
@@ -41,30 +41,26 @@ def resume(
     """Resume a run whose step is in doubt: as "done" with this value, as "failed", or to "retry".
 
     The outcome applies to all children in doubt, or to those with the ids in `children`; the run
-    goes on once none is left. With `step`, only that step is affected, and "retry" also reopens it
-    if it has failed and later steps have run. Returns False if there is nothing to resume. Raises
-    TypeError or ValueError for an invalid argument, or if the run cannot be resumed yet.
+    goes on once none is left. With `step`, nothing happens unless that is the step in doubt.
+    "reopen" retries the `step` whose failure has ended the run, although later steps have run.
+    Returns False if there is nothing to resume. Raises TypeError or ValueError for an invalid
+    argument, or if the run cannot be resumed yet.
     """
     if outcome not in get_args(Outcome):
-        raise ValueError(f'outcome must be "done", "failed" or "retry", not {safe_repr(outcome)}')
+        allowed = '"done", "failed", "retry" or "reopen"'
+        raise ValueError(f"outcome must be {allowed}, not {safe_repr(outcome)}")
+    if outcome == "reopen" and (step is None or children is not None):
+        raise ValueError('"reopen" needs the name of the step, and takes no children.')
     if value is not None and outcome != "done":
         raise ValueError(f'Only a step that is "done" has a value, not one resumed as "{outcome}".')
     if (message := run_of(run)) is None:
         return False
     using = str(message._state.db)
-    message = Message.objects.using(using).filter(pk=message.pk).first() or message
-    doubts = [
-        doubt
-        for doubt in doubts_of(message)
-        if step in (None, doubt.step) and (children is None or doubt.child in children)
-    ]
-    if children is not None and (others := {*children} - {doubt.child for doubt in doubts}):
-        raise ValueError(f"#{min(others)} is not a child in doubt of run #{message.pk}.")
-    if doubts:
-        is_resumed = store_outcome(using, message.pk, doubts, outcome, encode_value(message, value))
+    if outcome == "reopen":
+        is_resumed = _reopen(using, message.pk, checked_name(step))
     else:
-        may_reopen = step is not None and outcome == "retry"
-        is_resumed = may_reopen and _reopen(using, message.pk, checked_name(step))
+        doubts = _chosen(using, message.pk, step, None if children is None else {*children})
+        is_resumed = store_outcome(using, message.pk, doubts, outcome, _encoded(message, value))
     if is_resumed:
         resume_when_committed(message)
     return is_resumed
@@ -82,7 +78,19 @@ async def aresume(
     return await sync_to_async(resume)(run, outcome, value, children=children, step=step)
 
 
-def encode_value(run: Message, value: object) -> str:
+def _chosen(using: str, run: int, step: str | None, children: set[int] | None) -> list[Doubt]:
+    letter = Message.objects.using(using).filter(pk=run).first()
+    doubts = [
+        doubt
+        for doubt in (doubts_of(letter) if letter else ())
+        if step in (None, doubt.step) and (children is None or doubt.child in children)
+    ]
+    if children and (others := children - {doubt.child for doubt in doubts}):
+        raise ValueError(f"{safe_repr(others.pop())} is not a child in doubt of run #{run}.")
+    return doubts
+
+
+def _encoded(run: Message, value: object) -> str:
     """Return the value of a step of this run as JSON. Raises TypeError."""
     typed = shared_backend(run.properties.get("backend", "default")).conversion.typed
     try:
@@ -99,14 +107,14 @@ def store_outcome(
     children = [doubt.child for doubt in doubts if doubt.child]
     with write_transaction(using) as (_, now):
         letter = _locked(using, run, children)
-        if letter is None or not {*doubts} <= {*(current := doubts_of(letter))}:
+        if not (letter and doubts) or not {*doubts} <= {*(current := doubts_of(letter))}:
             return False
         if outcome == "failed":
-            _check_stopped(using, children or [run])
-        if children:
-            _decide_children(using, children, outcome, value, now=now)
+            _check_stopped(using, {*children} or {run})
+        for start in range(0, len(children), QUERY_SIZE):
+            _decide_children(using, children[start : start + QUERY_SIZE], outcome, value, now=now)
         if len({*doubts}) == len(current):
-            _redrive(using, run, retries_children=False)
+            _go_on(using, run)
         if not children and outcome != "retry":  # after the redrive, which deletes a failed step
             _decide_step(using, run, doubts[0].step, outcome, value, now=now)
     return True
@@ -117,6 +125,9 @@ def _locked(using: str, run: int, children: Sequence[int] = ()) -> Message | Non
     steps, ids = steps_of(connections[using]), [run]
     while parent := steps.parent(ids[-1]):
         ids.append(parent[0])
+    unique = Message.objects.using(using).filter(pk__in=ids, unique_key__isnull=False)
+    for queue, key in unique.values_list("queue", "unique_key"):  # first, as in a redrive
+        for_connection(steps.connection).duplicates.holders(queue, [str(key)])
     steps.lock_messages(sorted([*ids, *children]))
     return Message.objects.using(using).filter(pk=run, state=State.DEAD_LETTERED).first()
 
@@ -133,9 +144,7 @@ def _check_stopped(using: str, ids: Collection[int]) -> None:
 def _decide_step(
     using: str, run: int, name: str, outcome: Outcome, value: str, *, now: int
 ) -> None:
-    steps = steps_of(connections[using])
-    stored = steps.find(run, STATE)
-    state = RunState.from_json(stored.value if stored else None)
+    steps, state = steps_of(connections[using]), RunState.of(using, run)
     value = value if outcome == "done" else DECLARED_FAILED
     steps.reach(run, Row(name, "step", outcome, state.ordinal, now, finished_at=now, value=value))
     _store_state(using, run, state._replace(interrupted=()))
@@ -145,56 +154,61 @@ def _decide_children(
     using: str, ids: Sequence[int], outcome: Outcome, value: str, *, now: int
 ) -> None:
     if outcome == "retry":
-        for id in ids:
-            _redrive(using, id, retries_children=True)
+        _redrive(using, ids)
         return
-    for id in ids:
-        row = Step.objects.using(using).filter(child=id)
-        child = Message.objects.using(using).filter(pk=id).first()
-        if child and child.dead_letter_reason != "Discarded" and (inner := doubts_of(child)):
-            raise ValueError(f"#{id} is a workflow whose {inner[0]} is in doubt: resume #{id}.")
-        if outcome == "done":
-            row.update(state="done", value=value, finished_at=now)
-        else:
-            error = json.loads(row.get().value or "{}") | {IN_DOUBT: False}
-            times = [e.get("failed_at", 0) for e in stored_failures(child and child.errors)]
-            row.update(value=json.dumps(error), due=max(times, default=0))
+    rows = Step.objects.using(using).filter(child__in=ids)
+    halfway = rows.filter(value__contains=f'"{HALFWAY}": true').values("child")
+    for child in Message.objects.using(using).filter(pk__in=halfway):
+        if inner := doubts_of(child):
+            raise ValueError(
+                f"#{child.pk} is a workflow whose {inner[0]} is in doubt: resume #{child.pk}."
+            )
+    if outcome == "done":
+        rows.update(state="done", value=value, finished_at=now)
+    else:
+        amend_errors(using, ids, {IN_DOUBT: False})
+        rows.update(redriven=False, due=now)
 
 
-def _redrive(using: str, id: int, *, retries_children: bool) -> None:
-    """Redrive the message, and the ancestors that have stopped only because of their children."""
-    steps = steps_of(connections[using])
-    if not DeadLetter.objects.db_manager(using).redrive([id], force=True):
+def _redrive(using: str, ids: Sequence[int]) -> None:
+    if DeadLetter.objects.db_manager(using).redrive(ids, force=True) < len(ids):
+        name = f"#{ids[0]}" if len(ids) == 1 else "One of the children"
         raise ValueError(
-            f"#{id} cannot run again: it has been deleted, or a newer call has its unique key."
+            f"{name} cannot run again: it has been deleted, or a newer call has its unique key."
         )
-    if retries_children:
-        return
-    Step.objects.using(using).filter(run=id, position=0, redriven=True).update(redriven=False)
-    if (parent := steps.parent(id)) and parent[2] == "open":
+
+
+def _go_on(using: str, run: int) -> None:
+    """Redrive the run without its failed children, and the ancestors that have stopped with it."""
+    _redrive(using, [run])
+    Step.objects.using(using).filter(run=run, position=0, redriven=True).update(redriven=False)
+    _resume_parent(using, run)
+
+
+def _resume_parent(using: str, run: int) -> None:
+    if (parent := steps_of(connections[using]).parent(run)) and parent[2] == "open":
         letters = DeadLetter.objects.using(using).filter(pk=parent[0])
         letter = letters.filter(dead_letter_reason__in=("StepFailed", "InDoubt")).first()
         if letter and not doubts_of(letter):
-            _redrive(using, letter.pk, retries_children=False)
+            _go_on(using, letter.pk)
 
 
 @verb(retries=True)
 def _reopen(using: str, run: int, name: str) -> bool:
     """Make a failed step the last one, and redrive the run, which then tries that step again."""
     with write_transaction(using) as (connection, _):
-        steps = steps_of(connection)
-        if _locked(using, run) is None:
+        steps, letter = steps_of(connection), _locked(using, run)
+        step, cause = steps.find(run, name), letter and letter.dead_letter_description
+        if not (step and step.state == "failed" and f"{cause}".startswith(f"step {name!r} failed")):
             return False
-        if (step := steps.find(run, name)) is None or step.state != "failed":
-            return False
-        stored = steps.find(run, STATE)
-        state = RunState.from_json(stored.value if stored else None)
         last = 1 + max(row.ordinal for row in steps.load(run))
         steps.reach(run, step._replace(ordinal=last))
-        _store_state(using, run, state._replace(begun=(name,), ordinal=last))
+        _store_state(using, run, RunState.of(using, run)._replace(begun=(name,), ordinal=last))
+        # Later versions belong to the handlers of its error, which the replay no longer enters.
         versions = Step.objects.using(using).filter(run=run, state="pinned")
         versions.filter(started_at__gte=step.finished_at).update(state="done")
-        _redrive(using, run, retries_children=True)
+        _redrive(using, [run])
+        _resume_parent(using, run)
     return True
 
 

@@ -3,8 +3,10 @@
 import json
 from typing import Any, NamedTuple, Self
 
+from django.db import connections
+
 from .. import timing
-from .store import STATE, Row
+from .store import STATE, Row, steps_of
 
 UNKNOWN_STEP = ":unknown"
 """The name in `begun` after a failed delivery by 0.2.0, which did not store that name."""
@@ -52,6 +54,12 @@ class RunState(NamedTuple):
             if name in cls._fields
         }
         return cls(**fields)
+
+    @classmethod
+    def of(cls, using: str, run: int) -> Self:
+        """Query the state of a run."""
+        row = steps_of(connections[using]).find(run, STATE)
+        return cls.from_json(row.value if row else None)
 
     def as_row(self) -> Row:
         """Return the row to store."""

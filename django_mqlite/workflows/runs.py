@@ -18,6 +18,7 @@ from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
 from .batches import may_call_back
+from .doubts import interruption_marker
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
@@ -127,8 +128,10 @@ def extended(message: Message, handler: Handler) -> Handler:
 
 
 def precondition_of(message: Message) -> Callable[[], bool] | None:
-    """Return the check that holds back the callback of a batch."""
+    """Return the check that holds back the callback of a batch, or that precedes a retry."""
     properties = message.properties
+    if properties[WORKFLOW_ROLE] == "child":
+        return interruption_marker(message) if message.errors else None
     if (
         is_run(message)
         and properties[WORKFLOW_ROLE] == "batch"

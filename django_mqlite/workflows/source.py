@@ -19,13 +19,15 @@ class Block(Enum):
     """The body, if there is an `except` block."""
     FINALLY = auto()
     """A `finally` block, or the exit of a context manager."""
+    CANCELLED = auto()
+    """An `except` block that names Cancelled."""
     UNDOING = auto()
-    """An `except` block that names Cancelled, or always ends with `raise`."""
+    """Another `except` block that always ends with `raise`."""
     RETURNING = auto()
     """Another `except` block that ends by returning a constant."""
 
 
-CLEANUP = frozenset((Block.FINALLY, Block.UNDOING))
+CLEANUP = frozenset((Block.FINALLY, Block.CANCELLED, Block.UNDOING))
 
 
 @cache
@@ -69,7 +71,9 @@ def _parts_of(node: ast.Try | ast.TryStar) -> Iterator[tuple[list[ast.stmt], Blo
     for handler in node.handlers:
         names_cancelled = handler.type and "'Cancelled'" in ast.dump(handler.type)
         last, returns = handler.body[-1], any(isinstance(n, ast.Return) for n in ast.walk(handler))
-        if names_cancelled or (isinstance(last, ast.Raise) and not returns):
+        if names_cancelled:
+            yield handler.body, Block.CANCELLED
+        elif isinstance(last, ast.Raise) and not returns:
             yield handler.body, Block.UNDOING
         elif isinstance(last, ast.Return) and isinstance(last.value, ast.Constant | None):
             yield handler.body, Block.RETURNING

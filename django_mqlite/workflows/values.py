@@ -41,7 +41,10 @@ def encoded_result(child: Message, value: object, *, typed: bool) -> str:
 
 def warn_of_unstored(message: Message, source: str, value: object) -> None:
     """Log that a step or a child has succeeded without a usable value."""
-    text = "message #%s of %s: %s returned a %s that cannot be stored; using it raises StepFailed"
+    text = (
+        "message #%s of %s: %s returned a value (%s) that cannot be stored; using it raises "
+        "StepFailed"
+    )
     logger.warning(text, message.pk, queue_and_task(message), source, type(value).__name__)
 
 

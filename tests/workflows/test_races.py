@@ -9,6 +9,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.store.postgresql.dead_letters import DeadLetters
 from django_mqlite.store.postgresql.locks import LOCK_MESSAGES_TO_DELETE, LOCK_MESSAGES_TO_UPDATE
 from django_mqlite.store.postgresql.settle import Settle
 from django_mqlite.testing import drain
@@ -16,7 +17,7 @@ from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.worker.inline.worker import deliver
-from django_mqlite.workflows import Call, batch, cancel, send
+from django_mqlite.workflows import Call, batch, cancel, resume, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.store.postgresql import PostgreSQLSteps as SQL  # noqa: N814
 from django_mqlite.workflows.sweep import sweep
@@ -477,6 +478,33 @@ def test_redriven_run_adopts_a_child_that_is_being_redriven():
 
     assert worker.end() is None
     assert ending(run) == "repaired"
+
+
+def in_doubt(**options):
+    run = suspended(fan_out.using(**options), 1)
+    Message.objects.discard(claim_one("default").pk)
+    drain()
+    return stored(run)
+
+
+def test_second_decision_waits_for_the_first_and_changes_nothing():
+    run = in_doubt()
+    first = Paused(partial(resume, run, "done", 7), before=DeadLetters.REDRIVE)
+
+    second = waiting(partial(resume, run, "failed"))
+
+    assert (first.finish(), second.end()) == (True, False)
+    drain()
+    assert Message.objects.get(pk=run.pk).result == [7]
+
+
+def test_decision_does_not_deadlock_with_the_redrive_of_a_unique_run():
+    run = in_doubt(unique="order")
+    decision = Paused(partial(resume, run, "done", 7), after=LOCK_MESSAGES_TO_UPDATE)
+
+    operator = waiting(partial(DeadLetter.objects.redrive, [run.pk]))
+
+    assert (decision.finish(), operator.end()) == (True, 0)
 
 
 def test_discard_of_a_queue_does_not_deadlock_with_a_run_that_adopts():

@@ -18,6 +18,7 @@ QUESTIONS = {
     "done": "Treat {} as done, and go on?",
     "failed": "Treat {} as failed? The workflow may compensate.",
     "retry": "Run {} again?",
+    "reopen": "Run {} again? The steps that followed its failure, such as a refund, stay done.",
 }
 
 
@@ -40,13 +41,13 @@ def _add_cancel_arguments(parser: ArgumentParser) -> None:
 
 def _add_resume_arguments(parser: ArgumentParser) -> None:
     _add_run(parser)
-    text = "done if the interrupted work has had its effect, failed if not, or retry"
+    text = "for work in doubt: done, failed or retry; for a failed step: reopen"
     parser.add_argument("outcome", metavar="OUTCOME", choices=tuple(QUESTIONS), help=text)
     text = "the return value of work that is done, as JSON"
     parser.add_argument("value", metavar="VALUE", nargs="?", default="null", help=text)
     text = "only this child; can be repeated (default: all children in doubt)"
     parser.add_argument("--child", metavar="ID", type=int, action="append", help=text)
-    text = "only this step; with retry, it may be a failed step that later steps have followed"
+    text = "the step to reopen, although later steps have run"
     parser.add_argument("--step", metavar="NAME", help=text)
     add_yes(parser)
 
@@ -86,6 +87,8 @@ def _resume(options: Options, output: Output) -> None:
     outcome, value, doubts = options["outcome"], _value_of(options), app.doubts_of(run)
     step = options["step"] or (doubts[0][0] if doubts else None)
     children = options["child"] or [id for name, id in doubts if id and name == step] or None
+    if outcome == "reopen" and not options["step"]:
+        raise CommandError("reopen needs --step with the name of the failed step.")
     is_resumed = False
     if step is not None:  # only the work that the question names is changed
         calls = f"{len(children):,} of the calls of " if children else ""
@@ -96,7 +99,7 @@ def _resume(options: Options, output: Output) -> None:
     run.refresh_from_db()
     left = len(app.doubts_of(run))
     if not is_resumed:
-        text = "not resumed: it has no such step in doubt"
+        text = "not resumed: it has not stopped at such a step"
     else:
         text = f"still has calls in doubt: {left:,}" if left else "was resumed"
     document = {"id": run.pk, "stored": is_resumed, "in_doubt": left}

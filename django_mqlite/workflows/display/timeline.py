@@ -10,6 +10,7 @@ from django.db.models.functions import RowNumber
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import UNFINISHED, State
+from ..doubts import IS_IN_DOUBT
 from ..models import Step
 from ..redrives import reopened_steps
 from ..run_state import RunState
@@ -21,8 +22,6 @@ FIRST_CHILDREN = 5
 
 MAX_LISTED = 100
 """Maximum children in doubt that are named at once."""
-
-IS_IN_DOUBT = Q(state="failed", value__contains=f'"{IN_DOUBT}": true')
 
 CHILD_ORDER = (
     Case(
@@ -39,6 +38,7 @@ class Timeline:
     """The steps of the run with this sequence number."""
 
     def __init__(self, using: str, run: int) -> None:
+        self._run = run
         self._rows = Step.objects.using(using).filter(run=run)
 
     def steps(self) -> QuerySet[Step]:
@@ -53,8 +53,7 @@ class Timeline:
 
     def state(self) -> RunState:
         """Return the facts that the steps do not show."""
-        row = self._rows.filter(name=STATE, position=0).first()
-        return RunState.from_json(row.value if row else None)
+        return RunState.of(self._rows.db, self._run)
 
     def reached(self) -> QuerySet[Step]:
         """Return the steps that the run has reached, the last one first, without their values."""

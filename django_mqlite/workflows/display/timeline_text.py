@@ -28,6 +28,11 @@ from .timeline import (
 PAGE = 1_000
 """Maximum steps whose children one query reads."""
 
+REOPEN = (
+    "If the later steps have neither undone nor replaced the failed one, use `mqlite resume-run ID "
+    "reopen --step NAME` instead."
+)
+
 
 def show(message: Message) -> tuple[dict[str, Any], list[str]]:
     """Return the keys `parent` of a child, `steps` of a run and `can_resume`, and their text."""
@@ -53,6 +58,7 @@ def show(message: Message) -> tuple[dict[str, Any], list[str]]:
                 text.append(f"In doubt: {names}. Check the effect, and use `mqlite resume-run`.")
             elif not keys["can_resume"]:
                 text.append("A redrive would end in the same way: enqueue a new run.")
+                text += [REOPEN] * (message.dead_letter_reason == "StepFailed")
     return keys, text
 
 

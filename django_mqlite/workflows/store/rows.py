@@ -25,9 +25,10 @@ class Row(NamedTuple):
     that the run has not waited for yet, and for a version, a request to cancel and a child.
     `value`: the result as JSON, or an object with the error's `reason`, `class` and `message`.
     A gather has the digests of its calls, and an open receive has the names of its events.
-    `due`: the deadline of a wait. A child's interruptions up to this time are no longer in doubt.
+    `due`: the deadline of a wait. An operator has decided a child's interruptions up to this time.
     `position`: 0 for the step. A sibling that a child has added has its own id as its position.
-    `redriven`: the run was redriven, and has yet to redrive the failed children of this step.
+    `redriven`: the run was redriven, and has yet to redrive the failed children of this step. For a
+    child, it was delivered again after an interruption.
     """
 
     name: str

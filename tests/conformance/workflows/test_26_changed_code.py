@@ -291,7 +291,7 @@ def test_shipment_whose_value_cannot_be_stored_is_not_refunded(caplog):
     drain()
 
     assert (value_of(run), done) == (["a", "mail"], ["charge", "ship", "mail"])
-    assert "step 'ship' returned a list that cannot be stored" in caplog.text
+    assert "step 'ship' returned a value (list) that cannot be stored" in caplog.text
     assert "ReturnValueRefused" in mqlite("show", run.id)
 
 

@@ -1,18 +1,22 @@
 """26 Work that has returned has succeeded, and interrupted work waits for an operator."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import date
 
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import OperationalError, connection
+from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject
+from django_mqlite.management.cli.output import Output
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import ReturnValueRefused
 from django_mqlite.testing import drain
-from django_mqlite.workflows import aresume, batch, cancel, resume
+from django_mqlite.worker.delivery.interrupts import Interruption
+from django_mqlite.workflows import StepFailed, aresume, batch, cancel, resume
 from django_mqlite.workflows.models import Step
 from tests.support.runs import (
     any_task,
@@ -100,7 +104,7 @@ def test_value_of_a_child_that_was_not_stored_raises_when_used(caplog):
     drain()
 
     assert failure_of(run).startswith("StepFailed: step 'label' failed: ReturnValueRefused in #")
-    assert "the task returned a object that cannot be stored" in caplog.text
+    assert "the task returned a value (object) that cannot be stored" in caplog.text
     assert "done at" in (shown := mqlite("show", run.id))
     assert "Unsupported type" in shown
     result = any_task.get_result(Message.objects.get(pk=children_of(run)[0]).message_id)
@@ -129,6 +133,13 @@ def test_run_whose_function_returns_after_its_timeout_has_succeeded(clock):
     assert (deliver(), value_of(run)) == (None, ["a", None])
 
 
+def catch_the_interruption(context):
+    delivery = context.message.delivery
+    delivery.interruption, delivery.is_interrupted = Interruption, True
+    with suppress(Interruption):
+        delivery.raise_interruption()
+
+
 def fail_a_query():
     with suppress(OperationalError), connection.wrap_database_errors:
         raise connection.Database.OperationalError("interrupted")
@@ -141,9 +152,11 @@ def fail_a_query():
     [
         lambda context: context.lease_lost,
         lambda context: context.message.lease.lost,
+        lambda context: ThreadPoolExecutor().submit(lambda: context.message.lease.lost).result(),
         lambda context: fail_a_query(),
+        catch_the_interruption,
     ],
-    ids=["lease_lost", "lease.lost", "cancelled query"],
+    ids=["lease_lost", "lease.lost", "in a thread", "cancelled query", "interruption"],
 )
 def test_work_that_the_timeout_has_cut_short_is_in_doubt(how, notice, clock):
     def ship(context):
@@ -286,6 +299,54 @@ def test_doubt_survives_the_purge_of_the_child():
 
 
 @pytest.mark.rule("26.41")
+@pytest.mark.parametrize("atomic", [False, True])
+def test_crash_is_remembered_longer_than_the_errors_of_its_child(atomic, clock):
+    def ship(context):
+        if "ship" not in done:
+            note("ship")
+            clock.advance(11)
+        fail()
+
+    calls = [
+        child(ship, atomic=atomic, max_attempts=25, timeout=10),
+        noted("slow", run_after=10**6),
+    ]
+    run = start(saga(lambda flow: flow.gather("parcels", calls)))
+    drain()
+
+    assert DeadLetter.objects.purge(children_of(run)) == 1
+    clock.advance(10**6)
+    drain()
+
+    assert (done[-1], failure_of(run).partition(":")[0]) == ("slow", "InDoubt")
+
+
+@pytest.mark.rule("26.41")
+def test_child_that_fails_after_its_return_is_in_doubt():
+    def ship(context):
+        context.batch.add([noted("invoice", queue_name="default", group_id="order")])
+        note("ship")
+
+    run = start(saga(lambda flow: flow.call("ship", child(ship))), group_id="order")
+    drain()
+
+    assert (done, failure_of(run).partition(":")[0]) == (["charge", "ship"], "InDoubt")
+
+
+@pytest.mark.rule("26.41")
+def test_child_workflow_in_doubt_stops_its_parent_whatever_its_last_error():
+    def dispatch(flow):
+        if "ship" in done:
+            raise LookupError
+        flow.step("ship", first_then(crash, fail), flow.context)
+
+    run = start(saga(lambda flow: flow.call("dispatch", nested(dispatch))))
+    drain()
+
+    assert (done, "stopped halfway" in failure_of(run)) == (["charge", "ship"], True)
+
+
+@pytest.mark.rule("26.41")
 def test_step_that_crashed_under_an_earlier_release_is_in_doubt():
     run = in_doubt("step", then=fail)
     state = Step.objects.get(kind="state")
@@ -387,7 +448,7 @@ def test_children_in_doubt_are_decided_one_by_one():
     a, b, c, refused = children_of(run)
     broken.clear()
 
-    with pytest.raises(ValueError, match=f"#{refused} is not a child in doubt"):
+    with pytest.raises(ValueError, match=f"{refused} is not a child in doubt"):
         resume(run, "done", children=[a, refused])
     assert resume(run, "done", "found", children=[a])
     assert "in doubt: 1" in mqlite("resume-run", run.id, "retry", f"--child={b}", "--yes")
@@ -447,3 +508,65 @@ def test_decision_is_not_stored_if_a_newer_run_has_the_unique_key():
         resume(run, "done")
 
     assert message_of(run).explain().code == "in_doubt"
+
+
+@pytest.mark.rule("26.42")
+def test_child_workflow_is_not_resumed_after_its_parent_has_refunded():
+    def dispatch(flow):
+        flow.step("label", Message.objects.discard, flow.context.message.pk)
+        flow.step("ship", note, "ship")
+
+    run = start(saga(lambda flow: flow.call("dispatch", nested(dispatch))))
+    drain()
+    inner = Message.objects.get(pk=children_of(run)[0])
+    assert resume(run, "failed")
+
+    for _ in range(2):
+        assert not resume(inner, "done")
+        drain()
+
+    assert done == ["charge", "refund"]
+
+
+@pytest.mark.rule("26.42")
+def test_confirmed_retry_does_not_follow_another_operators_refund(monkeypatch):
+    run = in_doubt("step")
+    monkeypatch.setattr(Output, "confirm", lambda *args: [resume(run, "failed"), drain()])
+
+    with pytest.raises(SystemExit, match="1"):
+        mqlite("resume-run", run.id, "retry")
+    drain()
+
+    assert done[2:] == ["refund"]
+
+
+@pytest.mark.rule("26.42")
+def test_only_the_step_that_has_ended_the_run_can_be_reopened():
+    def middle(flow):
+        with suppress(StepFailed):
+            flow.step("sms", note, "sms")
+        flow.step("ship", crash, flow.context)
+
+    broken.add("sms")
+    run = start(saga(middle), max_attempts=1)
+    drain()
+
+    assert not resume(run, "reopen", step="sms")
+    assert message_of(run).explain().code == "in_doubt"
+
+
+@pytest.mark.rule("26.42")
+@pytest.mark.parametrize("outcome", ["done", "failed", "retry"])
+def test_queries_of_a_decision_do_not_grow_with_the_children(outcome):
+    def queries(count):
+        run = start(lambda flow: flow.gather("all", [noted("a")] * count))
+        deliver()
+        Message.objects.discard_many([m.pk for m in Message.objects.claim("default", limit=count)])
+        Message.objects.activate(run.id)
+        with CaptureQueriesContext(connection) as captured:
+            deliver()
+            assert resume(run, outcome)
+        drain()
+        return len(captured)
+
+    assert queries(30) <= queries(2)

@@ -230,16 +230,28 @@ def test_refund_that_a_voucher_has_replaced_is_not_resumed():
 
 
 @pytest.mark.rule("26.22")
-def test_fallback_with_its_own_refund_is_not_resumed():
-    def flow_of(flow):
+@pytest.mark.parametrize("block", ["returns", "names Cancelled"])
+def test_fallback_with_its_own_refund_is_not_resumed(block):
+    def returns(flow):
+        flow.step("charge", note, "charge")
         try:
             shipping(flow)
         except StepFailed:
-            saga(lambda flow: flow.step("courier", note, "ship"))(flow)
+            try:
+                flow.step("courier", note, "ship")
+            except StepFailed:
+                flow.step("refund", note, "refund")
+                raise
             return "by courier"
 
+    def names_cancelled(flow):
+        try:
+            shipping(flow)
+        except (StepFailed, Cancelled):
+            saga(lambda flow: flow.step("courier", note, "ship"))(flow)
+
     broken.add("ship")
-    start(flow_of)
+    start(returns if block == "returns" else names_cancelled)
     drain()
 
     redrive_all(force=True, error_class="StepFailed")
@@ -256,8 +268,10 @@ def test_operator_can_retry_a_failed_step_outside_a_cleanup(how):
     redrive_all()
     assert done == ["alert"]
 
-    assert not resume(run, "retry", step="alert")
-    assert "was resumed" in mqlite("resume-run", run.id, "retry", "--step=refund", "--yes")
+    assert "reopen --step" in mqlite("show", run.id)
+    assert not resume(run, "reopen", step="alert")
+    assert not resume(run, "retry", step="refund")
+    assert "was resumed" in mqlite("resume-run", run.id, "reopen", "--step=refund", "--yes")
     drain()
 
     assert (value_of(run), done) == (None, ["alert", "refund", "mail"])

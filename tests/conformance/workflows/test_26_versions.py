@@ -217,3 +217,50 @@ def test_endless_new_steps_end_at_the_limit(monkeypatch):
     drain(retries=False)
 
     assert ("'step 0'" in reason_of(run), done) == (True, ["charge-new"])
+
+
+def test_branch_that_begins_with_a_wait_is_not_replaced():
+    def code(flow, flag):
+        if is_new := version_first(flow, flag):
+            flow.sleep("3-D Secure", 0)
+        flow.step(name := "charge-new" if is_new else "charge", note, name)
+        flow.wait("go")
+
+    run = start(partial(code, flag=True))
+    drain()
+
+    deploy(run, partial(code, flag=False))
+    send(run, "go")
+    drain(retries=False)
+
+    assert ("instead of 'charge-new'" in reason_of(run), done) == (True, ["charge-new"])
+
+
+def test_inserted_step_does_not_let_other_code_end_the_run():
+    run = start(order)
+    drain()
+    deploy(run, partial(order, before=INSERTED["step"]))
+    Message.objects.activate(run.id)
+    drain()
+
+    deploy(run, INSERTED["step"])
+    send(run, "go")
+    drain(retries=False)
+
+    assert "returns without that call" in reason_of(run)
+
+
+def test_wait_can_be_inserted_in_a_run_that_has_no_wait():
+    def code(flow, pauses):
+        for name in pauses:
+            flow.sleep(name, 0)
+        flow.version("provider", 2)
+        flow.step("charge", flaky, "charge")
+
+    run = start(partial(code, pauses=[]))
+    deliver()
+
+    deploy(run, partial(code, pauses=["a", "b"]))
+    drain()
+
+    assert (value_of(run), done) == (None, ["charge"])

@@ -30,10 +30,11 @@ class Record:
         """Return whether a failed child that is not halfway may have had its effect."""
         if child.state == "gone":
             mark = self.marks.get(child)
-            return mark == "in doubt" if mark else self.last_errors[child] in INTERRUPTIONS
+            was_interrupted = child.was_retried or self.last_errors[child] in INTERRUPTIONS
+            return mark == "in doubt" if mark else was_interrupted
         if child.is_workflow:
             return self.reasons[child] == "Discarded" and child.has_work
-        return child.was_interrupted
+        return child.was_retried or self.last_errors[child] in INTERRUPTIONS
 
     @property
     def open_children(self) -> "list[Node]":
@@ -69,6 +70,8 @@ class Node:
     last_error: str | None = None
     """The end of the last failed delivery: "crash", "error", or the reason of a dead letter."""
     was_interrupted: bool = False
+    was_retried: bool = False
+    """True for a task that was delivered after an interruption."""
     interrupted_step: str | None = None
     """The step with an attempt that has neither returned nor raised."""
     must_notice: bool = False
@@ -110,7 +113,10 @@ class Node:
     def is_halfway(self) -> bool:
         is_dead = self.state == "dead_lettered" and self.result != "Discarded"
         has_crashed = self.last_error in ("crash", "InDoubt")
-        return is_dead and (self.owes_compensation or (has_crashed and self.has_work))
+        is_in_doubt = self.interrupted_step not in (None, *self.steps)
+        return is_dead and (
+            self.owes_compensation or is_in_doubt or (has_crashed and self.has_work)
+        )
 
     def note_error(self, kind: str) -> None:
         self.last_error = kind

@@ -202,6 +202,7 @@ class Reference:
     # A delivery
 
     def deliver(self, node: Node) -> None:
+        node.was_retried |= node.was_interrupted and not node.is_workflow
         flow = ModelFlow(self, node)
         try:
             value = flow.play()
