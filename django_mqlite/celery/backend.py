@@ -3,6 +3,7 @@
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from threading import Event
 from typing import Any
 
@@ -19,8 +20,10 @@ from ..exceptions import MessageTooLarge, TransactionRefused
 from ..models import Message
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
+from ..transactions.outages import optional_write
 from ..transactions.pools import release_pooled_connections
 from ..types import Completion
+from ..utils.foreign_code import get_logger
 from ..verbs.inspection.waiting import next_ring, poll_pause
 from . import chords
 from .callers import from_anywhere
@@ -29,6 +32,8 @@ from .exceptions import NotSupported
 from .groups import collecting_group
 from .results import forget, put, stored_group, stored_results
 from .runs import current_run, write_records
+
+logger = get_logger("django_mqlite")
 
 MIN_PAUSE_SHARE = 0.02
 """The minimum pause between reads, as a fraction of the wait so far: a busy queue always rings."""
@@ -65,7 +70,14 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         request: Any = None,
         **_: Any,
     ) -> None:
-        task_id = str(task_id)
+        store = partial(self._store, str(task_id), state, traceback, request)
+        run = current_run.get()
+        if run is None or not run.is_in_body or state in (*states.READY_STATES, states.RETRY):
+            store(result)
+        else:
+            _report(run.using, f"the state of task {task_id}", store, result)
+
+    def _store(self, task_id: str, state: str, traceback: Any, request: Any, result: Any) -> None:
         meta = self._get_result_meta(result, state, traceback, request)
         value = as_text(self, {**meta, "task_id": task_id})
         limit = get_settings().max_body_bytes
@@ -190,6 +202,17 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             if meta["status"] in states.READY_STATES:
                 del unfinished[task_id]
                 yield task_id, meta
+
+
+@from_anywhere
+def _report(using: str, subject: str, store: Callable[[Any], None], meta: Any) -> None:
+    """Store the state of update_state(), which only reports and so must not fail its task."""
+    with optional_write(using, subject):
+        try:
+            store(meta)
+        except EncodeError as error:
+            logger.warning("%s is stored without its meta: %s", subject, error)
+            store(None)
 
 
 @from_anywhere

@@ -1,6 +1,5 @@
 """The work loop: long polls, handlers in threads, and renewal of their leases."""
 
-import logging
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -8,10 +7,11 @@ from threading import Condition, Event, Thread
 
 from ..exceptions import Reject, Retry
 from ..utils.error_text import describe_error
+from ..utils.foreign_code import get_logger
 from .messages import Received, renew_many
 from .transport import BrokerError, LeaseLost, Unreachable
 
-logger = logging.getLogger("django_mqlite.client")
+logger = get_logger("django_mqlite.client")
 
 POLL = 5.0
 """Seconds of a long poll; the worker notices `stop` after this time."""

@@ -2,7 +2,7 @@
 
 from datetime import datetime
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, SupportsFloat
 
 from django.db import models
 from django.utils.functional import cached_property
@@ -34,7 +34,7 @@ from ..types import (
     State,
     fingerprint,
 )
-from ..utils.validation import checked_fraction, checked_text
+from ..verbs.delivery.progress import as_number, as_progress
 from ..verbs.delivery.under_lease import report_progress, retrying
 from ..verbs.support.decorator import async_twin, verb
 from .base import GuardedModel
@@ -269,20 +269,21 @@ class Message(GuardedModel):
     arenew = async_twin(renew)
 
     @verb
-    def set_progress(self, fraction: float, text: str = "") -> None:
+    def set_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Record how much of the work is done, from 0 to 1, with a short description.
 
         The admin, `mqlite show` and a task's result show it. At most one call per second is
-        written at once, but a `fraction` of 1 always is; the newest value is written later. Raises
-        LockLost if the lease has ended, and TypeError or ValueError for invalid arguments.
+        written at once, but a `fraction` of 1 always is; the newest value is written later. Any
+        arguments are accepted, and database errors are logged. Raises LockLost if the lease has
+        ended.
         """
-        fraction = checked_fraction(fraction, "fraction")
-        text = checked_text(text, "text", min_length=0)
-        self.delivery.newest_progress = (fraction, text)
-        now = now_ms()
-        if fraction < 1 and abs(now - self.delivery.progress_at) < PROGRESS_INTERVAL_MS:
+        number, now = as_number(fraction), now_ms()
+        progress = self.delivery.newest_progress = as_progress(self, number, text)
+        written, _ = self.delivery.written_progress or (0, "")
+        is_end = number == 1 or written < 1 < number  # a loop may go on beyond its total
+        if not is_end and abs(now - self.delivery.progress_at) < PROGRESS_INTERVAL_MS:
             return
-        if not report_progress(self, fraction, text):
+        if not report_progress(self, *progress):
             raise LockLost(self.queue, self.pk, "set the progress of")
         self.delivery.progress_at = now
 

@@ -1,6 +1,5 @@
 """The option EAGER: run stored calls in this process, once their transaction has committed."""
 
-import logging
 import random
 import time
 from collections import deque
@@ -20,7 +19,7 @@ from ..message.task_properties import REPLY_TO
 from ..transactions import after_commit
 from ..transactions.django_internals import after_test_transaction, is_in_test_case
 from ..types import UNFINISHED, State
-from ..utils.foreign_code import run_guarded
+from ..utils.foreign_code import get_logger, run_guarded
 from .compat import task_backends
 from .from_messages import readable_result, shared_backend
 from .results import MqliteTaskResult
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
     from ..models import Message
     from ..worker.inline.worker import InlineWorker
 
-logger = logging.getLogger("django_mqlite.tasks")
+logger = get_logger("django_mqlite.tasks")
 
 _calls: ContextVar[deque[MqliteTaskResult] | None] = ContextVar("mqlite_eager", default=None)
 """The calls that are left to run, starting with the one that is running."""

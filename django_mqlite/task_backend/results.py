@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, SupportsFloat, TypedDict, cast
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -166,11 +166,11 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
         """The Batch that this task belongs to as a member or the callback, or None."""
         return self.message.delivery.batch
 
-    def set_progress(self, fraction: float, text: str = "") -> None:
+    def set_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Record how much of the work is done, as Message.set_progress() does."""
         self.message.set_progress(fraction, text)
 
-    async def aset_progress(self, fraction: float, text: str = "") -> None:
+    async def aset_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Call set_progress() from async code."""
         await self.message.aset_progress(fraction, text)
 

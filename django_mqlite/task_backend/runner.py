@@ -1,10 +1,9 @@
 """The handler of task messages: run the task, store its result and send its signals."""
 
 import json
-import logging
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from inspect import iscoroutinefunction
@@ -15,6 +14,7 @@ from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core.exceptions import ObjectDoesNotExist
 from django.db import InterfaceError, OperationalError, connections
+from django.db.transaction import atomic
 from django.dispatch import receiver
 
 from ..conf import get_settings
@@ -29,7 +29,7 @@ from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
-from ..utils.foreign_code import is_interrupt, run_guarded
+from ..utils.foreign_code import get_logger, is_interrupt, run_guarded
 from ..verbs.delivery.under_lease import retrying
 from .codec import check_shape
 from .compat import (
@@ -50,7 +50,7 @@ from .values import Conversion, Encoder, decoded
 if TYPE_CHECKING:
     from ..models import Message
 
-logger = logging.getLogger("django_mqlite.tasks")
+logger = get_logger("django_mqlite.tasks")
 
 
 def send_task_finished(message: "Message", exception: BaseException | None = None) -> None:
@@ -184,7 +184,7 @@ def run(message: "Message") -> HandlerResult:
         raise
     args, kwargs = attempt.arguments()
     if is_observed("task_started"):
-        send_signal("task_started", attempt.sender, attempt.result)
+        _send_started(attempt)
     value = attempt.task.func(*args, **kwargs)
     return attempt.succeeded(value)
 
@@ -199,9 +199,27 @@ async def run_async(message: "Message") -> HandlerResult:
     is_typed = attempt.call.typed_call is not None
     args, kwargs = await sync_to_async(attempt.arguments)() if is_typed else attempt.arguments()
     if is_observed("task_started"):
-        await asend_signal("task_started", attempt.sender, attempt.result)
+        with _logging_errors(message):
+            await asend_signal("task_started", attempt.sender, attempt.result)
     value = await attempt.task.func(*args, **kwargs)
     return attempt.succeeded(value)
+
+
+def _send_started(attempt: "Attempt") -> None:
+    """Use a savepoint, so that a receiver's failed query cannot abort an atomic task."""
+    using = str(attempt.message._state.db)
+    savepoint = atomic(using) if connections[using].in_atomic_block else nullcontext()
+    with _logging_errors(attempt.message), savepoint:
+        send_signal("task_started", attempt.sender, attempt.result)
+
+
+@contextmanager
+def _logging_errors(message: "Message") -> Iterator[None]:
+    """send_robust() itself raises if it cannot log the error of a receiver, such as a partial."""
+    try:
+        yield
+    except Exception:
+        logger.exception("a receiver of task_started failed for message #%s", message.pk)
 
 
 @dataclass(slots=True, kw_only=True)

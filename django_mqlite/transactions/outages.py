@@ -3,13 +3,16 @@
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
-from django.db import OperationalError, connections
+from django.db import Error, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..connection_state import state_of
 from ..libsql.errors import OutcomeUnknown, RequestFailed, TransactionTooLarge
-from . import close_broken_connection, engine_module, is_lock_conflict, vendor_module
+from ..utils.foreign_code import get_logger
+from . import can_commit, close_broken_connection, engine_module, is_lock_conflict, vendor_module
 from .own_connections import own_settings
+
+logger = get_logger("django_mqlite")
 
 LOCK_TIMEOUT = 5
 """Seconds that a transaction of the package waits for a lock on PostgreSQL."""
@@ -45,6 +48,23 @@ def is_outage(using: str, error: BaseException) -> bool:
         driver = connections[using].Database  # type: ignore[attr-defined]
         return isinstance(error.__cause__, driver.OperationalError | driver.InterfaceError)
     return sqlstate.startswith(POSTGRESQL_OUTAGES)
+
+
+@contextmanager
+def optional_write(using: str, subject: str) -> Iterator[None]:
+    """Log a database error of the block, which needs its own transaction or savepoint.
+
+    An error that has ended the caller's transaction is raised, because the caller's work is undone.
+    """
+    connection, could_commit = connections[using], can_commit(using)
+    try:
+        yield
+    except Error as error:
+        if could_commit and not can_commit(using):
+            raise
+        logger.warning("%s was not stored: %s", subject, str(error).partition("\n")[0])
+        if connection.autocommit and not connection.in_atomic_block:
+            close_broken_connection(using)
 
 
 @contextmanager

@@ -107,6 +107,11 @@ def storable(text: object) -> str:
     return _clean(_start(text_of(text), MAX_TEXT))
 
 
+def storable_within(text: str, length: int) -> str:
+    """Return storable text of at most `length` characters."""
+    return _clean(_plain_str(text)[:length])[:length]
+
+
 def text_of(error: object) -> str:
     """Return the text of the error, even if its `__str__` raises."""
     return call_guarded(lambda: _plain_str(str(error)), _broken("__str__"))

@@ -96,15 +96,6 @@ def checked_ids(values: object, name: str = "ids") -> list[int]:
     return list(dict.fromkeys(checked_id(value, f"each of {name}") for value in values))
 
 
-def checked_fraction(value: object, name: str) -> float:
-    """Return a float from 0 to 1; raise TypeError or ValueError for others."""
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError(f"{name} must be a number from 0 to 1, not {safe_repr(value)}")
-    if not 0 <= value <= 1:  # NaN fails this as well
-        raise ValueError(f"{name} must be from 0 to 1, not {safe_repr(value)}")
-    return float(value)
-
-
 def checked_name(name: object, kind: str = "queue") -> str:
     """Return `name`; raise ValueError if it is not a valid name of a queue or another `kind`.
 

@@ -1,5 +1,6 @@
 """AsyncResult and GroupResult with the result backend mqlite://."""
 
+from contextlib import nullcontext
 from datetime import timedelta
 
 import pytest
@@ -13,6 +14,7 @@ from django_mqlite.exceptions import TransactionRefused
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.support.engines import Running
+from tests.support.transactions import refusing
 from tests.support.waiting import PATIENCE
 
 
@@ -38,6 +40,39 @@ def test_running_task_shows_its_states(app, task):
     assert seen == ["STARTED", "PROGRESS", {"done": 1}]
     assert result.state == "SUCCESS"
     assert not Record.objects.exists()
+
+
+@pytest.mark.parametrize("meta", [object(), "x" * 5_000], ids=["not JSON", "too large"])
+def test_unusable_meta_does_not_fail_the_task(app, task, settings, meta, caplog):
+    settings.MQLITE = {"MAX_BODY_BYTES": 4_000}
+
+    @task(bind=True)
+    def work(self):
+        self.update_state(state="PROGRESS", meta=meta)
+        progress = app.AsyncResult(self.request.id)
+        return progress.state, progress.info
+
+    result = work.delay()
+    drain()
+
+    assert result.get() == ["PROGRESS", None]
+    assert "is stored without its meta" in caplog.text
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+def test_refused_state_does_not_fail_the_task(task, block, caplog):
+    @task(bind=True)
+    def work(self):
+        with refusing("INSERT", "mqlite_celery"), block():
+            self.update_state(state="PROGRESS")
+            return Message.objects.count()
+
+    result = work.delay()
+    drain()
+
+    assert result.get() == 1
+    assert f"the state of task {result.id} was not stored" in caplog.text
 
 
 def test_failure_has_its_error_and_traceback(fail):

@@ -35,3 +35,12 @@ def test_errors_named_by_path_exist():
 
     assert len(named) >= 5
     assert [n for n in named if not issubclass(getattr(exceptions, n, int), MqliteError)] == []
+
+
+def test_loggers_are_guarded():
+    """A log handler that raises would otherwise fail a task, or end the renewal of its lease."""
+    unguarded = re.compile(r"^logger = logging\.getLogger", flags=re.MULTILINE)
+
+    assert [
+        path for path in python_files(PACKAGE) if unguarded.search(path.read_text("utf-8"))
+    ] == []

@@ -9,6 +9,7 @@ from django.db import connection
 
 from django_mqlite.libsql import ServerUnavailable, is_libsql
 from django_mqlite.libsql import connection as libsql
+from tests.support.engines import execute
 
 
 def connect_driver(wrapper: Any, *, timeout: float = 30) -> Any:
@@ -59,3 +60,25 @@ def committed_messages() -> list[int]:
     """Return the ids that other connections see."""
     with another_connection() as other:
         return [id for (id,) in other.execute("SELECT id FROM mqlite_messages ORDER BY id")]
+
+
+@contextmanager
+def refusing(event: str, table: str, how: str = "ABORT") -> Iterator[None]:
+    """Let a trigger refuse such writes. `how` is the kind of error on SQLite."""
+    trigger = f"CREATE TRIGGER refuse BEFORE {event} ON {table}"
+    if connection.vendor == "sqlite":
+        create = [f"{trigger} BEGIN SELECT RAISE({how}, 'refused'); END"]
+        drop = "DROP TRIGGER refuse"
+    else:
+        body = "BEGIN RAISE 'refused'; END"
+        create = [
+            f"CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $${body}$$",
+            f"{trigger} EXECUTE FUNCTION refuse()",
+        ]
+        drop = "DROP FUNCTION refuse CASCADE"
+    for statement in create:
+        execute(connection, statement)
+    try:
+        yield
+    finally:
+        execute(connection, drop)

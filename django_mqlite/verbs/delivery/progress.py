@@ -1,18 +1,43 @@
 """Write the progress of deliveries: at once, or later if the write was throttled or held up."""
 
 import json
+import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from django.db import Error, connections
+from django.db import Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...store import for_connection
 from ...transactions import beside_callers_transaction, would_hold_rows, write_transaction
+from ...transactions.outages import optional_write
 from ...types import Lease
+from ...utils.error_text import storable_within
+from ...utils.validation import MAX_TEXT
 
 if TYPE_CHECKING:
     from ...models import Message
+
+
+def as_number(value: Any) -> float:
+    """Return the value as a float; NaN if it is not a number."""
+    try:
+        return float(value)
+    except OverflowError:
+        return math.inf if value > 0 else -math.inf
+    except Exception:  # noqa: BLE001 - __float__() can raise anything
+        return math.nan
+
+
+def as_progress(message: "Message", number: float, text: object) -> tuple[float, str]:
+    """Return a fraction from 0 to 1 and a short text. NaN keeps the previous fraction."""
+    if math.isnan(number):
+        number, _ = message.delivery.newest_progress or (0.0, "")
+    try:
+        words = "" if text is None else str(text)
+    except Exception:  # noqa: BLE001 - text_of() would also swallow the handler's timeout
+        words = ""
+    return max(0.0, min(number, 1.0)), storable_within(words, MAX_TEXT)
 
 
 def set_progress(using: str, message: "Message", fraction: float, text: str) -> bool:
@@ -30,8 +55,8 @@ def set_progress(using: str, message: "Message", fraction: float, text: str) -> 
                 if set_progress(using, message, fraction, text):
                     return True
         except Error:
-            connection = connections[using]
-            return bool(for_connection(connection).leases.held([lease]))
+            with transaction.atomic(using):  # an error must not abort the caller's transaction
+                return bool(for_connection(connections[using]).leases.held([lease]))
         # The lease is lost, or only the caller's transaction sees it, as in a TestCase.
     with write_transaction(using) as (connection, now):
         return _write(connection, message, lease, (fraction, text), now=now)
@@ -58,8 +83,10 @@ def keep_newest_progress(connection: BaseDatabaseWrapper, message: "Message", *,
     """Write the unwritten progress of a message that this transaction has just settled."""
     if not (message.delivery.newest_progress and has_unwritten(message)):
         return
-    message.progress = _document(message.delivery.newest_progress, now)
-    for_connection(connection).leases.keep_progress(message.id, json.dumps(message.progress))
+    document, using = _document(message.delivery.newest_progress, now), connection.alias
+    with optional_write(using, f"the progress of message {message}"), transaction.atomic(using):
+        for_connection(connection).leases.keep_progress(message.id, json.dumps(document))
+        message.progress = document
 
 
 def _write(

@@ -1,6 +1,5 @@
 """Decide which subscriptions get a message, outside the transaction that stores the copies."""
 
-import logging
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from time import thread_time
@@ -13,10 +12,11 @@ from ...formatting import printable
 from ...store import for_connection
 from ...store.rows import Route
 from ...types import NewMessage
+from ...utils.foreign_code import get_logger
 from .topic_filter_costs import FilterTooCostly
 from .topic_filters import BODY_VARIABLES, FilterVariables, evaluate
 
-logger = logging.getLogger("django_mqlite")
+logger = get_logger("django_mqlite")
 
 
 def routes_of(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:

@@ -1,18 +1,23 @@
 """16 A handler records how much of its work is done."""
 
 import math
+from decimal import Decimal
+from fractions import Fraction
 from types import SimpleNamespace
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.db import connection
+from django.db import IntegrityError, connection, transaction
 from django.test.utils import CaptureQueriesContext
+from django.utils.translation import gettext_lazy
 
 from django_mqlite import LockLost, handler, handlers
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
+from tests.support.engines import execute
+from tests.support.transactions import refusing
 from tests.support.verbs import claim_one, enqueue_and_claim, reap, row_of
 
 pytestmark = pytest.mark.django_db
@@ -45,22 +50,53 @@ def test_fraction_from_0_to_1_is_accepted(message, fraction):
     assert progress_of(message)["fraction"] == fraction
 
 
+class Unusable:
+    def __float__(self):
+        raise RuntimeError
+
+    __str__ = __float__
+
+
+class Scalar:
+    """A number like numpy's float32, which is not a subclass of float."""
+
+    def __float__(self):
+        return 0.25
+
+
 @pytest.mark.rule("16.1")
-@pytest.mark.parametrize("fraction", [True, -0.1, 1.1, math.nan, math.inf, "half", None])
-def test_invalid_fraction_is_refused(message, fraction):
-    with pytest.raises((TypeError, ValueError), match="fraction"):
+def test_any_fraction_is_converted(clock, message):
+    cases = [
+        *((number, 1) for number in (1.0000000000000002, 7, math.inf, 10**400, True)),
+        *((number, 0) for number in (-0.1, -math.inf, -(10**400), False)),
+        *((number, 0.25) for number in (Decimal("0.25"), Fraction(1, 4), Scalar(), "0.25")),
+        *((other, 0.5) for other in (math.nan, Decimal("sNaN"), "half", None, 1j, Unusable())),
+    ]
+    for fraction, stored in cases:
+        message.set_progress(0.5)
+        clock.advance(1)
+
         message.set_progress(fraction)
 
-    assert progress_of(message) is None
+        assert progress_of(message)["fraction"] == stored
 
 
 @pytest.mark.rule("16.1")
-@pytest.mark.parametrize("text", [None, 1, b"x", "a\0b", "\ud800", "x" * 2_000])
-def test_invalid_progress_text_is_refused(message, text):
-    with pytest.raises((TypeError, ValueError), match="text must"):
-        message.set_progress(0.5, text)
+def test_any_progress_text_is_converted(message):
+    cases = [
+        (None, ""),
+        (17, "17"),
+        (gettext_lazy("row"), "row"),
+        ("a\0b", r"a\0b"),
+        ("\ud800", r"\ud800"),
+        ("🐘" * 2_000, "🐘" * 1_024),
+        ("\0" * 2_000, r"\0" * 512),
+        (Unusable(), ""),
+    ]
+    for text, stored in cases:
+        message.set_progress(1, text)
 
-    assert progress_of(message) is None
+        assert progress_of(message)["text"] == stored
 
 
 @pytest.mark.rule("16.2")
@@ -118,6 +154,14 @@ def test_end_of_the_work_is_written_at_once(clock, message):
     message.set_progress(1, "done")
 
     assert progress_of(message)["text"] == "done"
+
+
+@pytest.mark.rule("16.3")
+def test_only_the_first_fraction_over_1_is_written_at_once(clock, message):
+    message.set_progress(0.1)
+
+    assert count_statements(message, 1.1) > 0
+    assert count_statements(message, 1.2) == 0
 
 
 @pytest.mark.rule("16.3")
@@ -233,3 +277,76 @@ def test_task_sets_its_progress_and_the_result_has_it(clock, default_queue, func
     assert function.get_result(result.id).progress == result.progress
     async_to_sync(result.arefresh)()
     assert result.progress["fraction"] == 0.5
+
+
+@task(takes_context=True)
+def count_rows(context):
+    seen.append("ran")
+    done = 0
+    for _ in range(9):
+        done += 1 / 9
+        context.set_progress(done)
+
+
+@pytest.mark.rule("16.6")
+def test_rounding_error_does_not_repeat_a_finished_task(clock, default_queue):
+    result = count_rows.enqueue()
+
+    drain("default")
+
+    result.refresh()
+    assert (seen, result.status, result.progress["fraction"]) == (["ran"], "SUCCESSFUL", 1)
+
+
+@pytest.mark.rule("16.6")
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("atomic", [False, True])
+def test_refused_progress_does_not_fail_the_delivery(clock, default_queue, atomic, caplog):
+    handler("default", atomic=atomic)(lambda message: seen.append(message.set_progress(0.5)))
+    message = Message.objects.enqueue("default", None)
+
+    with refusing("UPDATE OF progress", "mqlite_messages"):
+        drain("default")
+
+    assert (len(seen), row_of(message)["state"], progress_of(message)) == (1, "completed", None)
+    assert f"the progress of message {message} was not stored" in caplog.text
+
+
+@pytest.mark.rule("16.6")
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.sqlite_only("on PostgreSQL, progress is not part of the transaction")
+@pytest.mark.not_on_libsql("has no PRAGMA max_page_count")
+def test_full_disk_is_raised_only_if_the_transaction_is_lost(clock, make_queue):
+    make_queue("jobs", retain_completed=60)
+    message, text = enqueue_and_claim("jobs"), "🐘" * 1_000
+    ((usual,),) = execute(connection, "PRAGMA max_page_count")
+    execute(connection, "VACUUM")
+    execute(connection, "PRAGMA max_page_count = 1")
+    try:
+        message.set_progress(1, text)
+        assert progress_of(message) is None
+    finally:
+        execute(connection, f"PRAGMA max_page_count = {usual}")
+
+    with (
+        refusing("UPDATE OF progress", "mqlite_messages", how="ROLLBACK"),
+        pytest.raises(IntegrityError),
+        transaction.atomic(),
+    ):
+        message.set_progress(1, text)
+    message.complete()
+
+    assert progress_of(message)["text"] == text
+
+
+@pytest.mark.rule("16.6")
+def test_coroutine_in_a_worker_may_call_the_synchronous_method(clock, message, monkeypatch):
+    monkeypatch.setattr(type(message.delivery), "is_in_worker", True)
+
+    async def report():
+        message.set_progress(1, "done")
+
+    async_to_sync(report)()
+    LeaseRenewer("default", SimpleNamespace(running=[message])).poll()
+
+    assert progress_of(message)["text"] == "done"

@@ -1,6 +1,7 @@
 """9.6 The cost of a running filter."""
 
 import json
+import logging
 import sys
 from itertools import count
 
@@ -169,3 +170,10 @@ def test_filters_run_outside_the_transaction_and_may_change(monkeypatch, many):
 
 def test_escaped_bracket_before_a_set_does_not_make_a_pattern_large():
     assert topic_filter_costs.pattern_size(r"^\[[A-Z]{4,5}\]") == 8
+
+
+def test_broken_log_filter_does_not_fail_the_publish(clock, monkeypatch):
+    store_filter("body_text.matches(body_text)")
+    monkeypatch.setattr(logging.getLogger("django_mqlite"), "filters", [lambda record: 1 / 0])
+
+    assert not is_copied(b"secret(")

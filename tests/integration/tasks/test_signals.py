@@ -2,16 +2,18 @@
 
 import logging
 from contextlib import contextmanager
+from functools import partial
 from traceback import format_exception
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.contrib.auth.models import Group
 from django.db import transaction
 
 from django_mqlite.exceptions import DeadLettered, Discarded
 from django_mqlite.models import Message
-from django_mqlite.task_backend import MqliteBackend
-from django_mqlite.task_backend.compat import signals
+from django_mqlite.task_backend import MqliteBackend, task_options
+from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import run
 from django_mqlite.verbs.upkeep import sweeps
 from django_mqlite.worker.delivery.executor import Executor
@@ -124,6 +126,29 @@ def test_receiver_that_raises_has_no_effect(tasks_queue, finish, name):
 
     with receiving(name, receive):
         assert finish(calls.meaning_of_life).return_value == 42
+
+
+@pytest.mark.parametrize("called", [calls.note, calls.note_async], ids=["task", "async task"])
+def test_receiver_that_django_cannot_name_does_not_fail_the_task(tasks_queue, finish, called):
+    with receiving("task_started", partial(lambda **kwargs: 1 / 0)):
+        assert finish(called).status == "SUCCESSFUL"
+
+
+@task()
+@task_options(atomic=True)
+def pay():
+    Group.objects.create(name="paid")
+
+
+@pytest.mark.django_db(transaction=True)
+def test_failed_query_of_a_receiver_does_not_fail_an_atomic_task(tasks_queue, finish):
+    def receive(**kwargs):
+        Group.objects.create(name=None)
+
+    with receiving("task_started", receive):
+        result = finish(pay)
+
+    assert (result.status, Group.objects.count()) == ("SUCCESSFUL", 1)
 
 
 @pytest.mark.django_db(transaction=True)
