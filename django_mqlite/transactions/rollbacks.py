@@ -3,24 +3,38 @@
 A second connection would wait for the caller's own lock on SQLite, and would let a task start
 before the data that it needs is committed. Django has no hook for rollbacks, so methods of the
 connection are wrapped until the transaction ends.
+
+If the reply to COMMIT is lost, a receipt in the transaction shows whether it was committed. The
+task's own row cannot: it is invisible while the commit is running, and may be deleted soon after.
 """
 
 from collections.abc import Callable, Hashable
 from itertools import takewhile
 from typing import Any
+from uuid import uuid4
 
-from django.db import connections, transaction
+from django.db import Error, connections, transaction
 
+from .. import timing
 from ..connection_state import state_of
-from ..libsql import OutcomeUnknown
+from ..libsql import is_libsql
+from ..store import for_connection
+from ..store.postgresql.transactions import limit_idle
 from ..utils.foreign_code import get_logger
-from . import in_callers_transaction, is_lost
+from . import in_callers_transaction, is_lost, write_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
-from .own_connections import second_connection
+from .outages import may_have_committed
+from .own_connections import second_connection, short_lock_waits
 
 logger = get_logger("django_mqlite")
 
 Write = Callable[[], object]
+
+COMMIT_TIMEOUT = 10
+"""Seconds after which PostgreSQL rolls back a transaction whose COMMIT has not arrived."""
+
+OUTCOME_TIMEOUT = 30
+"""Seconds to wait for the end of a transaction whose connection broke during its commit."""
 
 
 def write_despite_rollback(using: str, write: Write, key: Hashable = None) -> None:
@@ -44,6 +58,32 @@ def _is_aborted(connection: Any) -> bool:
     return bool(connection.connection.info.transaction_status.name in ("INERROR", "UNKNOWN"))
 
 
+def _write_receipt(connection: Any) -> str | None:
+    """Write a receipt in the transaction and return its token, unless the database is a file."""
+    if connection.vendor == "postgresql":
+        now = limit_idle(connection, idle=COMMIT_TIMEOUT)
+    elif is_libsql(connection):
+        now = timing.now_ms()
+    else:
+        return None
+    token = f"commit:{uuid4().hex}"
+    for_connection(connection).settle.write_commit_receipt(token, now=now)
+    return token
+
+
+def _was_rolled_back(using: str, receipt: str) -> bool:
+    """Wait for the end of the receipt's transaction; return False if its outcome stays unknown."""
+    try:
+        with (
+            short_lock_waits(using, OUTCOME_TIMEOUT),
+            write_transaction(using) as (connection, now),
+        ):
+            return for_connection(connection).settle.write_commit_receipt(receipt, now=now)
+    except Error:
+        logger.exception("a task or its state may have been rolled back, and is not stored again")
+        return False
+
+
 class PendingWrites:
     """The writes of one transaction, each with the number of savepoints that preceded it."""
 
@@ -52,6 +92,8 @@ class PendingWrites:
         self._writes: dict[Hashable, tuple[int, Write]] = {}
         self._unwritten: set[Hashable] = set()
         """The writes that even a commit would not store, because the transaction has failed."""
+        self._receipt_in_doubt: str | None = None
+        """The receipt of a commit that the server has not answered."""
         self._is_in_test_case = is_in_test_case(connection)
         self._own_savepoints: set[str | None] = set()
         self._hooks = {
@@ -95,13 +137,18 @@ class PendingWrites:
                 self._repeat(key)
 
     def _commit(self) -> None:
-        if _is_aborted(self._connection):
+        connection = self._connection
+        if _is_aborted(connection):
             self._unwritten.update(self._writes)
+        elif self._writes and not connection.in_atomic_block:
+            self._receipt_in_doubt = _write_receipt(connection)
         try:
-            type(self._connection).commit(self._connection)
-        except OutcomeUnknown:  # they may be stored, and the caller learns that
-            self._writes = {k: write for k, write in self._writes.items() if k in self._unwritten}
+            type(connection).commit(connection)
+        except Error as error:
+            if not may_have_committed(error):
+                self._receipt_in_doubt = None
             raise
+        self._receipt_in_doubt = None
 
     def _close(self) -> None:
         """Closing ends the transaction, but Django keeps the connection until the block ends."""
@@ -121,6 +168,8 @@ class PendingWrites:
         try:
             connection.set_autocommit(*args, **options)
         finally:
+            if self._receipt_in_doubt:
+                is_committed = not _was_rolled_back(connection.alias, self._receipt_in_doubt)
             for key in [] if self._is_in_test_case else list(self._writes):
                 if not is_committed or key in self._unwritten:
                     self._repeat(key)

@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 from django.db import IntegrityError, transaction
 
+from django_mqlite import schema
 from django_mqlite.admin.base import nothing_changed
 from django_mqlite.http.errors import refusal_of
 from django_mqlite.libsql import OutcomeUnknown, ServerUnavailable, TransactionLost, stream
@@ -31,6 +32,7 @@ READ, WRITE, OTHER = "SELECT x FROM t", "INSERT INTO t VALUES (1)", "DELETE FROM
 EXPIRED = 400, b'{"message":"The stream has expired due to inactivity","code":"STREAM_EXPIRED"}'
 BUSY = 429, b'{"error":"Timed out while opening database connection"}'
 TIMEOUT = {"message": "Transaction timed out", "code": "TRANSACTION_TIMEOUT"}
+NO_ROW_WRITTEN = pipeline_reply([RESULT | {"affected_row_count": 0}] * 9)
 
 UNCERTAIN = {
     "no reply": DROP_REPLY,
@@ -83,8 +85,14 @@ def test_write_that_may_have_run_is_not_repeated(remote, stub, fault):
 
 
 @each(UNCERTAIN)
-def test_commit_that_may_have_run_is_unknown_and_runs_no_hook(remote, stub, fault):
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_commit_that_may_have_run_is_unknown_and_runs_no_hook(
+    remote, stub, fault, is_committed, monkeypatch
+):
+    monkeypatch.setattr(schema, "_known", {("remote", stub.url)})
     stub.fail("COMMIT", fault)
+    if is_committed:
+        stub.fail("mqlite_settlement_receipts", NO_ROW_WRITTEN)
 
     with pytest.raises(OutcomeUnknown) as raised, transaction.atomic("remote"):
         write_despite_rollback("remote", lambda: execute(remote, WRITE))
@@ -93,7 +101,8 @@ def test_commit_that_may_have_run_is_unknown_and_runs_no_hook(remote, stub, faul
     assert "Nothing" not in nothing_changed(raised.value)
     refusal = refusal_of(raised.value)
     assert (refusal.status, refusal.code) == (503, "outcome_unknown")
-    assert (stub.count(WRITE), stub.count("COMMIT")) == (1, 1)
+    # Looking up the receipt is a transaction, and so is a repeated write.
+    assert (stub.count(WRITE), stub.count("COMMIT")) == ((1, 2) if is_committed else (2, 3))
 
 
 @each(ENDED)

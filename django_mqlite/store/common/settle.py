@@ -8,7 +8,7 @@ from typing import Protocol
 from ...timing import backoff_ms
 from ...types import Completion, Lease
 from ..rows import SettleResult
-from ..rules import MAX_UNCOUNTED_RETRIES
+from ..rules import MAX_UNCOUNTED_RETRIES, RECEIPT_LIFE_MS
 from ..statement import Statement
 from .leases import NO_LEASE
 from .subject import Subject
@@ -38,6 +38,19 @@ class Settle(Subject, Protocol):
 
         A lost lease does not affect the others.
         """
+
+    # On PostgreSQL, it waits for an open transaction that has written the same receipt.
+    WRITE_COMMIT_RECEIPT: Statement = Statement("""
+        INSERT INTO mqlite_settlement_receipts
+               (message, lock_token, queue, verb, arguments, expires_at)
+        VALUES (0, %(token)s, '', 'complete', '', %(expires_at)s)
+        ON CONFLICT DO NOTHING
+    """)
+
+    def write_commit_receipt(self, token: str, *, now: int) -> bool:
+        """Write a receipt for a whole transaction; return False if it has been committed before."""
+        values = {"token": token, "expires_at": now + RECEIPT_LIFE_MS}
+        return self.WRITE_COMMIT_RECEIPT.run(self.connection, **values) > 0
 
     REPLACE_BODY: Statement = Statement(
         "UPDATE mqlite_messages SET body = %(body)s WHERE id = %(id)s"
