@@ -18,7 +18,7 @@ from .exceptions import MigrationRequired, SchemaVersionMismatch
 from .extensions import optional_apps
 from .migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite
 from .migrations._0002_format_1 import is_format_1
-from .migrations._vendor_sql import RunVendorSQL, altering_sqlite_table
+from .migrations._vendor_sql import RunVendorSQL, altering_sqlite_table, change_schema
 from .store import VENDORS, for_connection
 from .store.rows import Fact
 from .store.rules import SCHEMA
@@ -89,10 +89,15 @@ def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
     if connection.vendor == "postgresql":
         statements = [*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS]
         statements += [*_0007_postgresql.QUEUES, *_0007_postgresql.MESSAGES]
-    with transaction.atomic(connection.alias), connection.cursor() as cursor:
-        for statement in statements:
-            with altering_sqlite_table(connection, statement):
-                cursor.execute(statement)
+
+    def upgrade() -> None:
+        with connection.cursor() as cursor:
+            for statement in statements:
+                with altering_sqlite_table(connection, statement):
+                    cursor.execute(statement)
+
+    with transaction.atomic(connection.alias):
+        change_schema(connection, upgrade)
 
 
 def needs_migration(connection: BaseDatabaseWrapper) -> bool:

@@ -1,15 +1,38 @@
 """The operation that runs the SQL for the kind of database that is migrated."""
 
-from collections.abc import Iterator, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
+from django.core.management.base import CommandError
 from django.db import OperationalError
 from django.db.migrations import RunSQL
 
 from ..exceptions import UnsupportedDatabase
+from ..lock_waits import DEADLOCK, LOCK_NOT_AVAILABLE, LONG_WAIT, sqlstate_of, with_brief_waits
 
 SQLByVendor = Mapping[str, Sequence[str]]
+
+MAX_LOCK_WAIT = 600
+"""Seconds after which a migration stops trying to get its locks."""
+
+# Other roles' sessions show no start and no state, and a prepared transaction has no session.
+LOCK_HOLDERS = """
+    SELECT concat_ws(', ', coalesce('process ' || l.pid, 'a prepared transaction'),
+                     nullif(a.application_name, ''), a.state,
+                     'open for ' || date_trunc('second', clock_timestamp() - a.xact_start))
+      FROM pg_locks AS l
+      JOIN pg_class AS c ON c.oid = l.relation
+      JOIN pg_database AS d ON d.oid = l.database
+      LEFT JOIN pg_stat_activity AS a ON a.pid = l.pid
+     WHERE l.granted AND l.pid IS DISTINCT FROM pg_backend_pid()
+       AND d.datname = current_database() AND starts_with(c.relname, 'mqlite_')
+     GROUP BY l.pid, a.application_name, a.state, a.xact_start
+     ORDER BY a.xact_start
+     LIMIT 3
+"""
 
 
 class RunVendorSQL(RunSQL):
@@ -28,9 +51,54 @@ class RunVendorSQL(RunSQL):
         return _of_vendor(self.sql, vendor)
 
     def _run_sql(self, schema_editor: Any, sqls: Any) -> None:
-        for statement in _of_vendor(sqls, schema_editor.connection.vendor):
+        connection = schema_editor.connection
+        statements = _of_vendor(sqls, connection.vendor)
+        run = partial(self._run_statements, schema_editor, statements)
+        if not statements:
+            return
+        if not schema_editor.collect_sql:
+            change_schema(connection, run)
+            return
+        if connection.vendor == "postgresql":  # the output of sqlmigrate cannot try again
+            schema_editor.execute(f"SET LOCAL lock_timeout = '{LONG_WAIT:g}s'")
+        run()
+
+    def _run_statements(self, schema_editor: Any, statements: Sequence[str]) -> None:
+        for statement in statements:
             with altering_sqlite_table(schema_editor.connection, statement):
                 super()._run_sql(schema_editor, [statement])  # type: ignore[misc]
+
+
+def change_schema(connection: Any, change: Callable[[], object]) -> None:
+    """Call `change`; on PostgreSQL, repeat it until it gets its locks. Raises CommandError.
+
+    A failed attempt releases only its own locks, so a migration must have just one such change.
+    """
+    if connection.vendor != "postgresql":
+        change()
+        return
+    retried = (LOCK_NOT_AVAILABLE, DEADLOCK)
+    report = partial(_report_wait, connection)
+    try:
+        with_brief_waits(connection, change, limit=MAX_LOCK_WAIT, on_wait=report, retried=retried)
+    except OperationalError as error:
+        if sqlstate_of(error) not in retried:
+            raise
+        raise CommandError(
+            f"A migration of django-mqlite could not lock its tables within {MAX_LOCK_WAIT} s, and "
+            "has changed nothing. End the transactions that use them, and run `migrate` again."
+        ) from error
+
+
+def _report_wait(connection: Any) -> None:
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT pg_stat_clear_snapshot()")  # a transaction caches the sessions
+        cursor.execute(LOCK_HOLDERS)
+        holders = "".join(f"    {holder}\n" for (holder,) in cursor.fetchall())
+    sys.stderr.write(
+        f"\n  Waiting up to {MAX_LOCK_WAIT} s for transactions that use the queue's tables:\n"
+        + holders
+    )
 
 
 @contextmanager

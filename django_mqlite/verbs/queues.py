@@ -1,7 +1,9 @@
 """Create, configure, pause and count queues."""
 
-from collections.abc import Sequence
-from dataclasses import replace
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -17,6 +19,7 @@ from ..extensions.tasks import (
     required_queues,
 )
 from ..limits import QueueLimits, Rate
+from ..lock_waits import read_timeouts, with_brief_waits
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import (
@@ -28,7 +31,7 @@ from ..types import (
     QueueStats,
     WorkerRecord,
 )
-from ..utils.foreign_code import safe_repr
+from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_integer, checked_name, checked_text
 from .statistics.delivery_stats import delivery_times, periods
 from .statistics.slots import BusySlots, slots_for
@@ -39,6 +42,8 @@ from .support.decorator import async_twin, verb
 
 if TYPE_CHECKING:
     from ..models import Queue
+
+logger = get_logger("django_mqlite")
 
 KINDS = ("queue", "subscription")
 
@@ -73,7 +78,7 @@ class QueueVerbs(Verbs[M]):
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
             store = for_connection(connection)
-            store.queues.lock_configuration()
+            _lock_for_change(connection, name, columns)
             config = store.queues.queue_config(name)
             if config is None:
                 raise QueueNotFound(name, store.queues.queue_names())
@@ -98,7 +103,7 @@ class QueueVerbs(Verbs[M]):
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
             store = for_connection(connection)
-            store.queues.lock_configuration()
+            _lock_for_change(connection, name, columns)
             _check_owner(connection, name, kind)
             config = store.queues.queue_config(name) or QueueConfig(kind=kind)
             _declare(connection, name, replace(config, **columns), now=now)
@@ -123,7 +128,7 @@ class QueueVerbs(Verbs[M]):
         delete_messages(self.database, name, kind="queue", keep_work=not everything)
         with write_transaction(self.database) as (connection, _):
             store = for_connection(connection)
-            store.queues.lock_queue(name)
+            lock_queue(connection, name)
             _check_without_work(connection, name, everything)
             return store.queues.delete_queue(name, kind="queue")
 
@@ -172,7 +177,7 @@ class QueueVerbs(Verbs[M]):
             store = for_connection(connection)
             if store.queues.queue_config(name) == config:
                 return False  # without the lock, which waits for other changes
-            store.queues.lock_configuration()
+            _lock_for_change(connection, name, asdict(config))
             _check_owner(connection, name, config.kind)
             return _declare(connection, name, config, now=now)
 
@@ -320,7 +325,7 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
             if config is None or config.kind != kind or store.topics.topic_of(name) is not None:
                 return 0, 0
             if keep_work:
-                store.queues.lock_queue(name)
+                lock_queue(connection, name)
             if keep_work and store.queues.has_work(name):
                 return 0, 0
             for extension in extensions.values():
@@ -329,6 +334,34 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
         return deleted, deleted
 
     repeat_step(using, step)
+
+
+def lock_queue(connection: BaseDatabaseWrapper, name: str) -> None:
+    """Wait for open transactions that have enqueued, but delay new ones only briefly.
+
+    The connection's own timeouts limit the whole wait.
+    """
+    if connection.vendor != "postgresql":  # the write lock is held
+        return
+    own = read_timeouts(connection)
+    with_brief_waits(
+        connection,
+        partial(for_connection(connection).queues.lock_queue, name),
+        limit=min(own.lock or math.inf, own.statement or math.inf),
+        on_wait=partial(logger.warning, "queue %s is in use; waiting for open transactions", name),
+    )
+
+
+def _lock_for_change(
+    connection: BaseDatabaseWrapper, name: str, columns: Mapping[str, Any]
+) -> None:
+    """Acquire both locks together, so that other queues can be created between two attempts."""
+    queues = for_connection(connection).queues
+    current = queues.queue_config(name)
+    if current and _sender_rules(current) != _sender_rules(replace(current, **columns)):
+        lock_queue(connection, name)
+    else:
+        queues.lock_configuration()
 
 
 def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int) -> bool:

@@ -11,7 +11,10 @@ from django.db.migrations.loader import MigrationLoader
 from django.test import override_settings
 
 from django_mqlite import enqueue
+from django_mqlite.migrations._0002_format_1 import UpgradeFormat1
+from django_mqlite.migrations._vendor_sql import RunVendorSQL
 from django_mqlite.models import Message, Queue
+from django_mqlite.schema import package_migrations
 from tests.support.schema import APP_TABLES, golden, schema_of
 from tests.support.source import ROOT
 
@@ -61,6 +64,17 @@ def test_models_need_no_further_migration(capsys):
 
 
 @pytest.mark.django_db
+@pytest.mark.parametrize("label", ["django_mqlite", "mqlite_workflows", "mqlite_celery"])
+def test_each_migration_takes_its_locks_in_one_repeatable_operation(label):
+    """Django's operations, or a second one, would stop all enqueues while they wait for a lock."""
+    for migration in package_migrations(label):
+        (operation,) = migration.operations
+        is_proxy = getattr(operation, "options", {}).get("proxy")
+
+        assert migration.atomic
+        assert isinstance(operation, RunVendorSQL | UpgradeFormat1) or is_proxy, migration
+
+
 def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 

@@ -122,8 +122,12 @@ class Caller:
 
     def wait_for_lock(self) -> None:
         """Return once the thread waits for a lock of another; fail if it has ended without."""
-        wait_until(lambda: self._is_waiting() or not self._running.is_alive(), "a wait for a lock")
-        assert self._is_waiting(), "the thread did not wait for a lock"
+
+        def is_waiting() -> bool:
+            assert self._running.is_alive(), "the thread did not wait for a lock"
+            return self._is_waiting()
+
+        wait_until(is_waiting, "a wait for a lock")
 
     def _is_waiting(self) -> bool:
         return self._pid is not None and bool(execute(connections["default"], WAITS, [self._pid]))

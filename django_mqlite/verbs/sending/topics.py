@@ -9,7 +9,7 @@ from ...exceptions import NameConflict
 from ...store import for_connection
 from ...transactions import write_transaction
 from ...utils.validation import checked_name, checked_text
-from ..queues import delete_messages
+from ..queues import delete_messages, lock_queue
 from ..support.base import M, Verbs
 from ..support.decorator import async_twin, verb
 from .topic_filters import MAX_FILTER, check_filter
@@ -82,7 +82,7 @@ class TopicVerbs(Verbs[M]):
         delete_messages(self.database, subscription, kind="subscription")
         with write_transaction(self.database) as (connection, _):
             store = for_connection(connection)
-            store.queues.lock_queue(subscription)
+            lock_queue(connection, subscription)
             if store.topics.topic_of(subscription) is None:
                 existed |= store.queues.delete_queue(subscription, kind="subscription")
         return existed
