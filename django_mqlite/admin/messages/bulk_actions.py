@@ -3,20 +3,24 @@
 The batches of one request take at most two seconds; then the page offers to continue or to stop.
 """
 
+import math
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from copy import copy
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
+from itertools import accumulate, pairwise
 from typing import Any, Self, cast
 
+from django.conf import settings
 from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import LogEntry
 from django.contrib.contenttypes.models import ContentType
+from django.core import signing
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import OperationalError
-from django.db.models import Count, Max, Q, QuerySet
+from django.db.models import Max, QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
@@ -24,8 +28,8 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...exceptions import MqliteError
-from ...models import DeadLetter, Message, Queue
-from ...timing import epoch_ms, moment
+from ...models import DeadLetter, Message
+from ...timing import epoch_ms
 from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
 from ...verbs.support.batches import BATCH
@@ -37,119 +41,98 @@ from .actions import Action, Options, is_permitted
 MAX_SECONDS = 2.0
 """Seconds that the batches of one request may take, so that the user sees progress and can stop."""
 
+MAX_SELECTED, MAX_FIELD_BYTES = 1_000_000, 500_000
+"""Limits of the ids in one confirmation. By default, nginx refuses a request of more than 1 MB."""
+
+SALT = "django_mqlite.admin.bulk_actions"
+
+NUMBERS = ("until", "due", "done", "entry")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BulkProgress:
-    """The position of a bulk action, kept in hidden fields between requests.
+    """The messages that were counted, and the position in them; hidden fields between requests.
 
-    It is validated but not signed: a forged position grants nothing beyond the permission.
-    At most `left` messages are handled, and only those dead-lettered by `until`, so that a redriven
-    message that fails again is left out. The next batch starts after the message with these values
-    of `queue`, `finished_at` and `id`.
+    A count would not be enough, because other messages may match by the time the user answers.
+    Forged numbers grant nothing beyond the permission.
     """
 
-    left: int
+    ids: Sequence[int]
+    """The messages that are left, in the order in which they are handled."""
     until: int
+    """The time up to which dead letters are handled, so that one that fails again is left out."""
     due: int
-    """The due time of the next message with a rate, in epoch milliseconds."""
+    """The time of the question, or the due time of the next message with a rate."""
     done: int = 0
     entry: int = 0
     """The id of the action's entry in the admin log; 0 before the first batch."""
-    queue: str = ""
-    finished_at: int = 0
-    id: int = 0
 
     @classmethod
-    def start(cls, count: int) -> Self:
-        now = timing.now_ms()
+    def start(cls, ids: Sequence[int]) -> Self:
+        """Begin with as many of the messages as fit into a request."""
+        now, ids = timing.now_ms(), ids[:MAX_SELECTED]
+        room = min((settings.DATA_UPLOAD_MAX_MEMORY_SIZE or math.inf) / 2, MAX_FIELD_BYTES)
+        while len(ids) > 1 and len(_encoded(ids)) > room:
+            ids = ids[: len(ids) // 2]
         # If the clock was set back, some dead letters may be dated in the future.
         last_finished = DeadLetter.objects.aggregate(last=Max("finished_at"))["last"]
         return cls(
-            left=count, until=max(now, epoch_ms(last_finished) if last_finished else 0), due=now
+            ids=ids, until=max(now, epoch_ms(last_finished) if last_finished else 0), due=now
         )
 
     @classmethod
     def from_post(cls, data: Mapping[str, Any]) -> Self:
         """Read the hidden fields; raise BadRequest for values that no page contains."""
-        names = ("left", "until", "due", "done", "entry", "finished_at", "id")
         try:
-            numbers = {name: int(data[f"progress_{name}"]) for name in names}
-        except (KeyError, ValueError) as error:
+            numbers = {name: int(data[f"progress_{name}"]) for name in NUMBERS}
+            ids = list(accumulate(signing.loads(data["progress_ids"], salt=SALT)))
+        except (KeyError, ValueError, signing.BadSignature) as error:
             raise BadRequest("invalid progress of an action") from error
         if not all(0 <= number < 2**53 for number in numbers.values()):
             raise BadRequest("invalid progress of an action")
-        return cls(queue=data.get("progress_queue", ""), **numbers)
+        return cls(ids=ids, **numbers)
+
+    @property
+    def left(self) -> int:
+        return len(self.ids)
 
     def hidden(self) -> list[tuple[str, object]]:
-        return [(f"progress_{name}", value) for name, value in asdict(self).items()]
+        numbers = [(f"progress_{name}", getattr(self, name)) for name in NUMBERS]
+        return [("progress_ids", _encoded(self.ids)), *numbers]
 
-    def next_batch(
-        self, matching: QuerySet[Message], action: Action, kept: Sequence[int]
-    ) -> list[Message]:
-        """Return dead letters in the order of their index: by queue, then the oldest first."""
-        after = Q(finished_at__gt=self.finished_at) | Q(pk__gt=self.id)
-        names = Queue.objects.filter(name__gte=self.queue).order_by("name")
-        dead = matching.filter(state=State.DEAD_LETTERED, finished_at__lte=self.until)
-        for name in names.values_list("name", flat=True):
-            batch = dead.filter(queue=name)
-            if name == self.queue:
-                batch = batch.filter(after, finished_at__gte=self.finished_at)
-            batch = batch.order_by("finished_at", "pk").only("queue", "finished_at")
-            if rows := list(batch[: min(action.batch, BATCH, self.left)]):
-                return rows
-        return []
+    def next_batch(self, matching: QuerySet[Message], action: Action) -> list[Message]:
+        """Return those of the next messages that still match."""
+        ids = self.ids[: _batch_size(action)]
+        batch = matching.filter(action.condition, pk__in=ids, state__in=action.states)
+        if _is_for_dead_letters(action):
+            batch = batch.filter(finished_at__lte=self.until)
+        elif State.LOCKED in action.states:
+            # A lease that began later is not one that the user has confirmed to end.
+            batch = batch.exclude(state=State.LOCKED, locked_at__gt=self.due)
+        rows = {row.pk: row for row in batch.order_by().only("queue", "lock_token")}
+        return [rows[id] for id in ids if id in rows]
 
-    def after(self, batch: Sequence[Message], count: BulkCount, rate: float | None) -> Self:
-        """Return the progress after this batch; an empty batch ends the action."""
-        if not batch:
-            return replace(self, left=0)
+    def after(self, action: Action, count: BulkCount, rate: float | None) -> Self:
+        """Return the progress after the next batch."""
         return replace(
             self,
-            left=self.left - len(batch),
+            ids=self.ids[_batch_size(action) :],
             done=self.done + count,
             due=self.due + int(count * 1000 / rate) if rate else self.due,
-            queue=batch[-1].queue,
-            finished_at=epoch_ms(batch[-1].finished_at) if batch[-1].finished_at else 0,
-            id=batch[-1].pk,
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeavingProgress(BulkProgress):
-    """The position of an action after which a message is no longer in one of the action's states.
-
-    `until` is the id of the newest message when the action began, and `due` is the time.
-    """
-
-    @classmethod
-    def start(cls, count: int) -> Self:
-        return cls(left=count, until=Message.objects.newest_id(), due=timing.now_ms())
-
-    def next_batch(
-        self, matching: QuerySet[Message], action: Action, kept: Sequence[int]
-    ) -> list[Message]:
-        """Return messages of one state, which the index of that state finds, except `kept`."""
-        matching = matching.filter(action.condition, pk__lte=self.until).exclude(pk__in=kept)
-        for state in action.states:
-            batch = matching.filter(state=state)
-            if state == State.LOCKED:
-                # A lease that began later is not one that the user has confirmed to end.
-                batch = batch.filter(locked_at__lte=moment(self.due))
-            batch = batch.order_by().only("queue", "lock_token")
-            if rows := list(batch[: min(action.batch, BATCH, self.left)]):
-                return rows
-        return []
-
-    def after(self, batch: Sequence[Message], count: BulkCount, rate: float | None) -> Self:
-        if not batch:
-            return replace(self, left=0)
-        # The next request reads those that were kept again.
-        return replace(self, left=self.left - len(batch) + len(count.kept), done=self.done + count)
+def _encoded(ids: Sequence[int]) -> str:
+    """Return the ids as one short text: the differences between neighbors compress well."""
+    return signing.dumps([b - a for a, b in pairwise([0, *ids])], salt=SALT, compress=True)
 
 
-def _progress_of(action: Action) -> type[BulkProgress]:
-    """Return the order of the batches: that of dead letters, which may die again meanwhile."""
-    return BulkProgress if tuple(action.states) == (State.DEAD_LETTERED,) else LeavingProgress
+def _batch_size(action: Action) -> int:
+    return min(action.batch, BATCH)
+
+
+def _is_for_dead_letters(action: Action) -> bool:
+    return tuple(action.states) == (State.DEAD_LETTERED,)
 
 
 def act_on_many(
@@ -160,7 +143,7 @@ def act_on_many(
     Returns the page to confirm or to continue, or None to go back to the list.
     """
     if "stop" in request.POST:
-        progress = _progress_of(action).from_post(request.POST)
+        progress = BulkProgress.from_post(request.POST)
         text = gettext("Stopped: %(done)s %(left)d were left.")
         text %= {"done": action.done % {"count": progress.done}, "left": progress.left}
         model_admin.message_user(request, text, messages.WARNING)
@@ -170,31 +153,41 @@ def act_on_many(
     )
     if is_confirmed(request) and form.is_valid():
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
-    counts = _count_by_queue(matching, action)
-    if not counts:
+    queues = _queues_by_id(matching, action)
+    if not queues:
         model_admin.message_user(request, action.refused, messages.WARNING)
         return None
-    count = sum(counts.values())
+    progress = BulkProgress.start(list(queues))
+    if progress.left < len(queues):
+        text = gettext(
+            "More messages match than fit into one confirmation. Repeat the action afterwards."
+        )
+        model_admin.message_user(request, text, messages.WARNING)
+    counts = Counter(queues[id] for id in progress.ids)
     return confirmation(
         model_admin,
         request,
         action,
-        question=action.question % {"count": count},
+        question=action.question % {"count": progress.left},
         button=action.confirm,
         details=[f"{queue}: {count}" for queue, count in sorted(counts.items())],
-        hidden=[*_same_messages(request, action), *_progress_of(action).start(count).hidden()],
+        hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
     )
 
 
-def _count_by_queue(matching: QuerySet[Message], action: Action) -> Counter[str]:
-    """Count the messages by queue; one query for each state, served by the index of that state."""
-    counts: Counter[str] = Counter()
+def _queues_by_id(matching: QuerySet[Message], action: Action) -> dict[int, str]:
+    """Return the queue of each message; one query for each state, served by its index.
+
+    Dead letters are in the order of that index: by queue, then the oldest first.
+    """
+    order = ("queue", "finished_at", "pk") if _is_for_dead_letters(action) else ()
+    queues: dict[int, str] = {}
     for state in action.states:
-        in_state = matching.filter(action.condition, state=state).order_by()
-        counts.update(dict(in_state.values_list("queue").annotate(Count("pk"))))
-    return counts
+        rows = matching.filter(action.condition, state=state).order_by(*order)
+        queues.update(rows.values_list("pk", "queue")[: MAX_SELECTED + 1 - len(queues)])
+    return queues if order else dict(sorted(queues.items()))
 
 
 def _run_on_many(
@@ -205,19 +198,19 @@ def _run_on_many(
     options: Options,
 ) -> TemplateResponse | None:
     """Run batches until all messages are handled or the request has taken MAX_SECONDS."""
-    progress = _progress_of(action).from_post(request.POST)
+    progress = BulkProgress.from_post(request.POST)
     kept = BulkCount()
     stop_at = time.monotonic() + MAX_SECONDS
     database = Message.objects.database
     try:
         while progress.left > 0 and time.monotonic() < stop_at:
             with yield_to_other_writers(database), write_transaction(database):
-                batch = progress.next_batch(matching, action, kept.kept)
+                batch = progress.next_batch(matching, action)
                 _require_permission(model_admin, request, action, batch)
                 if options.get("into") and model_admin.checks_each_row:
                     _require_target(model_admin, request, options["into"], batch)
                 count = action.verb(batch, _with_delay(options, progress))
-                following = progress.after(batch, count, options.get("rate"))
+                following = progress.after(action, count, options.get("rate"))
                 if count:
                     rows = [row for row in batch if row.pk not in count.kept]
                     following = _logged(model_admin, request, action, options, following, rows)

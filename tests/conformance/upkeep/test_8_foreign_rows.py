@@ -181,7 +181,7 @@ def get_each(client, view, keys):
 def post(client, model, action):
     url = reverse(f"admin:django_mqlite_{model._meta.model_name}_changelist")
     keys = list(model.objects.values_list("pk", flat=True))
-    for confirmed in ({}, confirmation(len(keys))):
+    for confirmed in ({}, confirmation()):
         data = {"action": action, "_selected_action": keys, **confirmed}
         assert client.post(url, data).status_code in {200, 302}
 

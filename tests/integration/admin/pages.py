@@ -9,7 +9,7 @@ from django.db import OperationalError, connection, transaction
 from django.test import Client
 from django.urls import reverse
 
-from django_mqlite import timing
+from django_mqlite.admin.messages.bulk_actions import BulkProgress
 from django_mqlite.libsql import is_libsql
 from django_mqlite.libsql.connection import kind_of
 from django_mqlite.models import Message
@@ -84,12 +84,10 @@ def selection(action: str, *objects: Any) -> dict[str, Any]:
     }
 
 
-def confirmation(total: int) -> dict[str, Any]:
-    """Return the hidden fields of the confirmation page."""
-    now = timing.now_ms()
-    progress = {"left": total, "until": now, "due": now, "queue": ""}
-    progress |= dict.fromkeys(("done", "entry", "finished_at", "id"), 0)
-    return {"confirmed": "yes", **{f"progress_{name}": value for name, value in progress.items()}}
+def confirmation() -> dict[str, Any]:
+    """Return the hidden fields of a confirmation page that has counted every message."""
+    progress = BulkProgress.start(list(Message.objects.order_by("pk").values_list("pk", flat=True)))
+    return {"confirmed": "yes", **dict(progress.hidden())}
 
 
 def act(client: Client, url: str, action: str, *objects: Any) -> Any:
@@ -99,7 +97,7 @@ def act(client: Client, url: str, action: str, *objects: Any) -> Any:
 
 def confirm(client: Client, action: str, *letters: Any, **extra: Any) -> Any:
     """Confirm an action on dead letters without reading its confirmation page."""
-    fields = selection(action, *letters) | confirmation(len(letters)) | extra
+    fields = selection(action, *letters) | confirmation() | extra
     return client.post(DEAD_LETTERS, fields)
 
 

@@ -27,21 +27,21 @@ def letter(queue):
 def test_forged_selection_changes_nothing(operator, letter, action, confirmed, id):
     fields = {"action": action, "_selected_action": [id], "index": 0}
 
-    response = operator.post(DEAD_LETTERS, fields | (confirmation(1) if confirmed else {}))
+    response = operator.post(DEAD_LETTERS, fields | (confirmation() if confirmed else {}))
 
     assert response.status_code in (302, 400)
     assert DeadLetter.objects.get() == letter
 
 
 @pytest.mark.parametrize("value", [*INVALID, str(2**63 - 1)])
-@pytest.mark.parametrize("name", ["left", "until", "due", "done", "finished_at", "id", "queue"])
+@pytest.mark.parametrize("name", ["ids", "until", "due", "done", "entry"])
 def test_forged_progress_changes_nothing(operator, letter, name, value, caplog):
-    fields = {"action": "purge", "_selected_action": ["999"], **confirmation(1)}
+    fields = {"action": "purge", "_selected_action": ["999"], **confirmation()}
 
     response = operator.post(DEAD_LETTERS, fields | {f"progress_{name}": value})
 
     assert response.status_code in (302, 400)
-    assert response.status_code == 400 or value not in ("x", "1.5", "-1") or name == "queue"
+    assert response.status_code == 400 or value not in ("x", "1.5", "-1")
     assert DeadLetter.objects.get() == letter
 
 

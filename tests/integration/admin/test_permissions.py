@@ -61,7 +61,7 @@ class Change:
         if self.action == "pause":
             return {"pause": "jobs"}
         across = {"select_across": "1"} if self.place == "all matching" else {}
-        return selection(self.action, self.message) | confirmation(1) | across
+        return selection(self.action, self.message) | confirmation() | across
 
 
 @pytest.fixture(params=CHANGES, ids=" ".join)
@@ -186,6 +186,6 @@ def test_delete_selected_is_no_action(operator, queue):
     letter = dead_letter("jobs")
     before = tables()
 
-    operator.post(DEAD_LETTERS, selection("delete_selected", letter) | confirmation(1))
+    operator.post(DEAD_LETTERS, selection("delete_selected", letter) | confirmation())
 
     assert tables() == before

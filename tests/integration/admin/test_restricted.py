@@ -113,7 +113,7 @@ def test_bulk_action_leaves_other_rows_alone(make_request, letters, mixin, acros
     own, other = letters
 
     for admin in admins(mixin).values():
-        fields = selection("purge", own, other) | confirmation(2) | across
+        fields = selection("purge", own, other) | confirmation() | across
         admin.changelist_view(make_request("post", **fields))
 
     assert state_of(other) == "dead_lettered"
@@ -127,7 +127,7 @@ def test_bulk_action_counts_and_changes_own_rows_only(make_request, letters, mix
     fields = selection("purge", own) | {"select_across": "1"}
 
     question = admin.changelist_view(make_request("post", **fields)).render().content.decode()
-    admin.changelist_view(make_request("post", **fields | confirmation(2)))
+    admin.changelist_view(make_request("post", **fields | confirmation()))
 
     assert "Purge 2 dead letters?" in question
     assert "others" not in question
@@ -175,7 +175,7 @@ def test_hidden_message_is_not_replaced_by_a_debounced_one(make_request, queue):
 
 def test_dead_letter_is_not_redriven_to_where_it_would_be_hidden(make_request, letters):
     own, _other = letters
-    fields = selection("redrive", own) | confirmation(1) | {"into": "others"}
+    fields = selection("redrive", own) | confirmation() | {"into": "others"}
 
     admins(OwnMessages)[DeadLetter].changelist_view(make_request("post", **fields))
 
@@ -193,7 +193,7 @@ def test_redrive_into_a_queue_that_the_user_may_not_view_is_refused(make_request
     own, _other = letters
     admin = admins(OwnQueue)[DeadLetter]
     admin.admin_site.register(Queue, OwnQueues)
-    fields = selection("redrive", own) | confirmation(1) | {"into": "others"}
+    fields = selection("redrive", own) | confirmation() | {"into": "others"}
 
     response = admin.changelist_view(make_request("post", **fields)).render()
 
@@ -321,7 +321,7 @@ def test_action_on_a_row_that_the_user_may_not_change_is_refused(
         with pytest.raises(PermissionDenied):
             admin.act(make_request("post", **lease), other.pk, action)
     for across in ({}, {"select_across": "1"}):
-        fields = selection(action, other, own) | confirmation(2) | {"progress_until": "9" * 15}
+        fields = selection(action, other, own) | confirmation()
         admin.changelist_view(make_request("post", **fields | across))
 
     assert list(Message.objects.filter(pk=other.pk).values()) == before

@@ -177,7 +177,7 @@ def test_long_action_continues_until_nothing_is_left(operator, queue, one_batch_
 def test_continued_selection_stays_a_selection(operator, letters, monkeypatch):
     monkeypatch.setattr(bulk_actions, "MAX_SECONDS", 0)
 
-    page = text_of(confirm(operator, "purge", *letters["a"], progress_left=3))
+    page = text_of(confirm(operator, "purge", *letters["a"]))
 
     assert "select_across" not in page
     assert 'name="_selected_action"' in page

@@ -379,7 +379,7 @@ def test_search_in_contents_offers_no_action_on_all_that_match(operator, queue):
 
     assert "all matching …" in text_of(operator.get(DEAD_LETTERS))
     assert "all matching …" not in text_of(operator.get(url))
-    operator.post(url, fields | confirmation(1))
+    operator.post(url, fields | confirmation())
 
     assert state_of(letter) == "dead_lettered"
 

@@ -27,7 +27,7 @@ def mails(make_queue, clock):
 
 def act_on_all(client, url, action):
     fields = {"action": action, "select_across": 1, "_selected_action": 0}
-    client.post(url, fields | confirmation(100) | {"progress_until": 2**52})
+    client.post(url, fields | confirmation())
 
 
 @pytest.mark.parametrize("url", [MESSAGES, DEAD_LETTERS])

@@ -82,7 +82,7 @@ def test_action_needs_its_own_permission(make_staff, queue, action, permission):
     message = deferred("jobs")
 
     assert f'value="{action}"' not in text_of(client.get(MESSAGES))
-    client.post(MESSAGES, selection(action, message) | confirmation(1))
+    client.post(MESSAGES, selection(action, message) | confirmation())
 
     assert state_of(message) == "deferred"
 
@@ -129,7 +129,7 @@ def test_all_matching_messages_are_discarded_in_batches(
     assert "Discard 4 messages?" in page
     later = Message.objects.enqueue("jobs", 1)
     fields = hidden_in(page)
-    while "progress_left" in fields:
+    while "progress_ids" in fields:
         response = manager.post(url, fields)
         fields = hidden_in(text_of(response)) if response.status_code == 200 else {}
 

@@ -175,7 +175,7 @@ def test_form_enqueues_into_own_queues_and_topics_only(make_request, mixin):
 @both
 def test_dead_letter_is_not_redriven_into_another_queue(make_request, mixin):
     letter = Message.objects.get(queue=OWN)
-    fields = selection("redrive", letter) | confirmation(1) | {"into": OTHER}
+    fields = selection("redrive", letter) | confirmation() | {"into": OTHER}
 
     site_of(mixin).get_model_admin(Message).changelist_view(make_request("post", **fields))
 

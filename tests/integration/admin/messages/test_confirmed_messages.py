@@ -1,0 +1,121 @@
+"""A bulk action changes only the messages that its confirmation has counted."""
+
+import random
+
+import pytest
+
+from django_mqlite.admin.messages import bulk_actions
+from django_mqlite.admin.messages.bulk_actions import BulkProgress
+from django_mqlite.models import DeadLetter, Message
+from tests.integration.admin.pages import MESSAGES, act, hidden_in, text_after, text_of
+from tests.support.verbs import (
+    activate,
+    claim_one,
+    dead_letter,
+    deferred,
+    enqueue_and_claim,
+    state_of,
+)
+
+
+def ask(client, action, query):
+    """Return the confirmation page of an action on all matching messages."""
+    fields = {"action": action, "select_across": "1", "_selected_action": "0"}
+    return text_of(client.post(f"{MESSAGES}?{query}", fields))
+
+
+def answer(client, page, query):
+    return client.post(f"{MESSAGES}?{query}", hidden_in(page))
+
+
+def test_messages_that_become_due_are_not_discarded_instead(operator, queue, clock):
+    payouts = [Message.objects.enqueue("jobs", "payout", delay=5) for _ in range(3)]
+    spam = [Message.objects.enqueue("jobs", "spam") for _ in range(3)]
+    page = ask(operator, "discard", "state=active")
+    claim_one("jobs").complete()
+    clock.advance(5)
+    activate()
+
+    answer(operator, page, "state=active")
+
+    assert "Discard 3 messages?" in page
+    assert list(map(state_of, payouts)) == ["active"] * 3
+    assert list(map(state_of, spam)) == ["gone", "dead_lettered", "dead_lettered"]
+    assert "2 messages discarded." in text_after(operator)
+
+
+@pytest.mark.parametrize(
+    ("action", "query", "settle", "state"),
+    [
+        ("activate", "", Message.defer, "deferred"),
+        ("run_now", "", lambda message: message.abandon(delay=60), "scheduled"),
+        ("prune", "", Message.complete, "completed"),
+        ("empty", "queue=jobs", lambda message: message.abandon(delay=0), "active"),
+        ("purge", "", lambda message: message.reject("Broken"), "dead_lettered"),
+        ("redrive", "", lambda message: message.reject("Broken"), "dead_lettered"),
+    ],
+)
+def test_message_that_matches_only_later_is_spared(
+    operator, make_queue, clock, action, query, settle, state
+):
+    make_queue("jobs", retain_completed=60)
+    late, counted = enqueue_and_claim("jobs"), enqueue_and_claim("jobs")
+    settle(counted)
+    page = ask(operator, action, query)
+    settle(late)
+
+    answer(operator, page, query)
+
+    assert state_of(late) == state
+    assert state_of(counted) != state
+
+
+def test_selected_message_that_was_not_counted_is_spared(operator, queue):
+    late, counted = enqueue_and_claim("jobs"), deferred("jobs")
+    page = text_of(act(operator, MESSAGES, "activate", late, counted))
+    late.defer()
+
+    answer(operator, page, "")
+
+    assert (state_of(late), state_of(counted)) == ("deferred", "active")
+
+
+def test_dead_letters_are_moved_in_the_order_of_their_failures(operator, queue, clock):
+    for message in reversed([enqueue_and_claim("jobs", number) for number in range(3)]):
+        message.reject("Broken")
+        clock.advance(1)
+    fields = hidden_in(ask(operator, "redrive", "")) | {"rate": "1"}
+
+    operator.post(MESSAGES, fields)
+
+    assert [message.data for message in Message.objects.order_by("visible_at")] == [2, 1, 0]
+
+
+def test_100_000_scattered_ids_fit_into_one_request(db):
+    ids = random.Random(1).sample(range(10**12, 10**12 + 10**6), 100_000)
+
+    fields = dict(BulkProgress.start(ids).hidden())
+
+    assert len(fields["progress_ids"]) <= 500_000
+    assert BulkProgress.from_post(fields).ids == ids
+
+
+def test_confirmation_keeps_to_the_projects_upload_limit(db, settings):
+    settings.DATA_UPLOAD_MAX_MEMORY_SIZE = 2_000
+    ids = random.Random(1).sample(range(10**6), 1_000)
+
+    progress = BulkProgress.start(ids)
+
+    assert len(dict(progress.hidden())["progress_ids"]) <= 1_000
+    assert progress.ids == ids[:125]
+
+
+def test_page_counts_only_the_messages_that_fit(operator, queue, monkeypatch):
+    monkeypatch.setattr(bulk_actions, "MAX_SELECTED", 2)
+    *_, newest = (dead_letter("jobs") for _ in range(3))
+    page = ask(operator, "purge", "")
+
+    answer(operator, page, "")
+
+    assert [text for text in ("Purge 2 dead", "jobs: 2", "More messages") if text not in page] == []
+    assert DeadLetter.objects.get() == newest
