@@ -2,15 +2,14 @@
 
 from argparse import ArgumentParser
 from collections.abc import Sequence
-from datetime import datetime
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db.models import Max
 
 from django_mqlite.managers import DeadLetterManager
-from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import BulkCount
+from django_mqlite.verbs.confirmed import PendingChange, prepare_purge, prepare_redrive
 from django_mqlite.verbs.support.references import format_ids
 
 from .arguments import (
@@ -51,34 +50,20 @@ def _redrive(options: Options, output: Output) -> None:
         ids = checked_ids(letters, queue, options["ids"])
         _answer_bulk(queue, "redriven", letters.redrive(ids, **destination), output)
         return
-    is_bounded = any(options[name] for name in SELECTIONS)
-    count, until = _count(letters, options)
-    redriven = BulkCount()
-    if not is_bounded:
-        _confirm_redrive(count, options, output)
-    if is_bounded or count:
+    matching = letters.matching(queue, **filters(options))
+    if any(options[name] for name in SELECTIONS):  # needs no confirmation
+        count = matching[: options["limit"]].count()
         with output.progress("dead letters", count) as progress:
             redriven = letters.redrive_queue(
-                queue,
-                # Without a bound no more than were confirmed, even if there are more by now.
-                limit=options["limit"] if is_bounded else count,
-                until=until,
-                progress=progress,
-                **filters(options),
-                **destination,
+                queue, limit=options["limit"], progress=progress, **filters(options), **destination
             )
-    _answer_bulk(queue, "redriven", redriven, output)
-
-
-def _confirm_redrive(count: int, options: Options, output: Output) -> None:
-    """Ask before all dead letters of a queue are redriven."""
-    require_terminal(options)
-    queue, into = options["queue"], options["into"]
-    if into:
-        Queue.objects.db_manager(options["database"]).named(into)  # raises QueueNotFound
-    if count:
+    else:
+        pending = prepare_redrive(letters, queue, **destination)
+        require_terminal(options)
         where = f" into queue {into}" if into else ""
-        output.confirm(f"Redrive {_all(count)} of queue {queue}{where}?", options)
+        question = f"Redrive {_all(len(pending.ids))} of queue {queue}{where}?"
+        redriven = output.apply_confirmed(pending, question, "dead letters", options)
+    _answer_bulk(queue, "redriven", redriven, output)
 
 
 def _all(count: int) -> str:
@@ -97,20 +82,14 @@ def _purge(options: Options, output: Output) -> None:
     options = with_task_path(options)
     queue = options["queue"]
     letters = DeadLetter.objects.db_manager(options["database"])
-    ids = checked_ids(letters, queue, options["ids"]) if options["ids"] else None
-    count, until = _count(letters, options) if ids is None else (len(ids), None)
-    purged = BulkCount()
-    if count:
-        selected = plural(count, "dead letter") + of_task(options)
-        output.confirm(f"Delete {selected} of queue {queue}? This is permanent.", options)
-        with output.progress("dead letters", count) as progress:
-            if ids is not None:
-                purged = letters.purge(ids)
-            else:
-                # At most the confirmed number, even if there are more dead letters by now.
-                purged = letters.purge_queue(
-                    queue, limit=count, until=until, progress=progress, **filters(options)
-                )
+    if options["ids"]:
+        ids = checked_ids(letters, queue, options["ids"])
+        pending = PendingChange(letters.database, ids, letters.purge)
+    else:
+        pending = prepare_purge(letters, queue, limit=options["limit"], **filters(options))
+    selected = plural(len(pending.ids), "dead letter") + of_task(options)
+    question = f"Delete {selected} of queue {queue}? This is permanent."
+    purged = output.apply_confirmed(pending, question, "dead letters", options)
     _answer_bulk(queue, "purged", purged, output)
 
 
@@ -131,13 +110,6 @@ def _check_purge_selection(options: Options) -> None:
 def filters(options: Options) -> dict[str, Any]:
     """Return the options that select dead letters by their facts."""
     return {name: options[name] for name in ("older_than", "reason", "error_class", "task")}
-
-
-def _count(letters: DeadLetterManager[DeadLetter], options: Options) -> tuple[int, datetime | None]:
-    """Return the number of selected dead letters, and the time of the newest that matches."""
-    matching = letters.matching(options["queue"], **filters(options))
-    newest = matching.aggregate(newest=Max("finished_at"))["newest"]
-    return matching[: options["limit"]].count(), newest
 
 
 def checked_ids(

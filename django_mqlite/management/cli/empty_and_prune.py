@@ -8,8 +8,8 @@ from django.core.management.base import CommandError
 from django_mqlite import timing
 from django_mqlite.formatting import state_label
 from django_mqlite.models import Message, Queue
-from django_mqlite.types import BulkCount, State
-from django_mqlite.verbs.confirmed import prepare_empty
+from django_mqlite.types import State
+from django_mqlite.verbs.confirmed import prepare_empty, prepare_prune
 
 from .arguments import Options, Subcommand, add_yes, count, duration
 from .dead_letters import kept_lines
@@ -28,16 +28,12 @@ def _empty(options: Options, output: Output) -> None:
     counts = _counts_of_queue(queue, options)
     require_terminal(options)
     pending = prepare_empty(Message.objects.db_manager(options["database"]), queue)
-    deleted = BulkCount()
-    if total := len(pending.ids):
-        parts = [f"{counts[state]:,} {state_label(state)}" for state in DELETED if counts[state]]
-        question = (
-            f"Delete {plural(total, 'message')} of queue {queue} ({', '.join(parts)})? "
-            "This is permanent."
-        )
-        output.confirm(question, options)
-        with output.progress("messages", total) as progress:
-            deleted = pending.apply(progress)
+    parts = [f"{counts[state]:,} {state_label(state)}" for state in DELETED if counts[state]]
+    question = (
+        f"Delete {plural(len(pending.ids), 'message')} of queue {queue} ({', '.join(parts)})? "
+        "This is permanent."
+    )
+    deleted = output.apply_confirmed(pending, question, "messages", options)
     locked = _counts_of_queue(queue, options)[State.LOCKED]
     text = f"{plural(deleted, 'message')} of queue {queue} deleted."
     if locked:
@@ -76,21 +72,18 @@ def _prune(options: Options, output: Output) -> None:
     if not (options["all"] or selected):
         raise CommandError("Nothing is selected: pass --older-than, --limit or --all.")
     queue, messages = options["queue"], Message.objects.db_manager(options["database"])
-    age_ms = timing.milliseconds(options["older_than"] or 0, "older_than")
-    selection["until"] = timing.moment(timing.now_ms() - age_ms)
-    pruned = messages.prune_completed(queue, **selection, everything=options["all"], dry_run=True)
     where = f"queue {queue}" if queue else "all queues"
-    done = "would be deleted"
-    if not options["dry_run"]:
-        require_terminal(options)
+    if options["dry_run"]:
+        done = "would be deleted"
+        pruned = messages.prune_completed(queue, **selection, everything=True, dry_run=True)
+    else:
         done = "deleted"
-        if pruned:
-            found = plural(pruned, "completed message")
-            output.confirm(f"Delete {found} of {where}? This is permanent.", options)
-            with output.progress("messages", pruned) as progress:
-                # At most the confirmed number, even if there are more by now.
-                selection["limit"] = int(pruned)
-                pruned = messages.prune_completed(queue, **selection, progress=progress)
+        until = timing.now_ms() - timing.milliseconds(options["older_than"] or 0, "older_than")
+        pending = prepare_prune(messages, queue, until=until, limit=options["limit"])
+        require_terminal(options)
+        counted = plural(len(pending.ids), "completed message")
+        question = f"Delete {counted} of {where}? This is permanent."
+        pruned = output.apply_confirmed(pending, question, "messages", options)
     output.answer(
         {
             "queue": queue,

@@ -121,15 +121,11 @@ class InQueue:
             if options.get(option) is not None
         }
         pending = self.prepare(messages, name, **selection)
-        changed = 0
-        if count := len(pending.ids):
-            selected = plural(count, "message") + of_task(options)
-            question = self.confirm.format(count=selected, queue=name)
-            if options.get("state") == State.SCHEDULED:
-                question += " This includes retrying messages, and runs that wait until a deadline."
-            output.confirm(question, options)
-            with output.progress("messages", count) as progress:
-                changed = pending.apply(progress)
+        selected = plural(len(pending.ids), "message") + of_task(options)
+        question = self.confirm.format(count=selected, queue=name)
+        if options.get("state") == State.SCHEDULED:
+            question += " This includes retrying messages, and runs that wait until a deadline."
+        changed = output.apply_confirmed(pending, question, "messages", options)
         text = f"{plural(changed, 'message')} of queue {name} {done}."
         output.answer({"queue": name, done: changed}, text)
 

@@ -19,6 +19,8 @@ from django.utils.timezone import localtime
 from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.formatting import SECOND, format_duration, printable
+from django_mqlite.types import BulkCount
+from django_mqlite.verbs.confirmed import PendingChange
 from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.progress_bar import progress_bar
 
@@ -124,6 +126,16 @@ class Output:
             reply = ""
         if reply.strip().lower() not in ("y", "yes"):
             raise CommandError("Nothing was done.")
+
+    def apply_confirmed(
+        self, pending: PendingChange, question: str, noun: str, options: Mapping[str, Any]
+    ) -> BulkCount:
+        """Confirm the question, and change the selected messages with a progress report."""
+        if not pending.ids:
+            return BulkCount(referenced=pending.referenced)
+        self.confirm(question, options)
+        with self.progress(noun, len(pending.ids)) as progress:
+            return pending.apply(progress)
 
     def _write(self, text: str) -> None:
         try:

@@ -114,12 +114,15 @@ def _delete_queue(options: Options, output: Output) -> None:
 def confirm_deletion(subject: str, queue: str, options: Options, output: Output) -> None:
     """Confirm the deletion of a queue; raise CommandError if messages arrive in the meantime."""
     require_terminal(options)
+    if options["yes"]:
+        return
     messages = Message.objects.db_manager(options["database"])
-    newest = messages.newest_id()
-    stats = Queue.objects.db_manager(options["database"]).stats()
-    count = sum(sum(row.counts.values()) for row in stats if row.queue == queue)
-    output.confirm(f"Delete {subject} with {plural(count, 'message')}? This is permanent.", options)
-    if not options["yes"] and messages.arrivals(newest, queue=queue, limit=1):
+    # Not the newest id: a transaction that is still open may hold an older one.
+    ids = messages.using(messages.database).filter(queue=queue).values_list("pk", flat=True)
+    counted = set(ids.all())
+    question = f"Delete {subject} with {plural(len(counted), 'message')}? This is permanent."
+    output.confirm(question, options)
+    if not counted.issuperset(ids.all()):
         raise CommandError(
             f"Queue {queue} has received new messages, so nothing was deleted. Run the command "
             "again, or pass --yes to delete the queue with all its messages."

@@ -4,6 +4,7 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import DeadLetter, Message, Subscription
+from tests.support.sessions import Caller
 from tests.support.verbs import claim_one, dead_letter, deferred, enqueue_and_claim, state_of
 
 from .calls import mqlite
@@ -77,5 +78,64 @@ def test_queue_that_receives_a_message_during_the_question_is_kept(queue, reply,
 
     with pytest.raises(CommandError, match="has received new messages"):
         mqlite(*command)
+
+    assert Message.objects.count() == 2
+
+
+def test_purge_with_a_limit_does_not_move_on_to_the_next_dead_letter(queue, reply):
+    counted, other = dead_letter("jobs"), dead_letter("jobs")
+    reply("y\n", meanwhile=lambda: DeadLetter.objects.purge([counted.pk]))
+
+    mqlite("purge", "jobs", "--limit", "1")
+
+    assert state_of(other) == "dead_lettered"
+
+
+def test_prune_with_a_limit_does_not_move_on_to_the_next_result(make_queue, reply):
+    make_queue("jobs", retain_completed=3_600)
+    counted, other = enqueue_and_claim("jobs"), enqueue_and_claim("jobs")
+    Message.objects.complete_many([counted, other])
+    reply("y\n", meanwhile=lambda: Message.objects.prune([counted.pk]))
+
+    mqlite("prune", "--limit", "1")
+
+    assert state_of(other) == "completed"
+
+
+@pytest.mark.parametrize("command", [("purge", "jobs", "--all"), ("redrive", "jobs")])
+def test_dead_letter_of_the_same_millisecond_is_spared(queue, clock, reply, command):
+    late, counted = enqueue_and_claim("jobs"), dead_letter("jobs")
+    reply("y\n", meanwhile=lambda: late.reject("New"))
+
+    mqlite(*command)
+
+    assert state_of(late) == "dead_lettered" != state_of(counted)
+
+
+@pytest.mark.parametrize("command", [("purge", "jobs", "--all"), ("redrive", "jobs")])
+def test_dead_letter_that_fails_again_during_the_question_is_spared(queue, clock, reply, command):
+    def fail_again():
+        DeadLetter.objects.redrive([letter.pk])
+        clock.advance(1)
+        claim_one("jobs").reject("New")
+
+    letter = dead_letter("jobs")
+    reply("y\n", meanwhile=fail_again)
+
+    mqlite(*command)
+
+    assert state_of(letter) == "dead_lettered"
+
+
+@pytest.mark.postgresql_only("commits ids out of order")
+@pytest.mark.django_db(transaction=True)
+def test_queue_is_kept_if_an_older_message_commits_during_the_question(queue, reply):
+    sender = Caller()
+    sender.inside(lambda: Message.objects.enqueue("jobs", 1))
+    Message.objects.enqueue("jobs", 2)
+    reply("y\n", meanwhile=sender.commit)
+
+    with pytest.raises(CommandError, match="has received new messages"):
+        mqlite("queues", "jobs", "--delete")
 
     assert Message.objects.count() == 2
