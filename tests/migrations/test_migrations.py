@@ -63,7 +63,6 @@ def test_models_need_no_further_migration(capsys):
     assert "No changes detected" in capsys.readouterr().out
 
 
-@pytest.mark.django_db
 @pytest.mark.parametrize("label", ["django_mqlite", "mqlite_workflows", "mqlite_celery"])
 def test_each_migration_takes_its_locks_in_one_repeatable_operation(label):
     """Django's operations, or a second one, would stop all enqueues while they wait for a lock."""
@@ -75,6 +74,7 @@ def test_each_migration_takes_its_locks_in_one_repeatable_operation(label):
         assert isinstance(operation, RunVendorSQL | UpgradeFormat1) or is_proxy, migration
 
 
+@pytest.mark.django_db
 def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
