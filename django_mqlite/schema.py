@@ -18,7 +18,12 @@ from .exceptions import MigrationRequired, SchemaVersionMismatch
 from .extensions import optional_apps
 from .migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite
 from .migrations._0002_format_1 import is_format_1
-from .migrations._vendor_sql import RunVendorSQL, altering_sqlite_table, change_schema
+from .migrations._vendor_sql import (
+    RunVendorSQL,
+    altering_sqlite_table,
+    change_schema,
+    with_locks_first,
+)
 from .store import VENDORS, for_connection
 from .store.rows import Fact
 from .store.rules import SCHEMA
@@ -92,7 +97,7 @@ def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
 
     def upgrade() -> None:
         with connection.cursor() as cursor:
-            for statement in statements:
+            for statement in with_locks_first(statements):
                 with altering_sqlite_table(connection, statement):
                     cursor.execute(statement)
 

@@ -216,7 +216,23 @@ END
 $$
 """
 
-SET_GENERATED = "ALTER TABLE mqlite_messages ALTER COLUMN id SET GENERATED {}"
+# It changes only the catalog, but everybody waits while it waits for a transaction that uses the
+# table. It therefore gives up after 2 s, and tries again after a pause.
+SET_GENERATED = """
+DO $$
+BEGIN
+    SET LOCAL lock_timeout = '2s';
+    LOOP
+        BEGIN
+            ALTER TABLE mqlite_messages ALTER COLUMN id SET GENERATED {};
+            EXIT;
+        EXCEPTION WHEN lock_not_available THEN
+            PERFORM pg_sleep(4);
+        END;
+    END LOOP;
+END
+$$
+"""
 
 FUNCTIONS = [
     *(LOCK_KEY, OVERFLOW_KEY, IS_FREE, LOCK_ROW, LOCK, LOCK_ALL, TRY_LOCK),

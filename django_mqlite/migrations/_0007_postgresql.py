@@ -8,7 +8,25 @@ from ._0005_postgresql import PINNED
 from ._0007_sqlite import DELETE_NOTES, INDEXES, KEY, MESSAGE_COLUMNS
 from ._0007_sqlite import QUEUE_COLUMNS as SQLITE_QUEUE_COLUMNS
 
-LOCK = "LOCK TABLE {}"
+# Everybody waits while a lock on the table is awaited, so each attempt gives up after 2 s.
+LOCK = """
+DO $$
+DECLARE
+    own_timeout TEXT := current_setting('lock_timeout');
+BEGIN
+    SET LOCAL lock_timeout = '2s';
+    LOOP
+        BEGIN
+            LOCK TABLE {};
+            EXIT;
+        EXCEPTION WHEN lock_not_available THEN
+            PERFORM pg_sleep(4);
+        END;
+    END LOOP;
+    PERFORM set_config('lock_timeout', own_timeout, true);
+END
+$$
+"""
 
 QUEUE_COLUMNS = SQLITE_QUEUE_COLUMNS | {"fair": "BOOLEAN NOT NULL DEFAULT false"}
 

@@ -1,5 +1,6 @@
 """The operation that runs the SQL for the kind of database that is migrated."""
 
+import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -17,6 +18,9 @@ SQLByVendor = Mapping[str, Sequence[str]]
 
 MAX_LOCK_WAIT = 600
 """Seconds after which a migration stops trying to get its locks."""
+
+OWN_LOCK_LOOP = re.compile(r"LOOP\s+BEGIN\s+([^;]+);\s+EXIT;\s+EXCEPTION WHEN lock_not_available")
+"""A loop in which a released migration repeats a statement without end, waiting 2 s each time."""
 
 # Other roles' sessions show no start and no state, and a prepared transaction has no session.
 LOCK_HOLDERS = """
@@ -53,20 +57,25 @@ class RunVendorSQL(RunSQL):
     def _run_sql(self, schema_editor: Any, sqls: Any) -> None:
         connection = schema_editor.connection
         statements = _of_vendor(sqls, connection.vendor)
-        run = partial(self._run_statements, schema_editor, statements)
         if not statements:
             return
         if not schema_editor.collect_sql:
+            run = partial(self._run_statements, schema_editor, with_locks_first(statements))
             change_schema(connection, run)
             return
         if connection.vendor == "postgresql":  # the output of sqlmigrate cannot try again
             schema_editor.execute(f"SET LOCAL lock_timeout = '{LONG_WAIT:g}s'")
-        run()
+        self._run_statements(schema_editor, statements)
 
     def _run_statements(self, schema_editor: Any, statements: Sequence[str]) -> None:
         for statement in statements:
             with altering_sqlite_table(schema_editor.connection, statement):
                 super()._run_sql(schema_editor, [statement])  # type: ignore[misc]
+
+
+def with_locks_first(statements: Sequence[str]) -> list[str]:
+    """Precede each OWN_LOCK_LOOP with its statement, so that the loop finds its lock held."""
+    return [text for sql in statements for text in (*OWN_LOCK_LOOP.findall(sql), sql)]
 
 
 def change_schema(connection: Any, change: Callable[[], object]) -> None:

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 from django.core.management import CommandError, call_command
-from django.db import connection, transaction
+from django.db import connection
 
 from django_mqlite import enqueue, schema
 from django_mqlite.exceptions import MigrationRequired
@@ -68,9 +68,8 @@ def test_functions_use_the_tables_on_the_search_path(queue, migrate):
     migrations = schema.package_migrations("django_mqlite")
     execute(connection, "CREATE SCHEMA other; SET search_path = other")
     try:
-        with transaction.atomic():  # as in a migration
-            for statement in schema._statements("postgresql", migrations):
-                execute(connection, statement)
+        for statement in schema._statements("postgresql", migrations):
+            execute(connection, statement)
         Queue.objects.create_queue("jobs")
         enqueue("jobs", "other")
         (other,) = round_trip()[1]
