@@ -12,9 +12,11 @@ from typing import Any, NamedTuple
 
 from django.db.models import Q
 
+from .. import timing
 from ..delivery import TIMED_OUT
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
+from ..transactions import write_transaction
 from ..types import State
 from ..utils.error_text import stored_failures
 from ..verbs.support.batches import BATCH as QUERY_SIZE
@@ -22,7 +24,7 @@ from .journal import Journal
 from .models import Step
 from .redrives import IS_DECIDED, interrupted_runs
 from .run_state import RunState
-from .store import BATCH, IN_DOUBT, STATE, Row
+from .store import BATCH, IN_DOUBT, INTERRUPTION, STATE, Row
 
 INTERRUPTIONS = (
     "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted", "Discarded", "InDoubt",
@@ -81,7 +83,7 @@ def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> 
 
 
 def interruption_marker(child: Message) -> Callable[[], bool] | None:
-    """Return a precondition that marks the row of a task whose earlier attempt was interrupted.
+    """Return a precondition that records that an earlier attempt of the task was interrupted.
 
     The task's own `errors` do not suffice: only the last ones are kept, and it may be purged.
     """
@@ -91,12 +93,33 @@ def interruption_marker(child: Message) -> Callable[[], bool] | None:
 
 
 def _mark_as_interrupted(child: Message, at: int) -> bool:
-    row = Step.objects.using(child._state.db).filter(child=child.pk, redriven=False, due__lt=at)
-    Journal(child).retrying(partial(row.update, redriven=True))
+    using = str(child._state.db)
+    steps = Step.objects.using(using)
+
+    def mark() -> None:
+        run = steps.filter(child=child.pk).exclude(name=BATCH).values_list("run", flat=True).first()
+        known = steps.filter(run=run or 0, name=INTERRUPTION, position=child.pk)
+        if run and not known.filter(started_at__gte=timing.moment(at)).exists():
+            with write_transaction(using):
+                store_interruptions(using, run, [child.pk], "pending", at=at)
+
+    Journal(child).retrying(mark)
     return True
 
 
-def mark_children(using: str, failed: Sequence[Row]) -> tuple[list[int], list[int]]:
+def store_interruptions(
+    using: str, run: int, children: Sequence[int], state: str, *, at: int
+) -> None:
+    """Store or replace the rows INTERRUPTION of these children. Requires a write transaction."""
+    steps, fields = Step.objects.using(using), {"run": run, "name": INTERRUPTION}
+    steps.filter(**fields, position__in=children).delete()
+    steps.bulk_create(
+        Step(**fields, position=id, kind="interruption", state=state, started_at=timing.moment(at))
+        for id in children
+    )
+
+
+def mark_children(using: str, run: int, failed: Sequence[Row]) -> tuple[list[int], list[int]]:
     """Mark the failed children that keep their step from ending. Requires a write transaction.
 
     Return the ids of the workflows that have stopped halfway, and those of the others.
@@ -107,7 +130,8 @@ def mark_children(using: str, failed: Sequence[Row]) -> tuple[list[int], list[in
         rows = {row.child or 0: row for row in failed[start : start + QUERY_SIZE]}
         ids = [id for id, row in rows.items() if _error_of(row.value).get(IN_DOUBT) is not False]
         halfway += (runs := interrupted_runs(using, ids))
-        others += (found := sorted(_interrupted(using, {id: rows[id] for id in {*ids} - {*runs}})))
+        rows = {id: rows[id] for id in {*ids} - {*runs}}
+        others += (found := sorted(_interrupted(using, run, rows)))
         amend_errors(using, runs, {IN_DOUBT: True, HALFWAY: True})
         amend_errors(using, found, {IN_DOUBT: True, HALFWAY: False})
     return halfway, others
@@ -126,12 +150,14 @@ def _error_of(value: str | None) -> Mapping[str, Any]:
     return dict(json.loads(value or "{}"))
 
 
-def _interrupted(using: str, rows: Mapping[int, Row]) -> Iterator[int]:
+def _interrupted(using: str, run: int, rows: Mapping[int, Row]) -> Iterator[int]:
     """Yield the tasks that were interrupted, and the workflows that were discarded at work."""
     states = Step.objects.using(using).filter(run__in=list(rows), name=STATE, position=0)
     roles = Message.objects.using(using).filter(pk__in=list(rows)).values_list("pk", "properties")
     runs = {id: RunState() for id, properties in roles if _is_workflow(properties)}
     runs |= {id: RunState.from_json(value) for id, value in states.values_list("run", "value")}
+    earlier = Step.objects.using(using).filter(run=run, name=INTERRUPTION, position__in=list(rows))
+    pending = set(earlier.filter(state="pending").values_list("position", flat=True))
     for id, row in rows.items():
         error = _error_of(row.value)
         if id in runs:
@@ -139,7 +165,7 @@ def _interrupted(using: str, rows: Mapping[int, Row]) -> Iterator[int]:
                 yield id
         elif error.get(HALFWAY):  # an operator has purged it, to give up on it
             continue
-        elif row.redriven or error.get(IN_DOUBT) or _is_interruption(error):
+        elif id in pending or error.get(IN_DOUBT) or _is_interruption(error):
             yield id
 
 

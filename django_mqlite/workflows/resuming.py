@@ -17,7 +17,7 @@ from ..types import State
 from ..utils.foreign_code import safe_repr
 from ..verbs.support.batches import BATCH as QUERY_SIZE
 from ..verbs.support.decorator import verb
-from .doubts import HALFWAY, Doubt, amend_errors, doubts_of
+from .doubts import HALFWAY, Doubt, amend_errors, doubts_of, store_interruptions
 from .events import run_of
 from .models import Step
 from .run_state import RunState
@@ -112,7 +112,8 @@ def store_outcome(
         if outcome == "failed":
             _check_stopped(using, {*children} or {run})
         for start in range(0, len(children), QUERY_SIZE):
-            _decide_children(using, children[start : start + QUERY_SIZE], outcome, value, now=now)
+            batch = children[start : start + QUERY_SIZE]
+            _decide_children(using, run, batch, outcome, value, now=now)
         if len({*doubts}) == len(current):
             _go_on(using, run)
         if not children and outcome != "retry":  # after the redrive, which deletes a failed step
@@ -151,7 +152,7 @@ def _decide_step(
 
 
 def _decide_children(
-    using: str, ids: Sequence[int], outcome: Outcome, value: str, *, now: int
+    using: str, run: int, ids: Sequence[int], outcome: Outcome, value: str, *, now: int
 ) -> None:
     if outcome == "retry":
         _redrive(using, ids)
@@ -167,7 +168,7 @@ def _decide_children(
         rows.update(state="done", value=value, finished_at=now)
     else:
         amend_errors(using, ids, {IN_DOUBT: False})
-        rows.update(redriven=False, due=now)
+        store_interruptions(using, run, ids, "decided", at=now)
 
 
 def _redrive(using: str, ids: Sequence[int]) -> None:

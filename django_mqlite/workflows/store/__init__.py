@@ -3,10 +3,21 @@
 from ...store.statement import Connection
 from .common import Steps
 from .postgresql import PostgreSQLSteps
-from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, STATE, Counts, Row
+from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, INTERRUPTION, STATE, Counts, Row
 from .sqlite import SQLiteSteps
 
-__all__ = ["BATCH", "CANCEL", "EVENT", "IN_DOUBT", "STATE", "Counts", "Row", "Steps", "steps_of"]
+__all__ = [
+    "BATCH",
+    "CANCEL",
+    "EVENT",
+    "INTERRUPTION",
+    "IN_DOUBT",
+    "STATE",
+    "Counts",
+    "Row",
+    "Steps",
+    "steps_of",
+]
 
 
 def steps_of(connection: Connection) -> Steps:

@@ -9,6 +9,10 @@ has raised Cancelled."""
 STATE, EVENT = ":state", ":event:"
 """The name of the row that stores a RunState, and the prefix of the rows of unread events."""
 
+INTERRUPTION = ":interruption"
+"""The name of a row whose position is the id of a child that was interrupted. Its state is pending,
+or decided if an operator has resumed the child as failed at `started_at`."""
+
 IN_DOUBT = "in_doubt"
 """A key in the value of a failed child. It is true if the run has stopped because the child may
 have had its effect, and false if an operator has decided that it has not."""
@@ -17,7 +21,7 @@ have had its effect, and false if an operator has decided that it has not."""
 class Row(NamedTuple):
     """A step, or one of its children. Times are epoch milliseconds, and 0 means none.
 
-    `kind`: step, gather, wait, receive, sleep, version, cancel, state, event or child.
+    `kind`: step, gather, wait, receive, sleep, version, cancel, state, event, interruption, child.
     `state`: open, done, failed, timed_out or cancelled. A version that the code must know is
     pinned, an event that receive() has returned is read, and the row STATE can be shielded.
     A step that has succeeded with a value that cannot be stored is unstored, and has that error.
@@ -25,10 +29,8 @@ class Row(NamedTuple):
     that the run has not waited for yet, and for a version, a request to cancel and a child.
     `value`: the result as JSON, or an object with the error's `reason`, `class` and `message`.
     A gather has the digests of its calls, and an open receive has the names of its events.
-    `due`: the deadline of a wait. An operator has decided a child's interruptions up to this time.
     `position`: 0 for the step. A sibling that a child has added has its own id as its position.
-    `redriven`: the run was redriven, and has yet to redrive the failed children of this step. For a
-    child, it was delivered again after an interruption.
+    `redriven`: the run was redriven, and has yet to redrive the failed children of this step.
     """
 
     name: str
