@@ -669,6 +669,21 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_follow_id()
+ RETURNS trigger
+ LANGUAGE plpgsql
+AS $function$
+DECLARE
+    ids REGCLASS := pg_get_serial_sequence(TG_RELID::regclass::text, 'id');
+BEGIN
+    IF has_sequence_privilege(ids, 'SELECT') AND has_sequence_privilege(ids, 'UPDATE') THEN
+        EXECUTE 'SELECT setval($1, $2) FROM ' || ids::text
+                || ' WHERE last_value - (NOT is_called)::int < $2' USING ids, NEW.id;
+    END IF;
+    RETURN NEW;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_has_key(name text, key text)
  RETURNS boolean
  LANGUAGE plpgsql
@@ -1130,6 +1145,8 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN false;
 END
 $function$;
+
+CREATE TRIGGER mqlite_follow_id BEFORE INSERT ON public.mqlite_messages FOR EACH ROW WHEN ((current_setting('session_replication_role'::text) = 'replica'::text)) EXECUTE FUNCTION mqlite_follow_id();
 
 CREATE TRIGGER mqlite_key_change AFTER UPDATE OF state, blocked ON public.mqlite_messages FOR EACH ROW WHEN ((new.turn IS NOT NULL)) EXECUTE FUNCTION mqlite_key_change();
 

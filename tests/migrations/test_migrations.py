@@ -79,7 +79,7 @@ def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
     assert loader.detect_conflicts() == {}
-    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0009_hand_overs")]
+    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0010_replicated_ids")]
 
 
 @COMMITTED

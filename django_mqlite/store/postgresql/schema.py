@@ -31,7 +31,9 @@ OBJECTS = r"""
      WHERE c.relname LIKE 'mqlite\_%' AND pg_table_is_visible(i.indrelid)
      UNION ALL
     SELECT 'trigger ' || t.tgname,
-           CASE WHEN t.tgenabled IN ('O', 'A') THEN 'exists' ELSE 'is disabled' END
+           CASE WHEN t.tgenabled IN ('O', 'A')
+                  OR (t.tgname, t.tgenabled) = ('mqlite_follow_id', 'R')
+                THEN 'exists' ELSE 'is disabled' END
       FROM pg_trigger AS t
      WHERE NOT t.tgisinternal AND t.tgname LIKE 'mqlite\_%' AND pg_table_is_visible(t.tgrelid)
      UNION ALL
