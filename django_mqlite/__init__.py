@@ -6,6 +6,7 @@ import typing
 from .exceptions import (
     AccessKeyExists,
     AccessKeyNotFound,
+    CopiedDatabase,
     DuplicateConflict,
     GroupRequired,
     LimitKeyRefused,
@@ -64,6 +65,7 @@ __version__ = "0.4.0"
 __all__ = [
     "AccessKeyExists",
     "AccessKeyNotFound",
+    "CopiedDatabase",
     "Draft",
     "DuplicateConflict",
     "GroupRequired",

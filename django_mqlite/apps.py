@@ -29,8 +29,10 @@ from .schema import (
 from .signals import connect_logging
 from .sqlite3.introspection import skip_collations
 from .store import VENDORS
+from .transactions.ids import advance_ids
 from .transactions.pools import track_cursors
-from .verbs.upkeep.loaddata import keep_ids
+from .verbs.upkeep.copies import record_first_home
+from .verbs.upkeep.loaddata import keep_ids, reserve_original_id
 
 
 class MqliteConfig(AppConfig):
@@ -41,7 +43,7 @@ class MqliteConfig(AppConfig):
     def ready(self) -> None:
         # Importing the checks registers them.
         from .checks import registry  # noqa: F401, PLC0415
-        from .models import Message  # noqa: PLC0415
+        from .models import Dedup, Message  # noqa: PLC0415
 
         connect_logging()
         escape_tracebacks()
@@ -50,12 +52,14 @@ class MqliteConfig(AppConfig):
         connection_created.connect(track_cursors)
         connection_created.connect(skip_collations)
         pre_save.connect(keep_ids, sender=Message)
+        pre_save.connect(reserve_original_id, sender=Dedup)
         pre_migrate.connect(create_schema_without_migrations, sender=self)
         pre_migrate.connect(prepare_upgrade, sender=self)
         pre_migrate.connect(begin_migrating, sender=self)
         post_migrate.connect(end_migrating, sender=self)
         # flush sends post_migrate as well, so tests that truncate keep their queues.
         post_migrate.connect(sync_queues, sender=self)
+        post_migrate.connect(check_home_and_ids, sender=self)
 
 
 def imported_backends() -> dict[str, Any]:
@@ -150,12 +154,23 @@ def sync_queues(*, using: str, verbosity: int = 0, **options: Any) -> None:
     """
     from .models import Queue  # noqa: PLC0415 - the registry is ready only now
 
-    connection = connections[using]
-    tables = connection.introspection.table_names()
-    if Queue._meta.db_table not in tables or needs_migration(connection):
+    if not _has_current_tables(using):
         return
     queues = Queue.objects.db_manager(using)
     existing = set(queues.values_list("name", flat=True))
     changed = [name for name in queues.sync() if name in existing]
     if changed and verbosity and (stdout := options.get("stdout")):
         stdout.write(f"  Changed the options of these queues: {', '.join(changed)}\n")
+
+
+def check_home_and_ids(*, using: str, **options: Any) -> None:
+    """Record the home of a database that has none, and advance a sequence that is behind."""
+    if "plan" in options and _has_current_tables(using):  # flush has no plan
+        record_first_home(using)
+        advance_ids(connections[using])
+
+
+def _has_current_tables(using: str) -> bool:
+    connection = connections[using]
+    has_tables = "mqlite_queues" in connection.introspection.table_names()
+    return has_tables and not needs_migration(connection)

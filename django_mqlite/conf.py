@@ -97,6 +97,7 @@ class Settings:
     admin_body: Callable[..., Any] | None = None
     admin_masked_keys: tuple[str, ...] = ()
     listen: bool | Mapping[str, Any] = True
+    refuse_copies: bool = True
     reuse_sessions: bool = True
     tokens: tuple[str, ...] = ()
     cors: str | None = None
@@ -462,6 +463,7 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
+    "REFUSE_COPIES": ("refuse_copies", read_flag),
     "REUSE_SESSIONS": ("reuse_sessions", read_flag),
     "SCHEDULES": ("schedules", _schedules),
     "TASK_MODULES": ("task_modules", partial(_modules, "tasks")),

@@ -365,6 +365,21 @@ class MoveUnfinished(MqliteError):
         )
 
 
+class CopiedDatabase(MqliteError):
+    """The database seems to be a copy with the original's unfinished work. Nothing was claimed."""
+
+    def __init__(self, database: str, *, home: str, location: str) -> None:
+        self.database = database
+        option = "" if database == "default" else f" --database {database}"
+        original = "" if home in ("", location) else f" of {home}"
+        super().__init__(
+            f"Database {database!r} ({location}) seems to be a copy{original}: both its location "
+            "and SECRET_KEY have changed. Its unfinished work is not run, because the original may "
+            f"run it too. To delete that work, run `manage.py mqlite clear-copy{option}`. If this "
+            f"database replaces the original, run `manage.py mqlite adopt-copy{option}` instead."
+        )
+
+
 class MigrationRequired(MqliteError):
     """The tables belong to an earlier release, or one is missing: `migrate` has not run yet."""
 

@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from django.core.checks import run_checks
+from django.db import connections
 
 from ..formatting import printable
 from ..sqlite3.driver import has_wal_reset_bug
+from ..transactions import ids
 from ..verbs.health import (
     FAILING,
     LATE,
@@ -20,6 +22,7 @@ from ..verbs.health import (
     UNSERVED,
     Health,
     health,
+    lag_problems,
     transaction_problems,
     wal_problems,
 )
@@ -74,7 +77,11 @@ def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     """
     database = storage(using)
     current = health(using)
-    findings = [*_check_findings(using), *_health_findings(current)]
+    findings = [
+        *_check_findings(using),
+        *_copy_findings(using, current),
+        *_health_findings(current),
+    ]
     thorough = thorough and isinstance(database, DatabaseFile) and not database.address
     if isinstance(database, DatabaseServer):
         findings += _server_findings(database)
@@ -112,6 +119,19 @@ def _check_findings(using: str) -> Iterator[Finding]:
                 text=str(message.msg),
                 advice=str(message.hint or ""),
             )
+
+
+def _copy_findings(using: str, current: Health) -> Iterator[Finding]:
+    if current.copy:
+        yield Finding(
+            level="error",
+            id="copied_database",
+            text=str(current.copy),
+            advice="If processes of one site differ in both SECRET_KEY and the database's address, "
+            "set MQLITE['REFUSE_COPIES'] to False.",
+        )
+    for problem in lag_problems(ids.find_lag(connections[using])):
+        yield Finding(level="error", id="sequence_behind", text=problem, advice=ids.ADVICE)
 
 
 def _damage_findings(using: str) -> Iterator[Finding]:

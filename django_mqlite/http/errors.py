@@ -8,6 +8,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error
 
 from ..exceptions import (
+    CopiedDatabase,
     DuplicateConflict,
     GroupRequired,
     LimitKeyRefused,
@@ -52,6 +53,7 @@ STATUS_AND_CODE: Mapping[type[Exception], tuple[int, str]] = {
     QueueNotDeletable: (409, "failed_precondition"),
     MessageReferenced: (409, "failed_precondition"),
     RedriveRefused: (409, "failed_precondition"),
+    CopiedDatabase: (409, "failed_precondition"),
     OutcomeUnknown: (503, "outcome_unknown"),
 }
 
@@ -76,6 +78,10 @@ MESSAGES: Mapping[type[Exception], Callable[[Any], str]] = {
     ),
     MessageTooLarge: lambda error: (
         f"A body of {error.size:,} bytes is over the limit of {error.limit:,}."
+    ),
+    CopiedDatabase: lambda error: (  # its own text names hosts or files
+        "The broker's database seems to be a copy, so its messages are not delivered: run "
+        "`manage.py mqlite clear-copy` or `manage.py mqlite adopt-copy`."
     ),
     OutcomeUnknown: lambda error: "The database may or may not have committed the request.",
     MessageReferenced: lambda error: (

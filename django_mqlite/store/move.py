@@ -5,7 +5,7 @@ so that a column of a later migration is moved too.
 """
 
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
@@ -43,22 +43,8 @@ CONTINUE_IDS = Statement(
     "SELECT setval('mqlite_messages_id_seq', greatest(%(newest)s, 1), %(newest)s > 0)",
 )
 
-# For `loaddata`: it never moves the sequence back.
-ADVANCE_IDS = Statement("""
-    SELECT setval('mqlite_messages_id_seq', max(id)) FROM mqlite_messages
-    HAVING max(id) > (SELECT last_value - (NOT is_called)::int FROM mqlite_messages_id_seq)
-""")
-
-RESERVE_IDS = Statement("""
-    SELECT setval('mqlite_messages_id_seq', %(newest)s) FROM mqlite_messages_id_seq
-     WHERE last_value - (NOT is_called)::int < %(newest)s
-""")
-
-# The sequence has no row before the first message.
-RESERVE_SQLITE_IDS = Statement("""
-    REPLACE INTO sqlite_sequence (rowid, name, seq)
-    SELECT max(rowid), 'mqlite_messages', max(coalesce(max(seq), 0), %(newest)s)
-      FROM sqlite_sequence WHERE name = 'mqlite_messages'
+REPLICA_TRIGGERS = Statement("""
+    SELECT tgname FROM pg_trigger WHERE tgrelid = to_regclass(%(table)s) AND tgenabled = 'R'
 """)
 
 COLUMNS = Statement("""
@@ -88,17 +74,6 @@ def end_move(target: Connection) -> None:
 def lock_all_messages(target: Connection) -> None:
     """Keep other transactions from writing messages until this one ends."""
     LOCK_MESSAGES.run(target)
-
-
-def reserve_ids(connection: Connection, newest: int) -> None:
-    """Advance the ids of messages to `newest`, unless they are past it."""
-    statement = RESERVE_SQLITE_IDS if connection.vendor == "sqlite" else RESERVE_IDS
-    statement.run(connection, newest=newest)
-
-
-def without_sequence_reset(sql: str, resets: Collection[str]) -> str:
-    """Return `sql`, or a replacement that never moves the ids back if it is one of `resets`."""
-    return ADVANCE_IDS.sql if sql in resets else sql
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,6 +128,7 @@ class Table:
 
         The triggers are off meanwhile: they would choose a head for a line that is half copied.
         """
+        replica_triggers = REPLICA_TRIGGERS.all(target, table=self.name)
         with target.cursor() as cursor, target.wrap_database_errors:
             cursor.execute(f"ALTER TABLE {self.name} DISABLE TRIGGER USER")
             cursor.execute(f"DELETE {self._rows_after(after)}", after)
@@ -161,6 +137,9 @@ class Table:
                     copy.write_row(row)
             cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")  # pending checks would fail ALTER TABLE
             cursor.execute(f"ALTER TABLE {self.name} ENABLE TRIGGER USER")
+            for (trigger,) in replica_triggers:  # that has made them ordinary triggers
+                name = target.ops.quote_name(trigger)
+                cursor.execute(f"ALTER TABLE {self.name} ENABLE REPLICA TRIGGER {name}")
 
     def analyze(self, target: Connection) -> None:
         """Update the planner's statistics."""

@@ -17,6 +17,7 @@ from ..transactions import in_callers_transaction
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_integer
+from ..verbs.upkeep.copies import refuse_copy
 from ..worker.inline.connections import worker_connections
 from ..worker.inline.worker import AWAITS_TOKEN, claim, deliver
 from ..worker.upkeep.dispatcher import Dispatcher
@@ -77,6 +78,7 @@ def drain(
     manager = Message.objects.db_manager(using)
     if in_callers_transaction(manager.database):
         raise TransactionRefused
+    refuse_copy(manager.database)
     for name in queues:
         Queue.objects.db_manager(using).named(name)
     served = queues or _served_queues(handlers, manager.database)

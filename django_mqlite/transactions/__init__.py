@@ -16,11 +16,11 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..connection_state import state_of
 from ..libsql import is_libsql
 from ..libsql.errors import TransactionTooLarge
-from ..schema import check_schema
 from ..store import VENDORS
 from ..utils.foreign_code import run_guarded
 from .conflicts import TransactionConflict
 from .django_internals import is_only_in_test_case
+from .ids import prepare_write
 from .own_connections import (
     SHORT_LOCK_TIMEOUT,
     end_short_waits,
@@ -73,7 +73,7 @@ def write_transaction(using: str) -> Transaction:
     this code, and on PostgreSQL TransactionConflict.
     """
     connection = connections[using]
-    check_schema(connection)
+    prepare_write(connection)
     begun: Transaction = engine_module(connection).write_transaction(connection)
     return begun
 
@@ -117,7 +117,7 @@ def write_lock(using: str) -> Transaction:
     on_commit() in the block.
     """
     connection = connections[using]
-    check_schema(connection)
+    prepare_write(connection)
     begun: Transaction = engine_module(connection).write_lock(connection)
     return begun
 

@@ -6,13 +6,15 @@ from itertools import islice
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 
 from .. import timing
-from ..exceptions import MqliteError
+from ..exceptions import CopiedDatabase, MqliteError
 from ..formatting import format_duration
 from ..handlers.periodic import all_schedules
 from ..schedules import Schedule
 from ..timing import epoch_ms
+from ..transactions.ids import Lag, find_lag
 from ..types import QueueOverview, ScheduleRecord, State, TaskWarning, WorkerRecord
 from .inspection.task_warnings import longest_running, task_warnings
 from .schedules.records import stored_schedules
@@ -21,6 +23,7 @@ from .sending.match_counts import match_counts
 from .statistics.task_stats import TaskStats, task_stats
 from .statistics.workers import dead_workers, registered_workers, split_by_life
 from .support.base import get_model
+from .upkeep.copies import refusal
 from .upkeep.storage import disk_free, oldest_transaction, wal_bytes
 
 LARGE_WAL = 128 * 1024 * 1024
@@ -88,6 +91,9 @@ class Health:
     `jumped_tasks` have become much slower or fail much more often, and `task_warnings` are about
     single calls. Only health() reads these two. They are not problems, because a liveness probe
     would then restart workers that are not at fault.
+
+    `copy` is the error with which workers refuse the database, and `lag` is that of the sequence of
+    messages. Both are problems, and only health() reads them.
     """
 
     queue_problems: tuple[QueueProblem, ...]
@@ -106,6 +112,8 @@ class Health:
     silent_subscriptions: tuple[str, ...]
     jumped_tasks: tuple[TaskStats, ...] = ()
     task_warnings: tuple[TaskWarning, ...] = ()
+    copy: CopiedDatabase | None = None
+    lag: Lag | None = None
 
     @property
     def is_disk_low(self) -> bool:
@@ -114,7 +122,9 @@ class Health:
     @property
     def problems(self) -> tuple[str, ...]:
         """The problems of the queues, the schedules, the database and its disk."""
-        texts = [problem.text for problem in self.queue_problems]
+        texts = [str(self.copy)] if self.copy else []
+        texts += lag_problems(self.lag)
+        texts += [problem.text for problem in self.queue_problems]
         texts += [problem.text for problem in self.schedule_problems]
         if self.is_disk_low:
             texts.append(f"The disk of the database has only {self.disk_free:,} bytes left.")
@@ -132,9 +142,10 @@ def health(using: str, *, max_age_ms: int = MAX_DUE_AGE_MS) -> Health:
     Problems are: due messages that no worker serves, messages of any priority that have been due
     for longer than `max_age_ms`, messages that have waited as long behind the head of their group
     while nothing works on the head, recurring schedules that nothing dispatches or whose message
-    cannot be enqueued, a large write-ahead log, a disk that is nearly full, and on PostgreSQL a
-    transaction that has been open for more than 10 minutes. Paused queues and schedules, and the
-    messages behind a waiting workflow, are ignored, because they are meant to wait.
+    cannot be enqueued, a large write-ahead log, a disk that is nearly full, a copy that workers
+    refuse, a sequence that is behind the ids, and on PostgreSQL a transaction that has been open
+    for more than 10 minutes. Paused queues and schedules, and the messages behind a waiting
+    workflow, are ignored, because they are meant to wait.
     """
     workers = registered_workers(using)
     live, _lost = split_by_life(workers)
@@ -146,6 +157,8 @@ def health(using: str, *, max_age_ms: int = MAX_DUE_AGE_MS) -> Health:
         health_of(overviews, workers, using=using, max_age_ms=max_age_ms, dead=dead),
         jumped_tasks=tuple(task for task in tasks if task.jumps),
         task_warnings=tuple(task_warnings(using, overviews, live, longest_running(using))),
+        copy=refusal(using),
+        lag=find_lag(connections[using], thorough=False),
     )
 
 
@@ -310,6 +323,12 @@ def _schedule_problem(
     if due is None or now - due <= min(max_age_ms, RESTART_MS):
         return None
     return OVERDUE, _overdue_text(now - due)
+
+
+def lag_problems(lag: Lag | None) -> Iterator[str]:
+    """Yield the problem of a sequence that is behind the ids."""
+    if lag is not None:
+        yield f"New messages get ids that are too low: {lag}."
 
 
 def wal_problems(size: int | None) -> Iterator[str]:

@@ -56,8 +56,7 @@ def manage(page: str, pattern: str, *more: str) -> str:
 
 
 def clear_copy() -> None:
-    for table in ("mqlite_messages", "mqlite_steps", "mqlite_celery"):
-        execute(statements_of(block_of("staging.md", "sql", table)))
+    manage("staging.md", "clear-copy", "--force", "--yes")  # the release has recorded no home
 
 
 def test_cleared_copy_runs_nothing_of_production(filled, clock):
@@ -70,7 +69,7 @@ def test_cleared_copy_runs_nothing_of_production(filled, clock):
     assert {table for table, rows in contents().items() if rows} <= {
         "mqlite_celery", "mqlite_meta", "mqlite_queues", "mqlite_subscriptions",
     }  # fmt: skip
-    assert filled.rows("SELECT key FROM mqlite_meta") == [("schema",)]
+    assert filled.rows("SELECT key FROM mqlite_meta ORDER BY key") == [("home",), ("schema",)]
     assert filled.rows("SELECT kind FROM mqlite_celery WHERE kind <> 'queue'") == []
     assert (Queue.objects.count(), Subscription.objects.count()) == kept
     assert not AccessKey.objects.exists()

@@ -39,7 +39,7 @@ DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["django_mqlite", "tests.support.worker_app"]
 if find_spec("django.tasks") is None:
     INSTALLED_APPS += ["django_tasks"]
-SECRET_KEY = "not a secret"
+SECRET_KEY = os.environ.get("MQLITE_TEST_SECRET_KEY", "not a secret")
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001", "mqlite.W035"]  # single tests import further handlers
 if ENGINE in ("postgresql", "libsql"):
     SILENCED_SYSTEM_CHECKS += ["mqlite.W008"]  # the tests' server runs with fsync=off

@@ -2,6 +2,7 @@
 
 from . import (
     access_keys,
+    copies,
     dead_letters,
     empty_and_prune,
     enqueue,
@@ -26,7 +27,7 @@ from .arguments import Subcommand
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
     empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health,
-    maintenance, runs, worker,
+    maintenance, copies, runs, worker,
 )  # fmt: skip
 SUBCOMMANDS: dict[str, Subcommand] = {
     subcommand.name: subcommand for module in MODULES for subcommand in module.SUBCOMMANDS
@@ -44,7 +45,9 @@ GROUPS = {
     "Configure queues, topics and access": (
         "pause", "resume", "subscribe", "unsubscribe", "schedules", "keys",
     ),
-    "Check and maintain the database": ("health", "doctor", "backup", "vacuum", "move"),
+    "Check and maintain the database": (
+        "health", "doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy",
+    ),
     "Run": ("worker",),
 }  # fmt: skip
 """The names of the subcommands, under the headings of `manage.py mqlite --help`."""

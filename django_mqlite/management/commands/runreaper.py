@@ -1,5 +1,6 @@
 """manage.py runreaper: release expired leases and activate due messages."""
 
+import sys
 from argparse import ArgumentParser
 from typing import Any
 
@@ -54,3 +55,5 @@ class Command(ShellCommand):
                 shutdown = Shutdown()
                 with shutdown_on_signals(shutdown):
                     Reaper(using, dispatcher).run(shutdown)
+                if shutdown.failed:
+                    sys.exit(1)

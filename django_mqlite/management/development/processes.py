@@ -4,7 +4,7 @@ import os
 import secrets
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from subprocess import PIPE, Popen
 
@@ -14,6 +14,7 @@ from django_mqlite.exceptions import MqliteError
 from django_mqlite.models import Queue
 from django_mqlite.platforms import system
 from django_mqlite.schema import check_migrated
+from django_mqlite.verbs.upkeep.copies import refusal
 from django_mqlite.worker.processes.project_files import project_files, project_roots
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 
@@ -77,7 +78,7 @@ def run_together(
                     break
                 warn("The server has stopped. It restarts when you change the code.")
             if worker.poll():
-                warn("The worker has stopped. It restarts when you change the code or migrate.")
+                warn(_why_no_worker(using))
         for child in (server, worker):
             if child.process.poll() is None:
                 system.terminate(child.process.pid)
@@ -96,11 +97,23 @@ def _queues(using: str) -> set[str] | None:
     """Return the names of the queues, or None if the database is not ready for a worker."""
     try:
         check_migrated(connections[using])
+        if refusal(using):
+            return None
         return set(Queue.objects.using(using).values_list("name", flat=True))
     except (Error, MqliteError):
         return None
     finally:
         connections.close_all()  # developers replace their database
+
+
+def _why_no_worker(using: str) -> str:
+    with suppress(Error, MqliteError), closing(connections[using]):
+        if refusal(using):
+            return (
+                "The site runs without a worker, because the database seems to be a copy. The "
+                "worker starts after `manage.py mqlite clear-copy` or `adopt-copy`."
+            )
+    return "The worker has stopped. It restarts when you change the code or migrate."
 
 
 @contextmanager

@@ -22,6 +22,7 @@ from ...utils.validation import checked_integer, checked_text, optional_text
 from ..support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
 from ..support.decorator import async_twin, verb
 from ..support.message_ids import sequence_numbers
+from ..upkeep.copies import refuse_copy_when_due
 from .claim_rows import (
     MAX_BYTES,
     Claim,
@@ -134,7 +135,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         same attempt gets the same messages and tokens again while their leases are held, and
         no delivery is counted. Use this if the response to a claim may be lost.
 
-        Raises QueueNotFound, and TransactionRefused inside the caller's `atomic()`.
+        Raises QueueNotFound, CopiedDatabase, and TransactionRefused inside the caller's `atomic()`.
         """
         queue = checked_text(queue, "queue")
         claim = Claim(
@@ -164,8 +165,8 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     ) -> list[MessageT]:
         """Claim the deferred messages with these ids from `queue`, under a lease.
 
-        Each claim counts a delivery. Raises QueueNotFound, and TransactionRefused inside the
-        caller's `atomic()`.
+        Each claim counts a delivery. Raises QueueNotFound, CopiedDatabase, and TransactionRefused
+        inside the caller's `atomic()`.
         """
         queue = checked_text(queue, "queue")
         return self._claim_deferred(
@@ -197,7 +198,8 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         Each message is delivered at most once: it is lost if the caller fails to handle it. Its
         `locked_at` and `locked_until` are the times that a lease would have had. In the caller's
         transaction, the messages are deleted when it commits. Several messages of a group can be
-        returned, in their order. `max_bytes` is as in claim(). Raises QueueNotFound.
+        returned, in their order. `max_bytes` is as in claim(). Raises QueueNotFound and
+        CopiedDatabase.
 
         If `attempt_id` is given, the messages are stored for 30 minutes, and the same attempt gets
         them again. Use this if the response may be lost.
@@ -210,6 +212,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
         )
         while True:
             with write_transaction(self.database) as (connection, now):
+                refuse_copy_when_due(self.database)  # the caller's transaction must not read first
                 claimed = delete_rows(connection, queue, claim, now=now)
             if claimed.rows or not claimed.is_cut_short:
                 return from_claimed_rows(self.model, self.database, claimed.rows)
@@ -335,5 +338,6 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     def _claiming(self) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
         if in_callers_transaction(self.database):
             raise TransactionRefused
+        refuse_copy_when_due(self.database)
         with write_transaction(self.database) as (connection, now):
             yield connection, now

@@ -13,8 +13,8 @@ from django.core.management.color import no_style
 from django.db import connections
 
 from ...connection_state import state_of
-from ...store import move
-from ...store.move import without_sequence_reset
+from ...store import ids
+from ...store.ids import without_sequence_reset
 from ...transactions.django_internals import commit_hooks
 
 if TYPE_CHECKING:
@@ -37,7 +37,13 @@ def _replace_reset(resets: list[str], execute: Callable[..., Any], sql: Any, *re
 
 def reserve_ids(using: str, newest: int) -> None:
     """Make new messages get ids above `newest`, because a loaded row refers to that id."""
-    move.reserve_ids(connections[using], newest)
+    ids.reserve_ids(connections[using], newest)
+
+
+def reserve_original_id(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Keep a loaded deduplication key from naming a new message. A receiver of pre_save."""
+    if raw:
+        reserve_ids(using, instance.message)
 
 
 def has_table(using: str, table: str) -> bool:

@@ -15,7 +15,9 @@ from ...models import Queue
 from ...schema import check_schema, missing_app_routine, missing_app_table, schema_differences
 from ...store import for_connection
 from ...transactions import write_transaction
+from ...transactions.ids import advance_ids
 from ...utils.foreign_code import get_logger
+from ...verbs.upkeep.copies import refuse_copy
 from ..database_errors import advice
 from ..options import QueueSelection
 from .dormant_queues import next_is_task
@@ -31,7 +33,8 @@ def check_writable(using: str) -> None:
     """Acquire the write lock once, so that a read-only or locked database fails at startup.
 
     Also check that the tables are as their migrations created them: without the triggers, an
-    ordered message would be stored and never delivered.
+    ordered message would be stored and never delivered. Raises CopiedDatabase, and advances a
+    sequence that is behind.
     """
     try:
         check_schema(connections[using])
@@ -44,6 +47,9 @@ def check_writable(using: str) -> None:
                 transaction.close()
             differences = schema_differences(connection)
             missing = missing_app_table(connection) or missing_app_routine(connection)
+        if not (differences or missing):
+            refuse_copy(using)
+            advance_ids(connection)
     except Error as error:
         raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
     if differences:

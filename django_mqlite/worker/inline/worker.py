@@ -16,6 +16,7 @@ from ...models import Message
 from ...timing import SystemClock, clock_in_use
 from ...tracing import delivery_span
 from ...types import UNFINISHED, State
+from ...verbs.upkeep.copies import refuse_copy
 from ..delivery.cleanup import sync_state_from_database
 from ..delivery.executor import timeout_of
 from ..delivery.handler_calls import run_handler
@@ -46,6 +47,7 @@ class InlineWorker:
     """
 
     def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
+        refuse_copy(using)  # each time, because developers replace the database of a running server
         self._messages = Message.objects.db_manager(using)
         self._name = name
         self.deliveries_left = MAX_DELIVERIES + tasks

@@ -35,6 +35,7 @@ from ...verbs.upkeep.sweeps import (
 from ..database_errors import DatabaseErrors
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
+from .database_check import DatabaseCheck
 from .dispatcher import Dispatcher
 from .late_leases import LateLeases
 from .registry import WorkerEntry, release_dead_workers
@@ -256,21 +257,26 @@ class Reaper:
 
         The process is registered like a worker without queues, so that operators can see it.
         """
-        errors = DatabaseErrors(self._using)
+        errors, check = DatabaseErrors(self._using), DatabaseCheck(self._using, shutdown)
         entry = WorkerEntry(WorkerOptions(using=self._using, queues=(), threads=0))
         with watched(self._using, shutdown), service_connection(self._using):
             logger.info("the reaper has started on database %r", self._using)
-            while not shutdown.wait(self._poll_registered(errors, entry)):
+            while not shutdown.wait(self._poll_registered(errors, check, entry)):
                 pass
             with suppress(Error):  # stale entries are recognized by their age
                 entry.remove()
         logger.info("the reaper has stopped")
 
-    def _poll_registered(self, errors: DatabaseErrors, entry: WorkerEntry) -> float:
+    def _poll_registered(
+        self, errors: DatabaseErrors, check: DatabaseCheck, entry: WorkerEntry
+    ) -> float:
         try:
+            if time.monotonic() >= check.due_at and not check.run():
+                return 0
             entry.refresh(in_flight=0)
             seconds = self.poll()
         except Error as error:
+            check.run_soon()
             return errors.failed(error)
         errors.cleared()
         return min(seconds, STANDALONE_POLL_INTERVAL * self.query_cost)

@@ -202,3 +202,14 @@ def test_thread_pool_restarts_after_a_stuck_task_and_purges_only_once(app, start
     assert type(stuck.get(PATIENCE, propagate=False)).__name__ == "TimeLimitExceeded"
     worker.terminate()
     assert worker.exit_code() == 0
+
+
+@pytest.mark.rule("11.6")
+def test_worker_refuses_a_copy_of_the_database(celery, database):
+    database.enqueue("celery")  # the database is a copy of the one that was migrated
+
+    worker = celery("worker", "-c1", MQLITE_TEST_SECRET_KEY="staging")
+
+    assert worker.exit_code() == 1
+    assert "mqlite clear-copy" in worker.output
+    assert database.scalar("SELECT delivery_count FROM mqlite_messages") == 0

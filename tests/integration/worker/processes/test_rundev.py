@@ -317,3 +317,24 @@ def test_project_files_are_modules_outside_libraries_and_data(tmp_path, monkeypa
         str(tmp_path / name) for name in watched
     }
     assert not {os.__file__, pytest.__file__} & files.keys()
+
+
+@pytest.mark.rule("11.6")
+def test_site_on_a_copy_runs_without_a_worker_until_it_is_cleared(project):
+    def manage(*arguments):
+        command = [*MANAGE, "mqlite", *arguments, *SETTINGS]
+        subprocess.run(command, cwd=project.directory, env=project.environment, check=True)
+
+    manage("enqueue", "mail", "1")
+    settings = project.directory / "config" / "dev.py"
+    settings.write_text(settings.read_text().replace("not a secret", "a developer's key"))
+    project.start("--noreload")
+
+    project.wait_for("The site runs without a worker")
+    wait_until(lambda: project.get("now") == "first", "the server to start")
+    assert "mqlite adopt-copy" in project.output
+    manage("clear-copy", "--yes")
+    project.wait_for(" serves ")
+
+    assert "handling" not in project.output
+    project.wait_for_version("first")

@@ -1,0 +1,66 @@
+"""Commands for a copy of the database: clear-copy and adopt-copy."""
+
+from argparse import ArgumentParser
+
+from django_mqlite.models import Message
+from django_mqlite.routers import queue_alias
+from django_mqlite.types import UNFINISHED
+from django_mqlite.verbs.upkeep.copies import (
+    adopt_copy,
+    check_clearable,
+    clear_copy,
+    needs_adoption,
+)
+from django_mqlite.verbs.upkeep.homes import location_of
+
+from .arguments import Options, Subcommand, add_yes
+from .output import Output, cell, plural
+
+
+def _add_clear_arguments(parser: ArgumentParser) -> None:
+    text = "also clear a copy whose location or SECRET_KEY is that of the original"
+    parser.add_argument("--force", action="store_true", help=text)
+    add_yes(parser)
+
+
+def _clear(options: Options, output: Output) -> None:
+    using = options["database"] or queue_alias()
+    check_clearable(using, force=options["force"])
+    address, count = location_of(using).address, Message.objects.using(using).count()
+    question = (
+        f"Delete {plural(count, 'message')}, all access keys and all schedules created at run time "
+        f"from {cell(address)}? This is permanent."
+    )
+    output.confirm(question, options)
+    deleted = clear_copy(using, force=options["force"])
+    output.answer(
+        {"location": address, "deleted": deleted},
+        f"{plural(deleted, 'message')} deleted from {cell(address)}. Workers can start.",
+    )
+
+
+def _adopt(options: Options, output: Output) -> None:
+    using = options["database"] or queue_alias()
+    address, is_copy = location_of(using).address, needs_adoption(using)
+    if is_copy:
+        count = Message.objects.using(using).filter(state__in=UNFINISHED).count()
+        question = (
+            f"Let workers run {plural(count, 'unfinished message')} and the schedules in "
+            f"{cell(address)}? They run twice if the original is still in use."
+        )
+        output.confirm(question, options)
+        adopt_copy(using)
+    result = "adopted" if is_copy else "does not count as a copy"
+    output.answer(
+        {"location": address, "adopted": is_copy}, f"{cell(address)} {result}. Workers can start."
+    )
+
+
+# fmt: off
+SUBCOMMANDS = (
+    Subcommand("clear-copy", "Delete the original's work from a copy of the database, permanently.",
+        _clear, _add_clear_arguments, "mqlite clear-copy"),
+    Subcommand("adopt-copy", "Let workers run the work in a database that replaces its original.",
+        _adopt, add_yes, "mqlite adopt-copy"),
+)
+# fmt: on

@@ -1,0 +1,87 @@
+"""Keep the sequence of messages ahead of the ids that are in use.
+
+A tool that copies only rows leaves it behind. New messages would then overtake older ones in their
+group, fail on a duplicate id, or inherit the steps and notes of a deleted message.
+"""
+
+from typing import NamedTuple
+
+from django.db import InternalError, ProgrammingError, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..schema import check_schema, migrating
+from ..store import for_connection, ids
+from ..utils.foreign_code import get_logger
+
+logger = get_logger("django_mqlite.worker")
+
+ADVICE = "Run `manage.py migrate` as the owner of the tables, which advances the sequence."
+
+_checked: set[tuple[str, object]] = set()
+"""The alias and the name of each database that this process has prepared for writes."""
+
+
+class Lag(NamedTuple):
+    """The last id that the sequence has assigned, and a higher one that is in use."""
+
+    assigned: int
+    used: int
+
+    def __str__(self) -> str:
+        return f"the sequence of messages is at {self.assigned}, but the id {self.used} is in use"
+
+
+def find_lag(connection: BaseDatabaseWrapper, *, thorough: bool = True) -> Lag | None:
+    """Return the lag of the sequence; None if it has none, or the role may not read it.
+
+    Without `thorough`, the tables that name deleted messages are read only if the messages
+    themselves show a lag.
+    """
+    tables = ids.readable_tables(connection)
+    if ids.SEQUENCE not in tables:
+        return None
+    if not (thorough or _lag_in(connection, tables & {ids.MESSAGES})):
+        return None
+    return _lag_in(connection, tables)
+
+
+def _lag_in(connection: BaseDatabaseWrapper, tables: set[str]) -> Lag | None:
+    newest_id = for_connection(connection).explain.newest_id
+    assigned = newest_id()
+    used = ids.highest_id(connection, tables, above=assigned)
+    if used > assigned:
+        assigned = newest_id()  # the row may belong to an enqueue since the first read
+    return Lag(assigned, used) if used > assigned else None
+
+
+def advance_ids(connection: BaseDatabaseWrapper, *, thorough: bool = True) -> None:
+    """Advance the sequence if it is behind. If the database refuses that, log an error."""
+    if (lag := find_lag(connection, thorough=thorough)) is None:
+        return
+    try:
+        with transaction.atomic(connection.alias):
+            ids.reserve_ids(connection, lag.used)
+    except (InternalError, ProgrammingError) as error:  # read-only, or without the privilege
+        text = "in database %r, %s, so groups can lose their order: %s. %s"
+        logger.error(text, connection.alias, str(lag), error, ADVICE)
+    else:
+        logger.warning("in database %r, %s; advanced the sequence", connection.alias, str(lag))
+
+
+def prepare_write(connection: BaseDatabaseWrapper) -> None:
+    """Check the schema, and before this process first writes to PostgreSQL, the sequence.
+
+    SQLite never assigns an id below that of an existing message.
+    """
+    database = connection.alias, connection.settings_dict["NAME"]
+    if database in _checked and not migrating:
+        return
+    check_schema(connection)
+    if connection in migrating or database in _checked:  # `migrate` checks the sequence at its end
+        return
+    # Under SERIALIZABLE, reading the highest id would conflict with every concurrent enqueue.
+    if connection.vendor == "postgresql" and (
+        connection.get_autocommit() or not ids.is_serializable(connection)
+    ):
+        advance_ids(connection, thorough=False)
+    _checked.add(database)

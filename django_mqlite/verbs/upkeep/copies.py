@@ -1,0 +1,179 @@
+"""Keep a copy of the database from running the original's work; clear or adopt the copy.
+
+A database counts as a copy if both its location and SECRET_KEY differ from its recorded home.
+Processes that run work update the record after a single change, so two changes do not add up.
+"""
+
+import time
+from dataclasses import replace
+from typing import NamedTuple
+
+from django.db import IntegrityError, connections
+
+from ...conf import get_settings
+from ...exceptions import CopiedDatabase, MessageReferenced
+from ...store import copies as store
+from ...transactions import write_transaction
+from ...transactions.django_internals import is_test_run
+from ...utils.foreign_code import get_logger
+from ..statistics.workers import live_workers
+from ..support.references import referring_tables
+from .database_file import NotPossible
+from .homes import Home, Location, location_of
+
+logger = get_logger("django_mqlite.worker")
+
+CHECK_INTERVAL = 15.0
+"""Seconds after which a process that keeps running checks its database again."""
+
+
+class Accepted(NamedTuple):
+    """The result of a check that has passed: the record's salt, the location, and the time."""
+
+    salt: str
+    location: Location
+    checked_at: float
+
+
+_accepted: dict[str, Accepted] = {}
+"""The last result in this process for each alias."""
+
+
+def record_first_home(using: str) -> None:
+    """Record the home for `migrate`, unless the database has one."""
+    if is_test_run() or _read(using) is not None:
+        return
+    location = location_of(using)
+    if connections[using].vendor == "postgresql":
+        # A deployment may migrate with a placeholder key, and bypass the workers' pooler.
+        location = replace(location, address="")
+    _write(using, Home.new(location))
+
+
+def refusal(using: str) -> CopiedDatabase | None:
+    """Return the error with which a new worker would refuse the database, or None. Reads only."""
+    home = _read(using)
+    return _refusal(using, home, location_of(using)) if home else None
+
+
+def _refusal(using: str, home: Home, location: Location) -> CopiedDatabase | None:
+    is_guarded = get_settings().refuse_copies
+    if is_guarded and home.is_foreign(location) and store.has_work(connections[using]):
+        return CopiedDatabase(using, home=home.location.address, location=location.address)
+    return None
+
+
+def refuse_copy(using: str) -> bool:
+    """Raise CopiedDatabase, or update the record. Return whether the database has changed.
+
+    A process never refuses a record that it has accepted before, even if processes with other keys
+    have updated it since. Otherwise a failover could stop a running worker.
+    """
+    if is_test_run():  # test databases are cloned and kept, and their keys may be random
+        return False
+    home, location, last = _read(using), location_of(using), _accepted.get(using)
+    is_new = home is None or last is None or last.salt != home.salt or last.location != location
+    if home is None:
+        home = _write(using, Home.new(location))
+    elif home.is_foreign(location) and not (last and last.salt == home.salt):
+        home = _take_over(using, home, location)
+    elif is_new and (followed := home.followed(location)) != home:
+        _write(using, followed)
+    _accepted[using] = Accepted(home.salt, location, time.monotonic())
+    return is_new
+
+
+def refuse_copy_when_due(using: str) -> None:
+    """Call refuse_copy(), unless the database has passed it within CHECK_INTERVAL."""
+    last = _accepted.get(using)
+    if last is None or time.monotonic() >= last.checked_at + CHECK_INTERVAL:
+        refuse_copy(using)
+
+
+def _take_over(using: str, home: Home, location: Location) -> Home:
+    """Raise CopiedDatabase, or adopt a copy in which nothing would run again."""
+    if error := _refusal(using, home, location):
+        raise error
+    if _worker_of_original(using, home, location):
+        return home
+    if get_settings().refuse_copies:
+        logger.warning(
+            "database %r has a new location and SECRET_KEY, and was adopted because it has no "
+            "unfinished work; if it is a copy, delete the original's dead letters and access keys: "
+            "stop this process and run `manage.py mqlite clear-copy --force`",
+            using,
+        )
+    return _write(using, Home.new(location))
+
+
+def check_clearable(using: str, *, force: bool = False) -> None:
+    """Raise NotPossible if the database may be the original. `force` overrules only the record."""
+    home, location = _read(using), location_of(using)
+    _check_not_in_use(using, home, location)
+    if not (force or (home and home.is_foreign(location))):
+        raise NotPossible(
+            f"Database {using!r} ({location.address}) may be the original: it counts as a copy "
+            "only if both its location and SECRET_KEY are known to have changed. Nothing was "
+            "deleted. If you are sure that it is a copy, pass --force."
+        )
+
+
+def clear_copy(using: str, *, force: bool = False) -> int:
+    """Delete all but the queues and subscriptions, and adopt the copy; return the messages' number.
+
+    This is one transaction, because a worker would call the errbacks of half-deleted Celery tasks.
+    Raises the errors of check_clearable(), and MessageReferenced.
+    """
+    try:
+        with write_transaction(using) as (connection, _):
+            check_clearable(using, force=force)
+            count = store.clear(connection, connection.introspection.table_names())
+            _write(using, Home.new(location_of(using)))
+    except IntegrityError as error:
+        raise MessageReferenced("clear_copy", referring_tables(connections[using])) from error
+    return count
+
+
+def needs_adoption(using: str) -> bool:
+    """Return whether the database counts as a copy; raise NotPossible if it is still in use."""
+    home, location = _read(using), location_of(using)
+    if home is None or not home.is_foreign(location):
+        return False
+    _check_not_in_use(using, home, location)
+    return True
+
+
+def adopt_copy(using: str) -> None:
+    """Make the current location and key the home, so that workers run the unfinished work."""
+    with write_transaction(using):
+        if needs_adoption(using):
+            _write(using, Home.new(location_of(using)))
+
+
+def _check_not_in_use(using: str, home: Home | None, location: Location) -> None:
+    if worker := _worker_of_original(using, home, location):
+        raise NotPossible(
+            f"Worker {worker} uses database {using!r} ({location.address}), which may therefore be "
+            "the original. Nothing was changed. If it is a copy, stop its workers, reapers and "
+            "brokers. One that was killed or copied counts as running for a minute."
+        )
+
+
+def _worker_of_original(using: str, home: Home | None, location: Location) -> str | None:
+    """Return a live worker that may use this very database, for example under another address.
+
+    If the storage has changed, the registrations were copied with the rest.
+    """
+    if home and not home.location.shares_storage(location):
+        return None
+    return next((record.worker for record in live_workers(using)), None)
+
+
+def _read(using: str) -> Home | None:
+    return Home.parse(store.read_home(connections[using]))
+
+
+def _write(using: str, home: Home) -> Home:
+    with write_transaction(using) as (connection, now):
+        store.write_home(connection, home.to_json(), now=now)
+    return home

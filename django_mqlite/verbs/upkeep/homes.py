@@ -1,0 +1,119 @@
+"""The home of a database: where it is, and a digest of the SECRET_KEY that is used with it."""
+
+import json
+import secrets
+import socket
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from typing import Self
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+from django.utils.crypto import salted_hmac
+
+from ...doorbell import database_path
+from ...libsql import is_libsql
+from ...store import copies as store
+
+RANDOM_KEY_CHANGES = 3
+"""After this many starts in a row with a new key, the project's key is taken to be random."""
+
+
+@dataclass(frozen=True, slots=True)
+class Location:
+    """The place of a database, without a user or a password."""
+
+    address: str
+    """The path, URL or server by which processes reach it. "" matches every address."""
+
+    storage: list[str]
+    """Descriptions of the file or server behind the address. One of them has to match."""
+
+    def shares_storage(self, other: Self) -> bool:
+        return not set(self.storage).isdisjoint(other.storage)
+
+    def matches(self, other: Self) -> bool:
+        return self.address in ("", other.address) and self.shares_storage(other)
+
+
+def location_of(using: str) -> Location:
+    """Return the current location. The address alone would miss staging with the same settings."""
+    connection = connections[using]
+    if connection.vendor == "postgresql":
+        name, server = store.database_name(connection), connection.connection.info
+        storage = [f"{name} in {store.server_id(connection)}"]
+        return Location(f"{name} on {server.host}:{server.port}", storage)
+    if is_libsql(connection):
+        address = str(connection.settings_dict["NAME"])
+        return Location(address, [address])
+    if (path := database_path(using)) is None:
+        return Location(":memory:", [":memory:"])
+    # A new container changes the host name, and a restore in place changes the inode.
+    path = path.resolve()
+    storage = [f"{path} on {socket.gethostname()}"]
+    with suppress(OSError):  # a worker's watchdog reports a file that is gone
+        storage.append(f"{path} with inode {path.stat().st_ino}")
+    return Location(str(path), storage)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Home:
+    """The stored record. Its `salt` stays the same while it follows a move or a new key."""
+
+    location: Location
+    salt: str = field(default_factory=lambda: secrets.token_hex(16))
+    digest: str = ""
+    key_changes: int = 0
+    """The number of starts in a row that had another key than the start before."""
+
+    @classmethod
+    def new(cls, location: Location) -> Self:
+        """Return a record of this location and the current key."""
+        home = cls(location=location)
+        return replace(home, digest=home._digest_of(_secret_key()))
+
+    @classmethod
+    def parse(cls, text: str | None) -> Self | None:
+        """Return the record; None if there is none, or another program has damaged it."""
+        with suppress(ValueError, RecursionError):
+            match json.loads(text or "null"):
+                case {
+                    "location": {"address": str(address), "storage": [*storage]},
+                    "salt": str(salt),
+                    "digest": str(digest),
+                    "key_changes": int(changes),
+                }:
+                    location = Location(address, list(map(str, storage)))
+                    return cls(location=location, salt=salt, digest=digest, key_changes=changes)
+        return None
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @property
+    def has_this_key(self) -> bool:
+        """True if the digest is that of SECRET_KEY or of one of SECRET_KEY_FALLBACKS."""
+        return self.digest in map(self._digest_of, [_secret_key(), *settings.SECRET_KEY_FALLBACKS])
+
+    def is_foreign(self, location: Location) -> bool:
+        """Return whether both the location and the key have changed. A random key never counts."""
+        is_key_random = self.key_changes >= RANDOM_KEY_CHANGES
+        return not (self.location.matches(location) or self.has_this_key or is_key_random)
+
+    def followed(self, location: Location) -> Self:
+        """Return the record with this location and the current key."""
+        changes = 0 if self.has_this_key else min(self.key_changes + 1, RANDOM_KEY_CHANGES)
+        digest = self._digest_of(_secret_key())
+        return replace(self, location=location, digest=digest, key_changes=changes)
+
+    def _digest_of(self, key: str | bytes) -> str:
+        """Return 32 bits, which tell keys apart but cannot identify one."""
+        return salted_hmac("mqlite.home", self.salt, key, algorithm="sha256").hexdigest()[:8]
+
+
+def _secret_key() -> str | bytes:
+    try:
+        return settings.SECRET_KEY
+    except ImproperlyConfigured:  # it is empty, which a project without sessions can afford
+        return ""

@@ -1,0 +1,42 @@
+"""Repeat the checks of the start, because the database can be replaced under a running process."""
+
+import time
+
+from django.db import connections
+
+from ...exceptions import CopiedDatabase
+from ...transactions.ids import advance_ids
+from ...utils.foreign_code import get_logger
+from ...verbs.upkeep import copies
+from ..shutdown import Shutdown
+
+logger = get_logger("django_mqlite.worker")
+
+
+class DatabaseCheck:
+    """A check for a restored copy and for a sequence that is behind.
+
+    It is due after each database error, which precedes a reconnect. It is also due at intervals,
+    because a pooler can switch to another server without an error.
+    """
+
+    def __init__(self, using: str, shutdown: Shutdown) -> None:
+        self.due_at = time.monotonic() + copies.CHECK_INTERVAL
+        self._using = using
+        self._shutdown = shutdown
+
+    def run_soon(self) -> None:
+        self.due_at = 0.0
+
+    def run(self) -> bool:
+        """Run the check. On a copy, request shutdown and return False."""
+        try:
+            has_changed = copies.refuse_copy(self._using)
+        except CopiedDatabase as error:
+            logger.error("%s", error)
+            self._shutdown.request(failed=True)
+            self.due_at = float("inf")
+            return False
+        advance_ids(connections[self._using], thorough=has_changed)
+        self.due_at = time.monotonic() + copies.CHECK_INTERVAL
+        return True
