@@ -12,7 +12,8 @@ from ._vendor_sql import RunVendorSQL
 FOLLOW_ID = """
 CREATE OR REPLACE FUNCTION mqlite_follow_id() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    ids REGCLASS := pg_get_serial_sequence(TG_RELID::regclass::text, 'id');
+    ids REGCLASS := pg_get_serial_sequence(
+        quote_ident(TG_TABLE_SCHEMA) || '.mqlite_messages', 'id');
 BEGIN
     IF has_sequence_privilege(ids, 'SELECT') AND has_sequence_privilege(ids, 'UPDATE') THEN
         EXECUTE 'SELECT setval($1, $2) FROM ' || ids::text

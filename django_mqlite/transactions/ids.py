@@ -73,11 +73,9 @@ def prepare_write(connection: BaseDatabaseWrapper) -> None:
 
     SQLite never assigns an id below that of an existing message.
     """
-    database = connection.alias, connection.settings_dict["NAME"]
-    if database in _checked and not migrating:
-        return
     check_schema(connection)
-    if connection in migrating or database in _checked:  # `migrate` checks the sequence at its end
+    database = connection.alias, connection.settings_dict["NAME"]
+    if database in _checked or connection in migrating:  # `migrate` checks the sequence at its end
         return
     # Under SERIALIZABLE, reading the highest id would conflict with every concurrent enqueue.
     if connection.vendor == "postgresql" and (

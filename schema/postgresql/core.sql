@@ -674,7 +674,8 @@ CREATE OR REPLACE FUNCTION public.mqlite_follow_id()
  LANGUAGE plpgsql
 AS $function$
 DECLARE
-    ids REGCLASS := pg_get_serial_sequence(TG_RELID::regclass::text, 'id');
+    ids REGCLASS := pg_get_serial_sequence(
+        quote_ident(TG_TABLE_SCHEMA) || '.mqlite_messages', 'id');
 BEGIN
     IF has_sequence_privilege(ids, 'SELECT') AND has_sequence_privilege(ids, 'UPDATE') THEN
         EXECUTE 'SELECT setval($1, $2) FROM ' || ids::text

@@ -91,6 +91,19 @@ def test_every_row_arrives_and_the_source_is_unchanged():
     assert Schedule.objects.db_manager(ALIAS).status("created").definition == "every 60 s"
 
 
+def test_moved_table_still_follows_replicated_ids(database):
+    claimed()
+    move()
+
+    with database.transaction():
+        database.rows("SET LOCAL session_replication_role = replica")
+        database.rows(
+            "INSERT INTO mqlite_messages (id, queue, enqueued_at, body) VALUES (70, 'jobs', 1, '')"
+        )
+
+    assert new.newest_id() == 70
+
+
 def test_group_keeps_a_head_that_is_not_its_first_message():
     first = claimed(group_id="g")
     first.reject("Broken")

@@ -35,7 +35,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused LimitKeyRefused
         DuplicateConflict
         UniqueKeyTaken RedriveRefused LockLost TransactionRefused MessageReferenced
-        MoveUnfinished MigrationRequired SchemaVersionMismatch"""
+        CopiedDatabase MoveUnfinished MigrationRequired SchemaVersionMismatch"""
     ),
     "django_mqlite.task_backend": {
         "MqliteBackend": "",

@@ -90,6 +90,7 @@ SAMPLES = [
     exceptions.RedriveRefused(7, redriven=1_000),
     exceptions.MigrationRequired("default"),
     exceptions.MoveUnfinished(),
+    exceptions.CopiedDatabase("default", home="shop.db", location="copy.db"),
     exceptions.SchemaVersionMismatch("9", "1"),
     exceptions.Reject("UnknownArticle", "no article 17"),
     exceptions.Retry("later", delay=timedelta(hours=1)),

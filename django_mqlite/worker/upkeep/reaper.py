@@ -271,7 +271,7 @@ class Reaper:
         self, errors: DatabaseErrors, check: DatabaseCheck, entry: WorkerEntry
     ) -> float:
         try:
-            if time.monotonic() >= check.due_at and not check.run():
+            if check.finds_copy():
                 return 0
             entry.refresh(in_flight=0)
             seconds = self.poll()

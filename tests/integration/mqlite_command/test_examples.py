@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from django_mqlite.management.cli import SUBCOMMANDS
-from django_mqlite.models import DeadLetter, Message, Queue, Subscription
+from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
+from django_mqlite.verbs.upkeep.homes import Home, Location
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
 from tests.support.runs import any_workflow
 from tests.support.verbs import claim_ids, claim_one, state_of
@@ -73,6 +74,9 @@ def test_example_runs(shop, reply, monkeypatch, name):
     if name in ("export", "import"):
         claim_one("orders").reject("Broken", error=KeyError("id"))
         Path("dead.jsonl").write_text(mqlite("export", "orders"), encoding="utf-8")
+    if name in ("clear-copy", "adopt-copy"):
+        home = Home(location=Location("production", []))
+        MetaEntry.objects.create(key="home", value=home.to_json())
     reply("y\n")
     _program, *arguments = shlex.split(SUBCOMMANDS[name].example)
 
