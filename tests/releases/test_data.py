@@ -56,6 +56,8 @@ def test_migrate_alone_keeps_every_row(subprocesses, release, stored):
     assert manage(stored, "migrate").ended_well()
 
     after = contents()
+    (home,) = [row for row in after["mqlite_meta"] if row["key"] == "home"]  # the only new row
+    after["mqlite_meta"].remove(home)
     assert len(expected) == 8 + len(optional_apps(release))
     assert after.keys() == expected.keys()
     for table, rows in expected.items():

@@ -12,6 +12,7 @@ from django.db import IntegrityError, connections
 
 from ...conf import get_settings
 from ...exceptions import CopiedDatabase, MessageReferenced
+from ...schema import check_schema
 from ...store import copies as store
 from ...transactions import write_transaction
 from ...transactions.django_internals import is_test_run
@@ -71,6 +72,7 @@ def refuse_copy(using: str) -> bool:
     """
     if is_test_run():  # test databases are cloned and kept, and their keys may be random
         return False
+    check_schema(connections[using])
     home, location, last = _read(using), location_of(using), _accepted.get(using)
     is_new = home is None or last is None or last.salt != home.salt or last.location != location
     if home is None:
