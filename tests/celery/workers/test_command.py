@@ -205,6 +205,7 @@ def test_thread_pool_restarts_after_a_stuck_task_and_purges_only_once(app, start
 
 
 @pytest.mark.rule("11.6")
+@pytest.mark.any_database
 def test_worker_refuses_a_copy_of_the_database(celery, database):
     database.enqueue("celery")  # the database is a copy of the one that was migrated
 

@@ -100,6 +100,7 @@ def replace_storage() -> None:
     MetaEntry.objects.filter(key="home").update(value=json.dumps(record))
 
 
+@pytest.mark.any_database
 def test_no_process_runs_a_copy_until_it_is_cleared(copy):
     assert copy.run("migrate", **STAGING).ended_well()
     commands = [("runworker", "--burst"), ("runreaper", "--once"), ("runbroker", "--open")]
@@ -133,6 +134,7 @@ def test_home_that_only_migrate_has_recorded_protects_a_copy(database, settings,
     assert is_refused()
 
 
+@pytest.mark.any_database
 def test_running_worker_stops_when_production_is_restored_under_it(production, move, set_constants):
     of_production = home()
     move()
@@ -162,6 +164,7 @@ def test_running_worker_stops_when_production_is_restored_under_it(production, m
     ],
     ids=["claim", "claim_deferred", "claim_and_delete", "drain", "eager"],
 )
+@pytest.mark.any_database
 def test_copy_is_not_delivered_outside_workers(copy, run):
     with pytest.raises(CopiedDatabase):
         run()
@@ -169,6 +172,7 @@ def test_copy_is_not_delivered_outside_workers(copy, run):
     assert Message.objects.get().delivery_count == 0
 
 
+@pytest.mark.any_database
 def test_broker_in_a_site_refuses_to_receive_from_a_copy(copy):
     with serve_in_process(ALIAS) as broker, httpx.Client(transport=broker) as client:
         response = client.post(
@@ -182,6 +186,7 @@ def test_broker_in_a_site_refuses_to_receive_from_a_copy(copy):
     assert Path(copy.name).name not in response.text
 
 
+@pytest.mark.any_database
 def test_claims_do_not_repeat_the_check(production, django_assert_num_queries):
     with django_assert_num_queries(0, using=ALIAS):
         copies.refuse_copy_when_due(ALIAS)
@@ -215,6 +220,7 @@ def test_copy_without_work_is_adopted_with_a_warning(production, move, settings,
     assert "dead letters and access keys" in caplog.text
 
 
+@pytest.mark.any_database
 def test_single_changes_do_not_add_up(production, move, settings):
     production.enqueue("jobs")
     for key in ("second", "third", "fourth", "fifth"):
@@ -228,6 +234,7 @@ def test_single_changes_do_not_add_up(production, move, settings):
     assert is_refused()
 
 
+@pytest.mark.any_database
 def test_worker_with_an_empty_key_runs_and_is_protected(production, move):
     message = production.enqueue("jobs")
     production.enqueue("nobody")
@@ -238,6 +245,7 @@ def test_worker_with_an_empty_key_runs_and_is_protected(production, move):
     assert is_refused()
 
 
+@pytest.mark.any_database
 def test_fallback_counts_as_the_same_key(copy, settings):
     settings.SECRET_KEY_FALLBACKS = ["older", "not a secret"]
     assert not is_refused()
@@ -246,6 +254,7 @@ def test_fallback_counts_as_the_same_key(copy, settings):
     assert not is_refused()
 
 
+@pytest.mark.any_database
 def test_project_with_random_keys_survives_a_move(production, move, settings):
     production.enqueue("jobs")
     for key in "abc":
@@ -342,18 +351,21 @@ def test_production_under_another_address_is_left_alone(production, settings, ot
     assert home() == before
 
 
+@pytest.mark.any_database
 def test_setting_turns_the_guard_off(copy, settings):
     settings.MQLITE = {"REFUSE_COPIES": False}
 
     assert not is_refused()
 
 
+@pytest.mark.any_database
 def test_test_run_is_not_refused(copy, monkeypatch):
     monkeypatch.setattr(copies, "is_test_run", is_test_run)
 
     assert len(copy.claim("jobs")) == 1
 
 
+@pytest.mark.any_database
 def test_digest_is_short_and_salted(production, settings):
     first = json.loads(home())
     MetaEntry.objects.filter(key="home").update(value='{"location": 1}')
@@ -410,6 +422,7 @@ def test_fresh_copy_is_cleared_despite_the_workers_of_production(production, mov
 
 
 @pytest.mark.parametrize("command", ["clear-copy", "adopt-copy"])
+@pytest.mark.any_database
 def test_command_changes_nothing_without_confirmation(copy, monkeypatch, command):
     monkeypatch.setattr("sys.stdin", Terminal("n\n"))
     question = StringIO()
