@@ -13,8 +13,6 @@ from ..schema import check_schema, migrating
 from ..store import for_connection, ids
 from ..utils.foreign_code import get_logger
 
-logger = get_logger("django_mqlite.worker")
-
 ADVICE = "Run `manage.py migrate` as the owner of the tables, which advances the sequence."
 
 _checked: set[tuple[str, object]] = set()
@@ -58,6 +56,8 @@ def advance_ids(connection: BaseDatabaseWrapper, *, thorough: bool = True) -> No
     """Advance the sequence if it is behind. If the database refuses that, log an error."""
     if (lag := find_lag(connection, thorough=thorough)) is None:
         return
+    # Settings may import this module, and LOGGING disables the loggers that exist by then.
+    logger = get_logger("django_mqlite.worker")
     try:
         with transaction.atomic(connection.alias):
             ids.reserve_ids(connection, lag.used)
