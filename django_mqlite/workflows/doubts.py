@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from django.db.models import Q
+from django.db.models import Q, QuerySet
 
 from .. import timing
 from ..delivery import TIMED_OUT
@@ -54,24 +54,38 @@ class Doubt(NamedTuple):
 def doubts_of(run: Message) -> list[Doubt]:
     """Return the step or the children that keep a dead letter from going on."""
     using = str(run._state.db)
-    if run.state != State.DEAD_LETTERED or _has_parent_moved_on(using, run.pk):
+    if run.state != State.DEAD_LETTERED or has_parent_moved_on(using, run.pk):
         return []
     rows, state = Step.objects.using(using).filter(run=run.pk), RunState.of(using, run.pk)
     recorded = rows.filter(name__in=state.begun, position=0).values_list("name", flat=True)
     if steps := interrupted_steps(state, run, {*state.begun} - {*recorded}):
         return [Doubt(steps[-1])]
     gathers = rows.filter(kind="gather", state="open").exclude(name=BATCH).values("name")
-    children = rows.filter(IS_IN_DOUBT, name__in=gathers)
-    return list(map(Doubt._make, children.order_by("child").values_list("name", "child")))
+    failed = rows.filter(name__in=gathers, state="failed").order_by("child")
+    children = failed.filter(IS_IN_DOUBT)
+    if run.dead_letter_reason == "Discarded":  # no delivery has marked them
+        stopped = failed.exclude(IS_DECIDED).exclude(value__contains="while it was active")
+        errors = dict(stopped.values_list("child", "value")[:QUERY_SIZE])
+        children |= failed.filter(child__in=list(_interrupted(using, run.pk, errors)))
+    return list(map(Doubt._make, children.values_list("name", "child")))
 
 
-def _has_parent_moved_on(using: str, run: int) -> bool:
+def has_parent_moved_on(using: str, run: int) -> bool:
+    """Return whether the run is a child whose outcome its parent has already taken as final."""
     steps = Step.objects.using(using)
     own = steps.filter(child=run).exclude(name=BATCH)
     if (step := own.values_list("run", "name").first()) is None:
         return False
     has_ended = steps.filter(pk=(*step, 0)).exclude(state="open").exists()
     return has_ended or own.filter(IS_DECIDED).exists()
+
+
+def halfway_runs(using: str, children: Sequence[int]) -> QuerySet[Message]:
+    """Return those of a batch of children in doubt that are workflows, and can be resumed."""
+    rows = Step.objects.using(using).filter(
+        child__in=children, value__contains=f'"{HALFWAY}": true'
+    )
+    return Message.objects.using(using).filter(pk__in=rows.values("child"))
 
 
 def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> tuple[str, ...]:
@@ -127,11 +141,11 @@ def mark_children(using: str, run: int, failed: Sequence[Row]) -> tuple[list[int
     halfway: list[int] = []
     others: list[int] = []
     for start in range(0, len(failed), QUERY_SIZE):
-        rows = {row.child or 0: row for row in failed[start : start + QUERY_SIZE]}
-        ids = [id for id, row in rows.items() if _error_of(row.value).get(IN_DOUBT) is not False]
+        errors = {row.child: row.value for row in failed[start : start + QUERY_SIZE]}
+        ids = [id for id in errors if id and _error_of(errors[id]).get(IN_DOUBT) is not False]
         halfway += (runs := interrupted_runs(using, ids))
-        rows = {id: rows[id] for id in {*ids} - {*runs}}
-        others += (found := sorted(_interrupted(using, run, rows)))
+        errors = {id: errors[id] for id in {*ids} - {*runs}}
+        others += (found := sorted(_interrupted(using, run, errors)))
         amend_errors(using, runs, {IN_DOUBT: True, HALFWAY: True})
         amend_errors(using, found, {IN_DOUBT: True, HALFWAY: False})
     return halfway, others
@@ -150,16 +164,18 @@ def _error_of(value: str | None) -> Mapping[str, Any]:
     return dict(json.loads(value or "{}"))
 
 
-def _interrupted(using: str, run: int, rows: Mapping[int, Row]) -> Iterator[int]:
+def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iterator[int]:
     """Yield the tasks that were interrupted, and the workflows that were discarded at work."""
-    states = Step.objects.using(using).filter(run__in=list(rows), name=STATE, position=0)
-    roles = Message.objects.using(using).filter(pk__in=list(rows)).values_list("pk", "properties")
+    states = Step.objects.using(using).filter(run__in=list(errors), name=STATE, position=0)
+    roles = Message.objects.using(using).filter(pk__in=list(errors)).values_list("pk", "properties")
     runs = {id: RunState() for id, properties in roles if _is_workflow(properties)}
     runs |= {id: RunState.from_json(value) for id, value in states.values_list("run", "value")}
-    earlier = Step.objects.using(using).filter(run=run, name=INTERRUPTION, position__in=list(rows))
+    earlier = Step.objects.using(using).filter(
+        run=run, name=INTERRUPTION, position__in=list(errors)
+    )
     pending = set(earlier.filter(state="pending").values_list("position", flat=True))
-    for id, row in rows.items():
-        error = _error_of(row.value)
+    for id, value in errors.items():
+        error = _error_of(value)
         if id in runs:
             if error.get("reason") == "Discarded" and _has_worked(using, id, runs[id]):
                 yield id

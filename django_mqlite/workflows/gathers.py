@@ -85,7 +85,7 @@ def _join(journal: Journal, step: Row) -> Row:
         raise InDoubt(step.name, in_doubt)
     journal.update(owes_compensation=True)
     error = StepFailed(step.name, [outcome_of(failed[halfway[0]])])
-    error.description += ", a workflow that stopped halfway: redrive this run to resume both"
+    error.description += ", a workflow that stopped halfway: resume that one, or redrive this run"
     raise error
 
 

@@ -21,7 +21,7 @@ from .store import Row
 MAX_INSERTED = 1_000
 """Maximum steps that a run skips, in all. A loop might otherwise never end."""
 
-HINT = "; if that step is new, guard it with a version of its own"
+HINT = " (it is older, a flag differs, or that step is new and needs a version of its own)"
 
 
 class EndOfLookAhead(BaseException):

@@ -17,7 +17,7 @@ from ..types import State
 from ..utils.foreign_code import safe_repr
 from ..verbs.support.batches import BATCH as QUERY_SIZE
 from ..verbs.support.decorator import verb
-from .doubts import HALFWAY, Doubt, amend_errors, doubts_of, store_interruptions
+from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
 from .events import run_of
 from .models import Step
 from .run_state import RunState
@@ -38,10 +38,11 @@ def resume(
     children: Collection[int] | None = None,
     step: str | None = None,
 ) -> bool:
-    """Resume a run whose step is in doubt: as "done" with this value, as "failed", or to "retry".
+    """Resume a run in doubt as "done", as "failed" or to "retry", or "reopen" its failed `step`.
 
-    The outcome applies to all children in doubt, or to those with the ids in `children`; the run
-    goes on once none is left. With `step`, nothing happens unless that is the step in doubt.
+    Work that is done returns `value`. The outcome applies to all children in doubt, or to those
+    with the ids in `children`; the run goes on once none is left. With `step`, nothing happens
+    unless that is the step in doubt.
     "reopen" retries the `step` whose failure has ended the run, although later steps have run.
     Returns False if there is nothing to resume. Raises TypeError or ValueError for an invalid
     argument, or if the run cannot be resumed yet.
@@ -114,8 +115,10 @@ def store_outcome(
         for start in range(0, len(children), QUERY_SIZE):
             batch = children[start : start + QUERY_SIZE]
             _decide_children(using, run, batch, outcome, value, now=now)
+        # The other children of a discarded run have not failed, so they run as after a redrive.
+        retries_others = letter.dead_letter_reason == "Discarded" and outcome != "failed"
         if len({*doubts}) == len(current):
-            _go_on(using, run)
+            _go_on(using, run, retries_children=retries_others)
         if not children and outcome != "retry":  # after the redrive, which deletes a failed step
             _decide_step(using, run, doubts[0].step, outcome, value, now=now)
     return True
@@ -158,8 +161,7 @@ def _decide_children(
         _redrive(using, ids)
         return
     rows = Step.objects.using(using).filter(child__in=ids)
-    halfway = rows.filter(value__contains=f'"{HALFWAY}": true').values("child")
-    for child in Message.objects.using(using).filter(pk__in=halfway):
+    for child in halfway_runs(using, ids):
         if inner := doubts_of(child):
             raise ValueError(
                 f"#{child.pk} is a workflow whose {inner[0]} is in doubt: resume #{child.pk}."
@@ -179,19 +181,16 @@ def _redrive(using: str, ids: Sequence[int]) -> None:
         )
 
 
-def _go_on(using: str, run: int) -> None:
-    """Redrive the run without its failed children, and the ancestors that have stopped with it."""
+def _go_on(using: str, run: int, *, retries_children: bool) -> None:
+    """Redrive the run, and the ancestors that have stopped with it."""
     _redrive(using, [run])
-    Step.objects.using(using).filter(run=run, position=0, redriven=True).update(redriven=False)
-    _resume_parent(using, run)
-
-
-def _resume_parent(using: str, run: int) -> None:
+    if not retries_children:
+        Step.objects.using(using).filter(run=run, redriven=True).update(redriven=False)
     if (parent := steps_of(connections[using]).parent(run)) and parent[2] == "open":
         letters = DeadLetter.objects.using(using).filter(pk=parent[0])
         letter = letters.filter(dead_letter_reason__in=("StepFailed", "InDoubt")).first()
         if letter and not doubts_of(letter):
-            _go_on(using, letter.pk)
+            _go_on(using, letter.pk, retries_children=False)
 
 
 @verb(retries=True)
@@ -208,8 +207,7 @@ def _reopen(using: str, run: int, name: str) -> bool:
         # Later versions belong to the handlers of its error, which the replay no longer enters.
         versions = Step.objects.using(using).filter(run=run, state="pinned")
         versions.filter(started_at__gte=step.finished_at).update(state="done")
-        _redrive(using, [run])
-        _resume_parent(using, run)
+        _go_on(using, run, retries_children=True)
     return True
 
 

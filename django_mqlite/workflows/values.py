@@ -36,7 +36,7 @@ def encoded_result(child: Message, value: object, *, typed: bool) -> str:
         return encoded(value, typed=typed)
     except ReturnValueRefused as error:
         warn_of_unstored(child, "the task", value)
-        return json.dumps(document_of(describe_error(error).message, [UNSTORED_NOTE]))
+        return json.dumps(document_of(describe_error(error.description).message, [UNSTORED_NOTE]))
 
 
 def warn_of_unstored(message: Message, source: str, value: object) -> None:

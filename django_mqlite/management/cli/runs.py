@@ -2,6 +2,7 @@
 
 import json
 from argparse import ArgumentParser
+from collections.abc import Sequence
 
 from django.core.management.base import CommandError
 
@@ -67,7 +68,7 @@ def _send(options: Options, output: Output) -> None:
     with as_command_error(TypeError):
         is_sent = app.send_event(run, options["name"], value, append=options["append"])
     refusal = "not sent: the run or this wait has ended, or the run already has this event"
-    text = f"sent to #{run.pk}{_caveat(run)}" if is_sent else refusal
+    text = f"sent to #{run.pk}{_caveat(app, run)}" if is_sent else refusal
     document = {"id": run.pk, "sent": is_sent}
     output.answer(document, f"Event {options['name']!r} {text}.", failed=not is_sent)
 
@@ -77,7 +78,7 @@ def _cancel(options: Options, output: Output) -> None:
     output.confirm(f"Cancel run #{run.pk}? Its workflow may undo its steps.", options)
     is_requested = app.cancel_run(run)
     refusal = "not cancelled: it has ended, or was already asked to cancel"
-    text = f"was asked to cancel{_caveat(run)}" if is_requested else refusal
+    text = f"was asked to cancel{_caveat(app, run)}" if is_requested else refusal
     document = {"id": run.pk, "requested": is_requested}
     output.answer(document, f"#{run.pk} {text}.", failed=not is_requested)
 
@@ -86,7 +87,8 @@ def _resume(options: Options, output: Output) -> None:
     app, run = _find_run(options)
     outcome, value, doubts = options["outcome"], _value_of(options), app.doubts_of(run)
     step = options["step"] or (doubts[0][0] if doubts else None)
-    children = options["child"] or [id for name, id in doubts if id and name == step] or None
+    in_doubt = [id for name, id in doubts if id and name == step and outcome != "reopen"]
+    children = options["child"] or in_doubt or None
     if outcome == "reopen" and not options["step"]:
         raise CommandError("reopen needs --step with the name of the failed step.")
     is_resumed = False
@@ -99,14 +101,26 @@ def _resume(options: Options, output: Output) -> None:
     run.refresh_from_db()
     left = len(app.doubts_of(run))
     if not is_resumed:
-        text = "not resumed: it has not stopped at such a step"
+        text = f"not resumed: {_refusal(run, doubts, outcome)}"
     else:
         text = f"still has calls in doubt: {left:,}" if left else "was resumed"
     document = {"id": run.pk, "stored": is_resumed, "in_doubt": left}
     output.answer(document, f"#{run.pk} {text}.", failed=not is_resumed)
 
 
-def _caveat(run: Message) -> str:
+def _refusal(run: Message, doubts: Sequence[tuple[str, int | None]], outcome: str) -> str:
+    if run.state != State.DEAD_LETTERED:
+        return f"it is {run.state}, not a dead letter"
+    if doubts:
+        return f"its step {doubts[0][0]!r} is in doubt"
+    return (
+        "it has not died of that step's failure" if outcome == "reopen" else "nothing is in doubt"
+    )
+
+
+def _caveat(app: CommandHooks, run: Message) -> str:
+    if doubts := app.doubts_of(run):
+        return f"; its step {doubts[0][0]!r} is in doubt, so continue with `mqlite resume-run`"
     return "; redrive it to continue" if run.state == State.DEAD_LETTERED else ""
 
 

@@ -1,5 +1,6 @@
 """Explain what a run waits for. The fact `step` is the name of the step at which it waits."""
 
+from dataclasses import replace
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -10,7 +11,7 @@ from ...store.rows import MessageStatus
 from ...timing import epoch_ms, iso
 from ...types import UNFINISHED, Explanation, State
 from ...verbs.inspection.explain.context import reaper_text
-from ..doubts import doubts_of
+from ..doubts import doubts_of, halfway_runs, has_parent_moved_on
 from ..models import Step
 from ..store import BATCH, CANCEL, Counts
 from .timeline import MAX_LISTED, Timeline, awaited_events
@@ -57,10 +58,16 @@ def explain(
 
 
 def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Explanation:
-    run = Message.objects.using(using).filter(pk=message.id).only("state", "errors").first()
-    if run is None or not (doubts := doubts_of(run)):
+    runs = Message.objects.using(using).only("state", "errors", "dead_letter_reason")
+    if (run := runs.filter(pk=message.id).first()) is None:
         return usual
+    if not (doubts := doubts_of(run)):
+        text = _("is no longer in doubt, and a redrive resumes it. Now: %(usual)s")
+        is_decided = run.dead_letter_reason == "InDoubt" and not has_parent_moved_on(using, run.pk)
+        return replace(usual, text=text % {"usual": usual.text}) if is_decided else usual
     children = [doubt.child for doubt in doubts if doubt.child]
+    if run.dead_letter_reason == "StepFailed" and halfway_runs(using, children[:1]).exists():
+        return usual  # it names the workflow, whose own explanation has the cause
     facts = {**usual.facts, "step": doubts[0].step, "children": children[:MAX_LISTED]}
     code = "in_doubt"
     text = _(

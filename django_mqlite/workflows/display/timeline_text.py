@@ -58,7 +58,7 @@ def show(message: Message) -> tuple[dict[str, Any], list[str]]:
                 text.append(f"In doubt: {names}. Check the effect, and use `mqlite resume-run`.")
             elif not keys["can_resume"]:
                 text.append("A redrive would end in the same way: enqueue a new run.")
-                text += [REOPEN] * (message.dead_letter_reason == "StepFailed")
+                text += [REOPEN] * any(step["status"] == "failed" for step in steps)
     return keys, text
 
 

@@ -570,3 +570,30 @@ def test_queries_of_a_decision_do_not_grow_with_the_children(outcome):
         return len(captured)
 
     assert queries(30) <= queries(2)
+
+
+@pytest.mark.rule("26.41", "26.42")
+@pytest.mark.parametrize(("outcome", "effects"), [("done", ["label"]), ("failed", ["refund"])])
+def test_child_that_ran_while_its_run_was_discarded_is_in_doubt(outcome, effects):
+    run = start(saga(lambda flow: flow.gather("parcel", [noted("ship"), noted("label")])))
+    deliver()
+    running = claim()
+    run.discard()
+    drain()
+    assert message_of(run).explain().facts["children"] == [running.pk]
+
+    assert resume(run, outcome)
+    drain()
+
+    assert done[1:] == effects
+
+
+@pytest.mark.rule("26.41")
+def test_advice_follows_the_doubt():
+    run = in_doubt("child")
+    assert "continue with `mqlite resume-run`" in mqlite("cancel-run", run.id, "--yes")
+
+    redrive(*children_of(run))
+    drain()
+
+    assert "no longer in doubt, and a redrive resumes it" in message_of(run).explain().text

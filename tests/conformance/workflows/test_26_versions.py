@@ -134,7 +134,7 @@ def test_inserted_step_in_doubt_waits_until_it_has_a_version(before):
     run = waiting_order()
     deploy(run, partial(order, before=before))
     drain(retries=False)
-    assert "reaches step 'a' without it; if that step is new, guard it" in reason_of(run)
+    assert "reaches step 'a' without it (it is older, a flag differs, or" in reason_of(run)
     assert (Group.objects.count(), Message.objects.count()) == (0, 1)
 
     deploy(run, partial(order, before=lambda flow: flow.version("a", 2) == 2 and before(flow)))
