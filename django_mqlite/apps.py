@@ -31,7 +31,7 @@ from .sqlite3.introspection import skip_collations
 from .store import VENDORS
 from .transactions.ids import advance_ids
 from .transactions.pools import track_cursors
-from .verbs.upkeep.copies import record_first_home
+from .verbs.upkeep.copies import note_loaded_row, record_first_home
 from .verbs.upkeep.loaddata import keep_ids, reserve_original_id
 
 
@@ -43,7 +43,7 @@ class MqliteConfig(AppConfig):
     def ready(self) -> None:
         # Importing the checks registers them.
         from .checks import registry  # noqa: F401, PLC0415
-        from .models import Dedup, Message  # noqa: PLC0415
+        from .models import Dedup, Message, MetaEntry  # noqa: PLC0415
 
         connect_logging()
         escape_tracebacks()
@@ -52,6 +52,8 @@ class MqliteConfig(AppConfig):
         connection_created.connect(track_cursors)
         connection_created.connect(skip_collations)
         pre_save.connect(keep_ids, sender=Message)
+        for model in (Message, MetaEntry):
+            pre_save.connect(note_loaded_row, sender=model)
         pre_save.connect(reserve_original_id, sender=Dedup)
         pre_migrate.connect(create_schema_without_migrations, sender=self)
         pre_migrate.connect(prepare_upgrade, sender=self)

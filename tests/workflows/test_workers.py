@@ -173,7 +173,7 @@ def test_child_whose_worker_is_killed_in_its_last_attempt_is_in_doubt(database):
 
 
 @pytest.mark.rule("26.42")
-def test_discarded_child_cannot_be_declared_failed_while_it_runs(database, long_grace):
+def test_discarded_child_cannot_be_declared_failed_while_running(database, long_grace):
     database.queue("default", lock_duration=HOUR)
     run = saga.enqueue(str(database.beside), "child", "go-on")
     database.start("--threads=2")

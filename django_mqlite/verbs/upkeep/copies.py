@@ -6,7 +6,7 @@ Processes that run work update the record after a single change, so two changes 
 
 import time
 from dataclasses import replace
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.db import IntegrityError, connections
 
@@ -14,13 +14,19 @@ from ...conf import get_settings
 from ...exceptions import CopiedDatabase, MessageReferenced
 from ...schema import check_schema
 from ...store import copies as store
+from ...store.rules import RUNTIME_PREFIX
 from ...transactions import write_transaction
 from ...transactions.django_internals import is_test_run
+from ...types import UNFINISHED
 from ...utils.foreign_code import get_logger
 from ..statistics.workers import live_workers
 from ..support.references import referring_tables
 from .database_file import NotPossible
 from .homes import Home, Location, location_of
+from .loaddata import Load
+
+if TYPE_CHECKING:
+    from ...models import Message
 
 logger = get_logger("django_mqlite.worker")
 
@@ -78,7 +84,9 @@ def refuse_copy(using: str) -> bool:
     if home is None:
         home = _write(using, Home.new(location))
     elif home.is_foreign(location) and not (last and last.salt == home.salt):
-        home = _take_over(using, home, location)
+        if (home := _take_over(using, home, location)) is None:
+            _accepted[using] = Accepted("", location, time.monotonic())
+            return last is None
     elif is_new and (followed := home.followed(location)) != home:
         _write(using, followed)
     _accepted[using] = Accepted(home.salt, location, time.monotonic())
@@ -92,12 +100,17 @@ def refuse_copy_when_due(using: str) -> None:
         refuse_copy(using)
 
 
-def _take_over(using: str, home: Home, location: Location) -> Home:
-    """Raise CopiedDatabase, or adopt a copy in which nothing would run again."""
+def _take_over(using: str, home: Home, location: Location) -> Home | None:
+    """Raise CopiedDatabase, or adopt a copy in which nothing would run again.
+
+    Return None for a snapshot of the server, which may also be the original behind a tunnel.
+    """
     if error := _refusal(using, home, location):
         raise error
+    if home.location.shares_storage(location) and get_settings().refuse_copies:
+        return None
     if _worker_of_original(using, home, location):
-        return home
+        return None
     if get_settings().refuse_copies:
         logger.warning(
             "database %r has a new location and SECRET_KEY, and was adopted because it has no "
@@ -112,16 +125,21 @@ def check_clearable(using: str, *, force: bool = False) -> None:
     """Raise NotPossible if the database may be the original. `force` overrules only the record."""
     home, location = _read(using), location_of(using)
     _check_not_in_use(using, home, location)
-    if not (force or (home and home.is_foreign(location))):
+    if not (home and home.is_foreign(location)):
+        cause = "it counts as a copy only if both its location and SECRET_KEY have changed"
+    elif home.location.shares_storage(location):
+        cause = "a snapshot of the server looks like the original under another address"
+    else:
+        return
+    if not force:
         raise NotPossible(
-            f"Database {using!r} ({location.address}) may be the original: it counts as a copy "
-            "only if both its location and SECRET_KEY are known to have changed. Nothing was "
+            f"Database {using!r} ({location.address}) may be the original: {cause}. Nothing was "
             "deleted. If you are sure that it is a copy, pass --force."
         )
 
 
 def clear_copy(using: str, *, force: bool = False) -> int:
-    """Delete all but the queues and subscriptions, and adopt the copy; return the messages' number.
+    """Delete all but the queues and subscriptions, and adopt the copy; count the messages.
 
     This is one transaction, because a worker would call the errbacks of half-deleted Celery tasks.
     Raises the errors of check_clearable(), and MessageReferenced.
@@ -169,6 +187,41 @@ def _worker_of_original(using: str, home: Home | None, location: Location) -> st
     if home and not home.location.shares_storage(location):
         return None
     return next((record.worker for record in live_workers(using)), None)
+
+
+class HomeLoad(Load):
+    """Keep the database's own home, unless the fixtures bring another database's work."""
+
+    table = "mqlite_meta"
+
+    def __init__(self, using: str) -> None:
+        super().__init__(using)
+        self._has_work = False
+        self._own_home: Home | None = None
+
+    def add_message(self, message: "Message") -> None:
+        self._has_work |= message.state in UNFINISHED
+
+    def add_entry(self, key: str) -> None:
+        """Note a row of mqlite_meta that is about to be saved."""
+        self._has_work |= key.startswith(RUNTIME_PREFIX)
+        if key == store.KEY:
+            self._own_home = (
+                self._own_home or _read(self.using) or Home.new(location_of(self.using))
+            )
+
+    def finish(self) -> None:
+        if self._own_home and not self._has_work:
+            _write(self.using, self._own_home)
+
+
+def note_loaded_row(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Pass a fixture's message or row of mqlite_meta to its load. A receiver of pre_save."""
+    if raw and (load := HomeLoad.current(using)):
+        if instance._meta.db_table == HomeLoad.table:
+            load.add_entry(instance.key)
+        else:
+            load.add_message(instance)
 
 
 def _read(using: str) -> Home | None:

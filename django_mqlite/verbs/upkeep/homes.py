@@ -16,8 +16,8 @@ from ...doorbell import database_path
 from ...libsql import is_libsql
 from ...store import copies as store
 
-RANDOM_KEY_CHANGES = 3
-"""After this many starts in a row with a new key, the project's key is taken to be random."""
+FILE = "file "
+"""The prefix of a file's device and inode, which identify it under every path."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,13 +28,14 @@ class Location:
     """The path, URL or server by which processes reach it. "" matches every address."""
 
     storage: list[str]
-    """Descriptions of the file or server behind the address. One of them has to match."""
+    """Descriptions of the file or server behind the address. One has to match, if there are any."""
 
     def shares_storage(self, other: Self) -> bool:
-        return not set(self.storage).isdisjoint(other.storage)
+        return not (self.storage and other.storage and set(self.storage).isdisjoint(other.storage))
 
     def matches(self, other: Self) -> bool:
-        return self.address in ("", other.address) and self.shares_storage(other)
+        is_same_file = any(text.startswith(FILE) and text in other.storage for text in self.storage)
+        return is_same_file or (self.address in ("", other.address) and self.shares_storage(other))
 
 
 def location_of(using: str) -> Location:
@@ -42,7 +43,7 @@ def location_of(using: str) -> Location:
     connection = connections[using]
     if connection.vendor == "postgresql":
         name, server = store.database_name(connection), connection.connection.info
-        storage = [f"{name} in {store.server_id(connection)}"]
+        storage = [f"{name} in {id}"] if (id := store.server_id(connection)) else []
         return Location(f"{name} on {server.host}:{server.port}", storage)
     if is_libsql(connection):
         address = str(connection.settings_dict["NAME"])
@@ -53,7 +54,9 @@ def location_of(using: str) -> Location:
     path = path.resolve()
     storage = [f"{path} on {socket.gethostname()}"]
     with suppress(OSError):  # a worker's watchdog reports a file that is gone
-        storage.append(f"{path} with inode {path.stat().st_ino}")
+        status = path.stat()
+        storage += [f"{path} with inode {status.st_ino}"]
+        storage += [f"{FILE}{status.st_dev}:{status.st_ino}"] if status.st_ino else []
     return Location(str(path), storage)
 
 
@@ -64,8 +67,6 @@ class Home:
     location: Location
     salt: str = field(default_factory=lambda: secrets.token_hex(16))
     digest: str = ""
-    key_changes: int = 0
-    """The number of starts in a row that had another key than the start before."""
 
     @classmethod
     def new(cls, location: Location) -> Self:
@@ -82,10 +83,9 @@ class Home:
                     "location": {"address": str(address), "storage": [*storage]},
                     "salt": str(salt),
                     "digest": str(digest),
-                    "key_changes": int(changes),
                 }:
                     location = Location(address, list(map(str, storage)))
-                    return cls(location=location, salt=salt, digest=digest, key_changes=changes)
+                    return cls(location=location, salt=salt, digest=digest)
         return None
 
     def to_json(self) -> str:
@@ -97,15 +97,12 @@ class Home:
         return self.digest in map(self._digest_of, [_secret_key(), *settings.SECRET_KEY_FALLBACKS])
 
     def is_foreign(self, location: Location) -> bool:
-        """Return whether both the location and the key have changed. A random key never counts."""
-        is_key_random = self.key_changes >= RANDOM_KEY_CHANGES
-        return not (self.location.matches(location) or self.has_this_key or is_key_random)
+        """Return whether both the location and the key have changed."""
+        return not (self.location.matches(location) or self.has_this_key)
 
     def followed(self, location: Location) -> Self:
         """Return the record with this location and the current key."""
-        changes = 0 if self.has_this_key else min(self.key_changes + 1, RANDOM_KEY_CHANGES)
-        digest = self._digest_of(_secret_key())
-        return replace(self, location=location, digest=digest, key_changes=changes)
+        return replace(self, location=location, digest=self._digest_of(_secret_key()))
 
     def _digest_of(self, key: str | bytes) -> str:
         """Return 32 bits, which tell keys apart but cannot identify one."""

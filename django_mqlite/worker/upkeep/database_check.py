@@ -1,4 +1,4 @@
-"""Repeat the checks of the start, because the database can be replaced under a running process."""
+"""Repeat the startup checks, because the database can be replaced under a running process."""
 
 import math
 import time

@@ -101,7 +101,7 @@ def replace_storage() -> None:
 
 
 @pytest.mark.any_database
-def test_no_process_runs_a_copy_until_it_is_cleared(copy):
+def test_no_process_runs_a_copy_before_clear_copy(copy):
     assert copy.run("migrate", **STAGING).ended_well()
     commands = [("runworker", "--burst"), ("runreaper", "--once"), ("runbroker", "--open")]
     for process in [copy.run(*command, **STAGING) for command in commands]:
@@ -117,7 +117,7 @@ def test_no_process_runs_a_copy_until_it_is_cleared(copy):
     assert copy.handled() == [own.pk]
 
 
-def test_adopted_copy_runs_its_work(copy):
+def test_adopted_copy_runs_the_unfinished_work(copy):
     assert answer("adopt-copy", "--yes")["adopted"]
     assert not answer("adopt-copy")["adopted"]
 
@@ -135,7 +135,7 @@ def test_home_that_only_migrate_has_recorded_protects_a_copy(database, settings,
 
 
 @pytest.mark.any_database
-def test_running_worker_stops_when_production_is_restored_under_it(production, move, set_constants):
+def test_running_worker_stops_when_production_is_restored(production, move, set_constants):
     of_production = home()
     move()
     set_constants({"verbs.upkeep.copies.CHECK_INTERVAL": 0})
@@ -255,16 +255,16 @@ def test_fallback_counts_as_the_same_key(copy, settings):
 
 
 @pytest.mark.any_database
-def test_project_with_random_keys_survives_a_move(production, move, settings):
+def test_keys_that_alternate_do_not_turn_the_guard_off(production, move, settings):
     production.enqueue("jobs")
-    for key in "abc":
+    for key in ("web", "worker", "web"):
         settings.SECRET_KEY = key
         start()
 
     move()
-    settings.SECRET_KEY = "d"
+    settings.SECRET_KEY = "staging"
 
-    assert not is_refused()
+    assert is_refused()
 
 
 def test_running_process_survives_a_failover_after_another_key(production, move, settings):
@@ -336,8 +336,12 @@ def test_migrate_with_another_key_and_address_does_not_stop_workers(
 
 
 @pytest.mark.postgresql_only("a file has one real path")
-def test_production_under_another_address_is_left_alone(production, settings, other_address):
-    register_worker()
+@pytest.mark.parametrize("has_worker", [True, False])
+def test_production_under_another_address_is_left_alone(
+    production, settings, other_address, has_worker
+):
+    if has_worker:
+        register_worker()
     before = home()
     other_address()
     settings.SECRET_KEY = "of a laptop"
@@ -345,10 +349,33 @@ def test_production_under_another_address_is_left_alone(production, settings, ot
     start()
     production.enqueue("jobs")
 
-    for command in ("clear-copy", "adopt-copy"):
-        with pytest.raises(CommandError, match="Worker live uses database"):
+    for command in ["clear-copy", *["adopt-copy"] * has_worker]:
+        with pytest.raises(CommandError, match="be the original"):
             mqlite(command, "--yes")
+    with pytest.raises(CopiedDatabase):  # in the running process, as after a second snapshot
+        copies.refuse_copy(ALIAS)
     assert home() == before
+
+
+@pytest.mark.sqlite_only("the location of a file")
+def test_same_file_under_another_real_path_is_not_a_copy(production, settings, tmp_path):
+    production.enqueue("jobs")
+    production.close()
+    (tmp_path / "volume").hardlink_to(production.path)  # like a container's volume on its host
+    connections[ALIAS].settings_dict["NAME"] = str(tmp_path / "volume")
+    settings.SECRET_KEY = "of the host"
+
+    with pytest.raises(CommandError, match="may be the original"):
+        mqlite("clear-copy", "--yes")
+
+
+@pytest.mark.postgresql_only("the identifier of a server")
+def test_role_that_cannot_identify_the_server_is_not_refused(production, settings, monkeypatch):
+    production.enqueue("jobs")
+    monkeypatch.setattr(copies.store, "server_id", lambda connection: "")
+    settings.SECRET_KEY = "new"
+
+    assert not is_refused()
 
 
 @pytest.mark.any_database
@@ -455,3 +482,16 @@ def test_loaded_dump_of_production_is_refused(production, move, settings, tmp_pa
     call_command("loaddata", dump, database=ALIAS, verbosity=0)
 
     assert is_refused()
+
+
+def test_fixture_without_work_does_not_make_production_a_copy(production, settings, tmp_path):
+    of_production, dump = home(), str(tmp_path / "seed.json")
+    replace_storage()
+    MetaEntry.objects.filter(key="home").update(value=home().replace('"salt": "', '"salt": "dev'))
+    call_command("dumpdata", "django_mqlite", database=ALIAS, output=dump, verbosity=0)
+    MetaEntry.objects.filter(key="home").update(value=of_production)
+    production.enqueue("jobs")
+
+    call_command("loaddata", dump, database=ALIAS, verbosity=0)
+
+    assert (home(), is_refused()) == (of_production, False)

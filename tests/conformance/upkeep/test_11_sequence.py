@@ -56,7 +56,7 @@ def behind(queue):
 
 
 @pytest.mark.parametrize("row", NAMING_ROWS)
-def test_id_of_a_deleted_message_is_not_reused_while_a_row_names_it(queue, row):
+def test_id_of_a_deleted_message_is_not_reused_while_referenced(queue, row):
     enqueue("jobs", "the run")
     execute(connection, NAMING_ROWS[row])
 

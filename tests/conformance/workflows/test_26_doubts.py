@@ -241,7 +241,7 @@ def test_interrupted_atomic_step_is_not_in_doubt(clock):
 @pytest.mark.rule("26.41")
 @pytest.mark.parametrize("is_cancelled", [False, True])
 @pytest.mark.parametrize("moment", ["before its start", "while it runs", "after a crash"])
-def test_discarded_child_is_in_doubt_if_it_was_interrupted(moment, is_cancelled):
+def test_discarded_child_is_in_doubt_after_an_interruption(moment, is_cancelled):
     run = start(saga(lambda flow: flow.call("ship", noted("ship"))))
     deliver()
     if moment != "before its start":

@@ -130,7 +130,7 @@ def catch_all(flow):
     ],
     ids=["uses the value", "writes", "enqueues", "needs the effect", "catches everything"],
 )
-def test_inserted_step_in_doubt_waits_until_it_has_a_version(before):
+def test_inserted_step_in_doubt_waits_for_a_version(before):
     run = waiting_order()
     deploy(run, partial(order, before=before))
     drain(retries=False)

@@ -320,7 +320,7 @@ def test_project_files_are_modules_outside_libraries_and_data(tmp_path, monkeypa
 
 
 @pytest.mark.rule("11.6")
-def test_site_on_a_copy_runs_without_a_worker_until_it_is_cleared(project):
+def test_site_on_a_copy_runs_without_a_worker_until_clear_copy(project):
     def manage(*arguments):
         command = [*MANAGE, "mqlite", *arguments, *SETTINGS]
         subprocess.run(command, cwd=project.directory, env=project.environment, check=True)
