@@ -88,6 +88,8 @@ def refuse_copy(using: str) -> bool:
             _accepted[using] = Accepted("", location, time.monotonic())
             return last is None
     elif is_new and (followed := home.followed(location)) != home:
+        if not home.has_this_key:
+            logger.warning("database %r is now used with another SECRET_KEY", using)
         _write(using, followed)
     _accepted[using] = Accepted(home.salt, location, time.monotonic())
     return is_new

@@ -221,7 +221,7 @@ def test_copy_without_work_is_adopted_with_a_warning(production, move, settings,
 
 
 @pytest.mark.any_database
-def test_single_changes_do_not_add_up(production, move, settings):
+def test_single_changes_do_not_add_up(production, move, settings, caplog):
     production.enqueue("jobs")
     for key in ("second", "third", "fourth", "fifth"):
         settings.SECRET_KEY = key
@@ -232,6 +232,7 @@ def test_single_changes_do_not_add_up(production, move, settings):
     move()
     settings.SECRET_KEY = "not a secret"  # a developer still has the first key
     assert is_refused()
+    assert caplog.text.count("is now used with another SECRET_KEY") == 4
 
 
 @pytest.mark.any_database
