@@ -6,6 +6,7 @@ connection are wrapped until the transaction ends.
 
 If the reply to COMMIT is lost, a receipt in the transaction shows whether it was committed. The
 task's own row cannot: it is invisible while the commit is running, and may be deleted soon after.
+The receipt is written with the task, because the caller may change its role or schema afterwards.
 """
 
 from collections.abc import Callable, Hashable
@@ -19,7 +20,7 @@ from .. import timing
 from ..connection_state import state_of
 from ..libsql import is_libsql
 from ..store import for_connection
-from ..store.postgresql.transactions import limit_idle
+from ..store.postgresql.transactions import limit_wait_for_commit, sample_time
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
@@ -29,9 +30,6 @@ from .own_connections import second_connection, short_lock_waits
 logger = get_logger("django_mqlite")
 
 Write = Callable[[], object]
-
-COMMIT_TIMEOUT = 10
-"""Seconds after which PostgreSQL rolls back a transaction whose COMMIT has not arrived."""
 
 OUTCOME_TIMEOUT = 30
 """Seconds to wait for the end of a transaction whose connection broke during its commit."""
@@ -58,19 +56,6 @@ def _is_aborted(connection: Any) -> bool:
     return bool(connection.connection.info.transaction_status.name in ("INERROR", "UNKNOWN"))
 
 
-def _write_receipt(connection: Any) -> str | None:
-    """Write a receipt in the transaction and return its token, unless the database is a file."""
-    if connection.vendor == "postgresql":
-        now = limit_idle(connection, idle=COMMIT_TIMEOUT)
-    elif is_libsql(connection):
-        now = timing.now_ms()
-    else:
-        return None
-    token = f"commit:{uuid4().hex}"
-    for_connection(connection).settle.write_commit_receipt(token, now=now)
-    return token
-
-
 def _was_rolled_back(using: str, receipt: str) -> bool:
     """Wait for the end of the receipt's transaction; return False if its outcome stays unknown."""
     try:
@@ -92,9 +77,12 @@ class PendingWrites:
         self._writes: dict[Hashable, tuple[int, Write]] = {}
         self._unwritten: set[Hashable] = set()
         """The writes that even a commit would not store, because the transaction has failed."""
-        self._receipt_in_doubt: str | None = None
-        """The receipt of a commit that the server has not answered."""
         self._is_in_test_case = is_in_test_case(connection)
+        is_remote = connection.vendor == "postgresql" or is_libsql(connection)
+        self._receipt = f"commit:{uuid4().hex}" if is_remote and not self._is_in_test_case else None
+        self._savepoints_before_receipt: int | None = None
+        """None while the transaction does not contain the receipt."""
+        self._is_commit_unanswered = False
         self._own_savepoints: set[str | None] = set()
         self._hooks = {
             "close": self._close,
@@ -114,9 +102,17 @@ class PendingWrites:
             self._unwritten.add(key)
         else:
             write()
+            self._write_receipt()
         self._writes.pop(key, None)
         self._writes[key] = savepoints, write
         self._own_savepoints.update(own_savepoints(self._connection))
+
+    def _write_receipt(self) -> None:
+        connection = self._connection
+        if self._receipt and self._savepoints_before_receipt is None:
+            now = sample_time(connection) if connection.vendor == "postgresql" else timing.now_ms()
+            for_connection(connection).settle.write_commit_receipt(self._receipt, now=now)
+            self._savepoints_before_receipt = connection.savepoint_state
 
     def _remove_hooks(self) -> None:
         state_of(self._connection).pending_writes = None
@@ -128,27 +124,31 @@ class PendingWrites:
         type(connection).savepoint_rollback(connection, savepoint)
         is_own = savepoint in self._own_savepoints or in_callers_transaction(connection.alias)
         number = int(savepoint.rpartition("x")[2])
+        if (self._savepoints_before_receipt or 0) >= number:
+            self._savepoints_before_receipt = None
         # The newest first: a loop of failing blocks must not read all earlier writes each time.
         undone = [*takewhile(lambda key: self._writes[key][0] >= number, reversed(self._writes))]
         for key in reversed(undone):
             if not is_own:  # the test has ended
                 del self._writes[key]
             elif not (connection.needs_rollback or is_lost(connection)):
-                self._repeat(key)
+                self._repeat(key, with_receipt=True)
 
     def _commit(self) -> None:
         connection = self._connection
         if _is_aborted(connection):
             self._unwritten.update(self._writes)
         elif self._writes and not connection.in_atomic_block:
-            self._receipt_in_doubt = _write_receipt(connection)
+            if connection.vendor == "postgresql":
+                limit_wait_for_commit(connection)
+            self._is_commit_unanswered = True
         try:
             type(connection).commit(connection)
         except Error as error:
             if not may_have_committed(error):
-                self._receipt_in_doubt = None
+                self._is_commit_unanswered = False
             raise
-        self._receipt_in_doubt = None
+        self._is_commit_unanswered = False
 
     def _close(self) -> None:
         """Closing ends the transaction, but Django keeps the connection until the block ends."""
@@ -168,16 +168,18 @@ class PendingWrites:
         try:
             connection.set_autocommit(*args, **options)
         finally:
-            if self._receipt_in_doubt:
-                is_committed = not _was_rolled_back(connection.alias, self._receipt_in_doubt)
+            if self._receipt and self._is_commit_unanswered:
+                is_committed = not _was_rolled_back(connection.alias, self._receipt)
             for key in [] if self._is_in_test_case else list(self._writes):
                 if not is_committed or key in self._unwritten:
                     self._repeat(key)
 
-    def _repeat(self, key: Hashable) -> None:
+    def _repeat(self, key: Hashable, *, with_receipt: bool = False) -> None:
         self._unwritten.discard(key)
         try:
             with transaction.atomic(self._connection.alias):
                 self._writes[key][1]()
+                if with_receipt:
+                    self._write_receipt()
         except Exception:  # the error that has caused the rollback must reach the caller
             logger.exception("a task or its state was rolled back and could not be stored again")

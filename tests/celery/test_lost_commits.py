@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 from celery import chord, group
 from django.db import OperationalError, connection, transaction
+from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message
 from django_mqlite.transactions import rollbacks
@@ -61,10 +62,11 @@ def send_in_broken_transaction(send):
         send()
 
 
-@pytest.mark.parametrize("lost", [COMMIT, REPLY], ids=["the commit", "its reply"])
+@pytest.mark.parametrize("lost", [COMMIT, REPLY], ids=["the commit", "the reply"])
 @pytest.mark.parametrize("kind", ["task", "savepoint", "group", "chord"])
-def test_call_is_stored_once_if_a_packet_is_lost(add, total, proxy, monkeypatch, kind, lost):
-    monkeypatch.setattr(rollbacks, "COMMIT_TIMEOUT", 0.3 if lost == COMMIT else 60)
+def test_call_is_stored_once_if_a_packet_is_lost(add, total, proxy, direct, kind, lost):
+    ((pid,),) = execute(connection, "SELECT pg_backend_pid()")
+    proxy.meanwhile = lambda: direct.sql("SELECT pg_terminate_backend(%(pid)s)", pid=pid)
     calls = [add.s(1, 1), add.s(2, 2)]
 
     def send():
@@ -81,6 +83,48 @@ def test_call_is_stored_once_if_a_packet_is_lost(add, total, proxy, monkeypatch,
     send_in_broken_transaction(send)
 
     assert [message.data["args"] for message in Message.objects.order_by("pk")] == [[1, 1], [2, 2]]
+
+
+def test_server_waits_only_ten_seconds_for_the_commit(app, add, monkeypatch):
+    app.conf.task_send_on_rollback = True
+    show, commit = "SHOW idle_in_transaction_session_timeout", connection._commit
+
+    with transaction.atomic():
+        add.delay(1, 1)
+        limits = execute(connection, show)
+        monkeypatch.setattr(
+            connection, "_commit", lambda: (limits.extend(execute(connection, show)), commit())
+        )
+
+    assert limits + execute(connection, show) == [("0",), ("10s",), ("0",)]
+
+
+@pytest.mark.parametrize("is_rolled_back", [False, True], ids=["task", "savepoint"])
+@pytest.mark.parametrize(
+    "setting", ["LOCAL search_path = tenant", "LOCAL ROLE pg_monitor", "TRANSACTION READ ONLY"]
+)
+def test_setting_after_the_call_does_not_fail_the_commit(app, add, setting, is_rolled_back):
+    app.conf.task_send_on_rollback = True
+
+    with transaction.atomic():
+        with transaction.atomic():
+            add.delay(1, 1)
+            transaction.set_rollback(is_rolled_back)
+        execute(connection, f"SET {setting}")
+
+    assert Message.objects.count() == 1
+
+
+def test_transaction_writes_one_receipt_for_all_calls(app, add):
+    app.conf.task_send_on_rollback = True
+
+    with CaptureQueriesContext(connection) as queries, transaction.atomic():
+        for is_rolled_back in (False, True, False):
+            with transaction.atomic():
+                add.delay(1, 1)
+                transaction.set_rollback(is_rolled_back)
+
+    assert sum("mqlite_settlement_receipts" in query["sql"] for query in queries) == 1
 
 
 def test_call_that_has_run_and_was_deleted_is_not_sent_again(add, proxy, direct):

@@ -37,6 +37,15 @@ def limit_idle(connection: Connection, *, idle: float) -> int:
     return int(LIMIT_IDLE.value(connection, idle=f"{idle}s"))
 
 
+# It works with any role and search path, and in a read-only transaction.
+LIMIT_WAIT_FOR_COMMIT = Statement("SET LOCAL idle_in_transaction_session_timeout = '10s'")
+
+
+def limit_wait_for_commit(connection: Connection) -> None:
+    """Make the server roll this transaction back if the COMMIT that follows does not arrive."""
+    LIMIT_WAIT_FOR_COMMIT.run(connection)
+
+
 # A setting of 0 means no limit.
 EXTEND_IDLE = Statement("""
     SELECT set_config('idle_in_transaction_session_timeout', %(idle)s, true)
