@@ -4,9 +4,10 @@ While a transaction waits for such a lock, every enqueue waits behind it. So it 
 releases the locks that it has acquired so far, and tries again after a pause.
 """
 
+import math
 import time
-from collections.abc import Callable
-from itertools import count
+from collections.abc import Callable, Sequence
+from itertools import cycle
 from typing import NamedTuple
 
 from django.db import OperationalError, transaction
@@ -15,9 +16,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 BRIEF_WAIT, PAUSE = 0.2, 1.0
 """Seconds of an attempt, and between two attempts."""
 
-LONG_WAIT, LONG_EVERY = 2.0, 20
-"""Every 20th attempt waits for 2 s. Slow transactions may always overlap, and autovacuum yields
-only to a lock that has been awaited for `deadlock_timeout`, which is 1 s by default."""
+LONG_WAIT = 3.0
+"""Seconds of a long attempt. Slow transactions may always overlap, and PostgreSQL detects a
+deadlock or cancels autovacuum only after `deadlock_timeout`, which is 1 s by default."""
 
 LOCK_NOT_AVAILABLE, DEADLOCK = "55P03", "40P01"
 
@@ -54,37 +55,47 @@ def sqlstate_of(error: BaseException) -> str | None:
     return getattr(error.__cause__, "sqlstate", None)
 
 
+def waits_of_migration(own: Timeouts) -> list[float]:
+    """Begin with brief attempts, because each one delays every enqueue of the site."""
+    longest = min(own.lock or math.inf, own.statement / 2 or math.inf)
+    return [min(wait, longest) for wait in [BRIEF_WAIT] * 19 + [LONG_WAIT]]
+
+
+def waits_of_queue_change() -> list[float]:
+    """Begin with a long attempt, because a caller is waiting and only one queue is delayed."""
+    return [LONG_WAIT] + [BRIEF_WAIT] * 7
+
+
 def with_brief_waits(
     connection: BaseDatabaseWrapper,
     attempt: Callable[[], object],
     *,
+    waits: Sequence[float],
     limit: float,
     on_wait: Callable[[], object],
     retried: tuple[str, ...] = (LOCK_NOT_AVAILABLE,),
 ) -> None:
     """Call `attempt` in a savepoint until it gets its locks; raise its error after `limit` seconds.
 
-    `on_wait` is called after the first failed attempt, and after each long one.
+    The attempts cycle through `waits`. `on_wait` is called if the first one of a cycle fails.
     """
     deadline = time.monotonic() + limit
     with transaction.atomic(connection.alias, savepoint=False):
         own = read_timeouts(connection)
-        longest = min(own.lock or LONG_WAIT, own.statement / 2 or LONG_WAIT, LONG_WAIT)
-        for number in count(1):
-            left = deadline - time.monotonic()
-            is_last, is_long = left <= LONG_WAIT + PAUSE, number % LONG_EVERY == 0
-            wait = min(longest, left if is_last or is_long else BRIEF_WAIT)
+        for number, planned in cycle(enumerate(waits)):
+            wait = min(planned, limit, max(deadline - time.monotonic(), BRIEF_WAIT))
             _set_timeouts(connection, lock=max(wait, 0.001), idle=own.idle and own.idle + PAUSE)
             try:
                 with transaction.atomic(connection.alias):
                     attempt()
                 break
             except OperationalError as error:
-                if is_last or sqlstate_of(error) not in retried:
+                left = deadline - time.monotonic()
+                if left <= 0 or sqlstate_of(error) not in retried:
                     raise
-            if number == 1 or is_long:
+            if number == 0:
                 on_wait()
-            time.sleep(PAUSE)
+            time.sleep(min(PAUSE, left))
         _set_timeouts(connection, lock=own.lock, idle=own.idle)
 
 

@@ -12,7 +12,15 @@ from django.db import OperationalError
 from django.db.migrations import RunSQL
 
 from ..exceptions import UnsupportedDatabase
-from ..lock_waits import DEADLOCK, LOCK_NOT_AVAILABLE, LONG_WAIT, sqlstate_of, with_brief_waits
+from ..lock_waits import (
+    DEADLOCK,
+    LOCK_NOT_AVAILABLE,
+    LONG_WAIT,
+    read_timeouts,
+    sqlstate_of,
+    waits_of_migration,
+    with_brief_waits,
+)
 
 SQLByVendor = Mapping[str, Sequence[str]]
 
@@ -87,9 +95,12 @@ def change_schema(connection: Any, change: Callable[[], object]) -> None:
         change()
         return
     retried = (LOCK_NOT_AVAILABLE, DEADLOCK)
+    waits = waits_of_migration(read_timeouts(connection))
     report = partial(_report_wait, connection)
     try:
-        with_brief_waits(connection, change, limit=MAX_LOCK_WAIT, on_wait=report, retried=retried)
+        with_brief_waits(
+            connection, change, waits=waits, limit=MAX_LOCK_WAIT, on_wait=report, retried=retried
+        )
     except OperationalError as error:
         if sqlstate_of(error) not in retried:
             raise

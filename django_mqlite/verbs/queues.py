@@ -19,7 +19,7 @@ from ..extensions.tasks import (
     required_queues,
 )
 from ..limits import QueueLimits, Rate
-from ..lock_waits import read_timeouts, with_brief_waits
+from ..lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..types import (
@@ -337,7 +337,7 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
 
 
 def lock_queue(connection: BaseDatabaseWrapper, name: str) -> None:
-    """Wait for open transactions that have enqueued, but delay new ones only briefly.
+    """Wait for open transactions that have enqueued, but delay new ones by at most 3 s.
 
     The connection's own timeouts limit the whole wait.
     """
@@ -347,6 +347,7 @@ def lock_queue(connection: BaseDatabaseWrapper, name: str) -> None:
     with_brief_waits(
         connection,
         partial(for_connection(connection).queues.lock_queue, name),
+        waits=waits_of_queue_change(),
         limit=min(own.lock or math.inf, own.statement or math.inf),
         on_wait=partial(logger.warning, "queue %s is in use; waiting for open transactions", name),
     )

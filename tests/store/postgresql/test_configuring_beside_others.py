@@ -4,11 +4,10 @@ import pytest
 from django.core.management import call_command
 from django.db import OperationalError, connection, transaction
 
-from django_mqlite import MigrationRequired, enqueue, enqueue_many, lock_waits, schema
+from django_mqlite import MigrationRequired, enqueue, enqueue_many, schema
 from django_mqlite.models import Message, Queue
 from tests.support.engines import execute
 from tests.support.sessions import Caller
-from tests.support.waiting import PATIENCE
 
 pytestmark = [
     pytest.mark.postgresql_only("interleaves two transactions"),
@@ -45,9 +44,7 @@ def test_options_that_senders_do_not_rely_on_change_at_once(request_in_progress,
 
 
 @pytest.mark.parametrize("verb", [enqueue, enqueue_many])
-def test_new_sender_does_not_overtake_a_change_of_the_rules(request_in_progress, verb, monkeypatch):
-    for name in ("BRIEF_WAIT", "LONG_WAIT"):
-        monkeypatch.setattr(lock_waits, name, PATIENCE)
+def test_new_sender_does_not_overtake_a_change_of_the_rules(request_in_progress, verb):
     operator, sender = Caller(), Caller()
     operator.start(lambda: Queue.objects.configure("jobs", dedup_window=60))
     operator.wait_for_lock()

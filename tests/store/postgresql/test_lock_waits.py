@@ -1,5 +1,6 @@
 """Migrations and changes of queues wait for a lock only briefly, and try again."""
 
+from threading import Barrier
 from types import SimpleNamespace
 
 import pytest
@@ -9,7 +10,10 @@ from django.db import OperationalError, connection, transaction
 from django_mqlite import enqueue, lock_waits, schema
 from django_mqlite.migrations import _vendor_sql
 from django_mqlite.models import Queue, Subscription
+from django_mqlite.store.postgresql.queues import Queues
+from django_mqlite.transactions.conflicts import TransactionConflict
 from tests.support.engines import Running, execute
+from tests.support.waiting import PATIENCE
 
 pytestmark = [
     pytest.mark.postgresql_only("interleaves two transactions"),
@@ -81,7 +85,7 @@ def test_migration_gives_up_and_changes_nothing(migrate, pauses, first, monkeypa
     monkeypatch.setattr(_vendor_sql, "MAX_LOCK_WAIT", 4)
     migrate("mqlite_celery", "zero")
     first.sql(WRITE)
-    pauses += [list] * 3
+    pauses += [list] * 4
 
     with pytest.raises(CommandError, match="could not lock its tables within 4 s"):
         migrate("mqlite_celery")
@@ -117,18 +121,18 @@ def test_every_twentieth_attempt_is_long(pauses, first):
     assert waits_of_attempts(pauses, first, 21) == ["5ms"] * 19 + ["20ms", "5ms"]
 
 
-@pytest.mark.parametrize("setting", ["lock_timeout = '3s'", "statement_timeout = '6s'"])
+@pytest.mark.parametrize("setting", ["lock_timeout = '30s'", "statement_timeout = '60s'"])
 def test_projects_timeouts_shorten_an_attempt(pauses, monkeypatch, setting):
     monkeypatch.setattr(lock_waits, "BRIEF_WAIT", 60)
     monkeypatch.setattr(lock_waits, "LONG_WAIT", 60)
-    execute(connection, f"SET {setting}")
+    execute(connection, f"RESET statement_timeout; SET {setting}")
     waits = []
 
     _vendor_sql.change_schema(
         connection, lambda: waits.extend(execute(connection, "SHOW lock_timeout"))
     )
 
-    assert waits == [("3s",)]
+    assert waits == [("30s",)]
 
 
 def test_projects_timeouts_allow_the_pause_and_are_restored(pauses, first):
@@ -147,7 +151,7 @@ def test_projects_timeouts_allow_the_pause_and_are_restored(pauses, first):
 def test_sqlmigrate_limits_the_wait(transactional_db, capsys):
     call_command("sqlmigrate", "mqlite_workflows", "0001")
 
-    assert "SET LOCAL lock_timeout = '2s';\n\nCREATE TABLE" in capsys.readouterr().out
+    assert "SET LOCAL lock_timeout = '3s';\n\nCREATE TABLE" in capsys.readouterr().out
 
 
 CHANGES = {
@@ -180,11 +184,74 @@ def test_change_of_a_queue_lets_senders_and_new_queues_pass(pauses, first, chang
 
 
 @pytest.mark.parametrize("setting", ["lock_timeout", "statement_timeout"])
-def test_projects_timeout_limits_the_whole_change_of_a_queue(pauses, first, setting):
+def test_projects_timeout_limits_the_whole_change_of_a_queue(pauses, first, setting, monkeypatch):
+    monkeypatch.setattr(lock_waits, "PAUSE", 5)
     Queue.objects.create_queue("jobs")
     first.sql(SENDER)
-    execute(connection, f"SET {setting} = '5s'")
-    pauses += [list] * 4
+    execute(connection, f"SET {setting} = '22s'")
+    pauses += [list] * 5
 
     with pytest.raises(OperationalError, match="lock timeout"):
         CHANGES["configure"]()
+
+
+@pytest.fixture
+def queue_waits(transactional_db, monkeypatch):
+    """The lock_timeout of each call that locks a queue."""
+    Queue.objects.create_queue("jobs")
+    waits, lock_queue = [], Queues.lock_queue
+
+    def record(store, name):
+        waits.extend(value for (value,) in execute(connection, "SHOW lock_timeout"))
+        lock_queue(store, name)
+
+    monkeypatch.setattr(Queues, "lock_queue", record)
+    return waits
+
+
+@pytest.mark.parametrize(("own", "wait"), [("0", "3s"), ("1min", "3s"), ("2500ms", "2500ms")])
+def test_first_attempt_of_a_change_outlasts_slow_senders(queue_waits, monkeypatch, own, wait):
+    monkeypatch.setattr(lock_waits, "time", SimpleNamespace(monotonic=lambda: 0))
+
+    with transaction.atomic():
+        execute(connection, f"SET LOCAL lock_timeout = '{own}'")
+        CHANGES["configure"]()
+
+    assert queue_waits[0] == wait
+
+
+def test_every_eighth_attempt_of_a_change_is_long(pauses, first, queue_waits):
+    first.sql(SENDER)
+    pauses += [list] * 8 + [first.commit]
+
+    CHANGES["configure"]()
+
+    assert queue_waits[:10] == ["20ms", *["5ms"] * 7, "20ms", "5ms"]
+
+
+def test_change_succeeds_at_the_end_of_the_projects_timeout(pauses, first):
+    Queue.objects.create_queue("jobs")
+    first.sql(SENDER)
+    execute(connection, "SET lock_timeout = '2500ms'")
+    pauses += [list, list, first.commit]
+
+    assert CHANGES["configure"]().dedup_window_ms == 60_000
+    assert lock_waits.time.monotonic() == 2.5
+
+
+def test_first_attempt_of_a_change_detects_a_deadlock(transactional_db, caplog, monkeypatch):
+    monkeypatch.setattr(lock_waits, "LONG_WAIT", PATIENCE)
+    Queue.objects.create_queue("jobs")
+    both_have_enqueued = Barrier(2, timeout=PATIENCE)
+
+    def change():
+        with transaction.atomic():
+            execute(connection, "SET LOCAL deadlock_timeout = '300ms'")  # above a brief attempt
+            enqueue("jobs", None)
+            both_have_enqueued.wait()
+            CHANGES["configure"]()
+
+    errors = [thread.end() for thread in (Running(change), Running(change))]
+
+    assert {type(error) for error in errors} == {TransactionConflict, type(None)}
+    assert caplog.messages == []
