@@ -40,3 +40,24 @@ def reads() -> Iterator[list[Read]]:
 
     with connection.execute_wrapper(count):
         yield collected
+
+
+ROWS_READ = """
+    SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
+     WHERE relname LIKE 'mqlite_messages%'
+"""
+
+
+def work_of(function):
+    """Return the rows that PostgreSQL reads, or SQLite's instructions divided by ten."""
+    if connection.vendor == "postgresql":
+        ((before,),) = execute(connection, ROWS_READ)
+        function()
+        return execute(connection, ROWS_READ)[0][0] - before
+    steps = []
+    connection.connection.set_progress_handler(lambda: steps.append(1), 10)
+    try:
+        function()
+    finally:
+        connection.connection.set_progress_handler(None, 0)
+    return len(steps)

@@ -20,7 +20,7 @@ from django.contrib.contenttypes.models import ContentType
 from django.core import signing
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import OperationalError
-from django.db.models import Max, QuerySet
+from django.db.models import F, Max, QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
@@ -103,13 +103,13 @@ class BulkProgress:
     def next_batch(self, matching: QuerySet[Message], action: Action) -> list[Message]:
         """Return those of the next messages that still match."""
         ids = self.ids[: _batch_size(action)]
-        batch = matching.filter(action.condition, pk__in=ids, state__in=action.states)
+        batch = matching.filter(action.condition, state__in=action.states)
         if _is_for_dead_letters(action):
             batch = batch.filter(finished_at__lte=self.until)
         elif State.LOCKED in action.states:
             # A lease that began later is not one that the user has confirmed to end.
             batch = batch.exclude(state=State.LOCKED, locked_at__gt=self.due)
-        rows = {row.pk: row for row in batch.order_by().only("queue", "lock_token")}
+        rows = {row.pk: row for row in _by_primary_key(batch, ids).only("queue", "lock_token")}
         return [rows[id] for id in ids if id in rows]
 
     def after(self, action: Action, count: BulkCount, rate: float | None) -> Self:
@@ -120,6 +120,18 @@ class BulkProgress:
             done=self.done + count,
             due=self.due + int(count * 1000 / rate) if rate else self.due,
         )
+
+
+def _by_primary_key(matching: QuerySet[Message], ids: Sequence[int]) -> QuerySet[Message]:
+    """Return the matching messages with these ids, without reading any others.
+
+    A planner may prefer the index of a queue and a state, and scan it for every batch. No index can
+    serve the filters once they are joined by OR to a condition that is never true.
+    """
+    nothing = QuerySet(matching.model).filter(pk__lt=F("pk"))
+    if matching.query.distinct:  # Django combines only query sets that agree on this
+        nothing = nothing.distinct(*matching.query.distinct_fields)
+    return (matching | nothing).filter(pk__in=ids).order_by()
 
 
 def _encoded(ids: Sequence[int]) -> str:

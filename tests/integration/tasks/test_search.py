@@ -13,6 +13,7 @@ from django_mqlite.types import Page
 from django_mqlite.verbs.support import batches, task_names
 from tests.support.engines import execute
 from tests.support.extensions import without_tasks
+from tests.support.reads import work_of
 
 from . import calls
 
@@ -187,27 +188,6 @@ def test_unclear_task_changes_nothing(verb, known):
         with pytest.raises(error, match=text):
             VERBS[verb](task=task)
     assert changed() == []
-
-
-ROWS_READ = """
-    SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
-     WHERE relname LIKE 'mqlite_messages%'
-"""
-
-
-def work_of(function):
-    """Return the rows that PostgreSQL reads, or SQLite's instructions divided by ten."""
-    if connection.vendor == "postgresql":
-        ((before,),) = execute(connection, ROWS_READ)
-        function()
-        return execute(connection, ROWS_READ)[0][0] - before
-    steps = []
-    connection.connection.set_progress_handler(lambda: steps.append(1), 10)
-    try:
-        function()
-    finally:
-        connection.connection.set_progress_handler(None, 0)
-    return len(steps)
 
 
 @pytest.mark.parametrize("is_analyzed", [False, True])

@@ -3,11 +3,15 @@
 import random
 
 import pytest
+from django.db import connection
 
 from django_mqlite.admin.messages import bulk_actions
+from django_mqlite.admin.messages.actions import DISCARD, PURGE
 from django_mqlite.admin.messages.bulk_actions import BulkProgress
 from django_mqlite.models import DeadLetter, Message
 from tests.integration.admin.pages import MESSAGES, act, hidden_in, text_after, text_of
+from tests.support.engines import execute
+from tests.support.reads import work_of
 from tests.support.verbs import (
     activate,
     claim_one,
@@ -119,3 +123,26 @@ def test_page_counts_only_the_messages_that_fit(operator, queue, monkeypatch):
 
     assert [text for text in ("Purge 2 dead", "jobs: 2", "More messages") if text not in page] == []
     assert DeadLetter.objects.get() == newest
+
+
+@pytest.mark.not_on_libsql("counts SQLite's steps")
+@pytest.mark.parametrize("is_distinct", [False, True])
+@pytest.mark.parametrize("action", [PURGE, DISCARD], ids=["dead letters", "active"])
+def test_batch_reads_only_the_counted_messages(queue, action, is_distinct):
+    def work_after_adding(count):
+        ids = [m.pk for m in Message.objects.enqueue_many("jobs", [None] * count)]
+        if action is PURGE:
+            Message.objects.discard_many(ids)
+        progress, batch = BulkProgress.start(ids[:100]), []
+        work = work_of(lambda: batch.extend(progress.next_batch(matching, action)))
+        assert [message.pk for message in batch] == ids[:100]
+        return work
+
+    matching = Message.objects.filter(queue="jobs", state=action.states[0])
+    matching = matching.distinct() if is_distinct else matching
+    if connection.vendor == "postgresql":
+        execute(connection, "SET LOCAL enable_seqscan = off")  # the table is small
+
+    few, many = work_after_adding(100), work_after_adding(900)
+
+    assert many < 2 * few
