@@ -340,8 +340,8 @@ def test_full_disk_is_raised_only_if_the_transaction_is_lost(clock, make_queue):
 
 
 @pytest.mark.rule("16.6")
-def test_coroutine_in_a_worker_may_call_the_synchronous_method(clock, message, monkeypatch):
-    monkeypatch.setattr(type(message.delivery), "is_in_worker", True)
+def test_coroutine_in_a_worker_may_call_the_synchronous_method(clock, message):
+    message.delivery.start(None)
 
     async def report():
         message.set_progress(1, "done")
@@ -350,3 +350,19 @@ def test_coroutine_in_a_worker_may_call_the_synchronous_method(clock, message, m
     LeaseRenewer("default", SimpleNamespace(running=[message])).poll()
 
     assert progress_of(message)["text"] == "done"
+
+
+@task(takes_context=True)
+async def report_synchronously(context):
+    seen.append("ran")
+    context.set_progress(1)
+
+
+@pytest.mark.rule("16.6")
+def test_async_task_under_drain_may_call_the_synchronous_method(clock, default_queue):
+    result = report_synchronously.enqueue()
+
+    drain("default")
+
+    result.refresh()
+    assert (seen, result.status, result.progress["fraction"]) == (["ran"], "SUCCESSFUL", 1)
