@@ -64,7 +64,7 @@ def test_models_need_no_further_migration(capsys):
 
 
 @pytest.mark.parametrize("label", ["django_mqlite", "mqlite_workflows", "mqlite_celery"])
-def test_each_migration_takes_its_locks_in_one_repeatable_operation(label):
+def test_each_migration_takes_all_locks_in_one_repeatable_operation(label):
     """Django's operations, or a second one, would stop all enqueues while they wait for a lock."""
     for migration in package_migrations(label):
         (operation,) = migration.operations

@@ -103,7 +103,7 @@ def test_prune_with_a_limit_does_not_move_on_to_the_next_result(make_queue, repl
 
 
 @pytest.mark.parametrize("command", [("purge", "jobs", "--all"), ("redrive", "jobs")])
-def test_dead_letter_of_the_same_millisecond_is_spared(queue, clock, reply, command):
+def test_dead_letter_of_the_same_millisecond_is_kept(queue, clock, reply, command):
     late, counted = enqueue_and_claim("jobs"), dead_letter("jobs")
     reply("y\n", meanwhile=lambda: late.reject("New"))
 
@@ -113,7 +113,7 @@ def test_dead_letter_of_the_same_millisecond_is_spared(queue, clock, reply, comm
 
 
 @pytest.mark.parametrize("command", [("purge", "jobs", "--all"), ("redrive", "jobs")])
-def test_dead_letter_that_fails_again_during_the_question_is_spared(queue, clock, reply, command):
+def test_dead_letter_that_fails_again_during_the_question_is_kept(queue, clock, reply, command):
     def fail_again():
         DeadLetter.objects.redrive([letter.pk])
         clock.advance(1)

@@ -74,7 +74,7 @@ def test_migration_lets_senders_pass(migrate, pauses, first, second, capsys, app
         assert f"    process {pid}, idle in transaction, open for 00:" in capsys.readouterr().err
 
 
-def test_migration_releases_its_first_lock_while_it_waits(migrate, pauses, first, second):
+def test_migration_releases_earlier_locks_while_waiting(migrate, pauses, first, second):
     first.sql("BEGIN; SELECT count(*) FROM mqlite_steps")
     pauses += [lambda: write_at_once(second), first.commit]
 

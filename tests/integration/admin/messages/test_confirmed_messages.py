@@ -59,7 +59,7 @@ def test_messages_that_become_due_are_not_discarded_instead(operator, queue, clo
         ("redrive", "", lambda message: message.reject("Broken"), "dead_lettered"),
     ],
 )
-def test_message_that_matches_only_later_is_spared(
+def test_message_that_matches_only_later_is_kept(
     operator, make_queue, clock, action, query, settle, state
 ):
     make_queue("jobs", retain_completed=60)
@@ -74,7 +74,7 @@ def test_message_that_matches_only_later_is_spared(
     assert state_of(counted) != state
 
 
-def test_selected_message_that_was_not_counted_is_spared(operator, queue):
+def test_selected_message_that_was_not_counted_is_kept(operator, queue):
     late, counted = enqueue_and_claim("jobs"), deferred("jobs")
     page = text_of(act(operator, MESSAGES, "activate", late, counted))
     late.defer()
