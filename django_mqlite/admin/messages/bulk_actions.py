@@ -128,7 +128,7 @@ def _by_primary_key(matching: QuerySet[Message], ids: Sequence[int]) -> QuerySet
     A planner may prefer the index of a queue and a state, and scan it for every batch. No index can
     serve the filters once they are joined by OR to a condition that is never true.
     """
-    nothing = QuerySet(matching.model).filter(pk__lt=F("pk"))
+    nothing: QuerySet[Message] = QuerySet(matching.model).filter(pk__lt=F("pk"))
     if matching.query.distinct:  # Django combines only query sets that agree on this
         nothing = nothing.distinct(*matching.query.distinct_fields)
     return (matching | nothing).filter(pk__in=ids).order_by()
