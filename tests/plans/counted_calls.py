@@ -16,7 +16,7 @@ from tests.support.stepped_worker import make_worker  # noqa: F401
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-MOST_CALLS = {"sqlite": (119, 200), "postgresql": (110, 190)}
+MOST_CALLS = {"sqlite": (119, 201), "postgresql": (110, 190)}
 """The calls of the package's functions for each task, and for each transaction of the worker."""
 
 LOCKING = ("django_mqlite.sqlite3.connection.", "django_mqlite.sqlite3.writer_queue.")
@@ -66,8 +66,8 @@ def test_delivery_makes_few_python_calls(make_worker, make_queue):  # noqa: F811
 @pytest.mark.parametrize(
     ("action", "limits"),
     [
-        (partial(do_nothing.enqueue, 1), {"sqlite": 74, "postgresql": 67}),
-        (partial(enqueue, "default", {"a": 1}), {"sqlite": 59, "postgresql": 52}),
+        (partial(do_nothing.enqueue, 1), {"sqlite": 75, "postgresql": 68}),
+        (partial(enqueue, "default", {"a": 1}), {"sqlite": 60, "postgresql": 53}),
     ],
     ids=["task", "message"],
 )

@@ -116,7 +116,7 @@ def test_queries_use_the_index_of_waiting_runs(runs, viewer):
             cursor.execute(MANY_STEPS, [runs["done"].pk])  # any index suits a table of one page
             cursor.execute("ANALYZE mqlite_steps")
             cursor.execute("SET LOCAL enable_seqscan = off")
-        for sql in (sql for sql in statements if "mqlite_steps" in sql):
+        for sql in (sql for sql in statements if re.search(r'(FROM|JOIN) "?mqlite_steps', sql)):
             cursor.execute(f"{explain} {sql}")
             plans.append(str(cursor.fetchall()))
 

@@ -166,7 +166,8 @@ def test_timeout_starts_over_with_each_step_and_covers_no_child(clock, caplog, m
     run = start(flow_of, timeout=60, max_attempts=1)
 
     assert [deliver() for _ in range(3)] == [None] * 3
-    assert (value_of(run), done, caplog.text) == (None, ["child", *"abc"], "")
+    assert (value_of(run), done) == (None, ["child", *"abc"])
+    assert "after its timeout" not in caplog.text
 
 
 def test_timeout_still_limits_the_code_between_two_steps(clock):

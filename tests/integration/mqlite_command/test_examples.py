@@ -9,7 +9,7 @@ from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.verbs.upkeep.homes import Home, Location
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
-from tests.support.runs import any_workflow
+from tests.support.runs import any_workflow, deliver, lose_leases, start
 from tests.support.verbs import claim_ids, claim_one, state_of
 from tests.support.workers import ALIAS
 
@@ -71,11 +71,15 @@ def test_example_runs(shop, reply, monkeypatch, name):
     monkeypatch.setattr(SLEEP, stop)
     if name in ("send-event", "cancel-run"):
         any_workflow.using(queue_name="orders").enqueue(0)
+    if name == "resume-run":
+        Queue.objects.create_queue("default", max_delivery_count=1)
+        start(lambda flow: flow.step("ship", lose_leases))
+        deliver()
     if name in ("export", "import"):
         claim_one("orders").reject("Broken", error=KeyError("id"))
         Path("dead.jsonl").write_text(mqlite("export", "orders"), encoding="utf-8")
     if name in ("clear-copy", "adopt-copy"):
-        home = Home(location=Location("production", []))
+        home = Home(location=Location("production", ["elsewhere"]))
         MetaEntry.objects.create(key="home", value=home.to_json())
     reply("y\n")
     _program, *arguments = shlex.split(SUBCOMMANDS[name].example)
