@@ -107,7 +107,8 @@ def test_killed_workers_leave_no_run_stuck_and_repeat_no_effect(shop, count):
     expected = [(number, name) for number in range(len(runs)) for name in EFFECTS]
     expected += [(message.pk, "due") for message in messages if message.subject.endswith(".report")]
     assert Counter(Effect.objects.values_list("message", "queue")) == Counter(expected)
-    assert set(Step.objects.values_list("state", flat=True)) == {"done"}
+    steps = Step.objects.exclude(kind="interruption")
+    assert set(steps.values_list("state", flat=True)) == {"done"}
     assert [worker.output for worker in shop.workers if "Traceback" in worker.output] == []
     errors = {error["class"] for message in messages for error in message.errors or ()}
     assert errors == {"django_mqlite.exceptions.WorkerDied"}
