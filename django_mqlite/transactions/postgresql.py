@@ -19,6 +19,7 @@ from django.dispatch import receiver
 from .. import timing
 from ..connection_state import state_of
 from ..cursor_instrumentation import is_unobserved
+from ..lock_waits import sqlstate_of
 from ..store.postgresql.transactions import (
     extend_idle,
     limit_idle,
@@ -118,11 +119,11 @@ def _translated_errors() -> Iterator[None]:
     try:
         yield
     except OperationalError as error:
-        if not isinstance(error, TransactionConflict) and _sqlstate(error) in CONFLICTS:
+        if not isinstance(error, TransactionConflict) and sqlstate_of(error) in CONFLICTS:
             raise TransactionConflict(str(error).partition("\n")[0]) from error
         raise
     except InternalError as error:
-        if _sqlstate(error) == READ_ONLY:
+        if sqlstate_of(error) == READ_ONLY:
             raise OperationalError(*error.args) from error  # the class that SQLite raises
         raise
 
@@ -130,10 +131,6 @@ def _translated_errors() -> Iterator[None]:
 def yield_to_other_writers(connection: "Connection") -> AbstractContextManager[None]:
     """Do not pause: other writers do not wait for this one."""
     return nullcontext()
-
-
-def _sqlstate(error: BaseException) -> str | None:
-    return getattr(error.__cause__, "sqlstate", None)
 
 
 def _now(connection: "Connection", *, is_outermost: bool) -> int:

@@ -1,7 +1,7 @@
 """Find the steps and children that are *in doubt*: they may have had their effect, or not.
 
-That is so if an attempt was interrupted and none has succeeded. A later attempt that fails proves
-nothing: it may fail because the carrier is down, or just because the parcel is already shipped.
+Work is in doubt if an attempt was interrupted and none has succeeded. A later failure proves
+nothing: the carrier may be down, or may refuse the parcel because it is already shipped.
 """
 
 import json
@@ -22,7 +22,7 @@ from ..utils.error_text import stored_failures
 from ..verbs.support.batches import BATCH as QUERY_SIZE
 from .journal import Journal
 from .models import Step
-from .redrives import IS_DECIDED, interrupted_runs
+from .redrives import IS_DECIDED, has_begun_work, interrupted_runs
 from .run_state import RunState
 from .store import BATCH, IN_DOUBT, INTERRUPTION, STATE, Row
 
@@ -177,7 +177,7 @@ def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iter
     for id, value in errors.items():
         error = _error_of(value)
         if id in runs:
-            if error.get("reason") == "Discarded" and _has_worked(using, id, runs[id]):
+            if error.get("reason") == "Discarded" and has_begun_work(using, id, runs[id]):
                 yield id
         elif error.get(HALFWAY):  # an operator has purged it, to give up on it
             continue
@@ -189,13 +189,8 @@ def _is_workflow(properties: object) -> bool:
     return isinstance(properties, dict) and properties.get(WORKFLOW_ROLE) == "run"
 
 
-def _has_worked(using: str, run: int, state: RunState) -> bool:
-    gathers = Step.objects.using(using).filter(run=run, kind="gather")
-    return bool(state.ordinal or state.restarts) or gathers.exists()
-
-
 def _is_interruption(error: Mapping[str, Any]) -> bool:
-    """Take an entry of a message's `errors`, whose class has a module, or the value of a child."""
+    """Return whether an entry of `errors`, or the value of a child, records an interruption."""
     module, _, name = (error.get("class") or "").rpartition(".")
     if name == "TimeoutError":
         return TIMED_OUT in (error.get("message") or "")

@@ -60,14 +60,19 @@ def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
         letters = _dead_letters(using, list(states))
         letters = letters.exclude(dead_letter_reason="Discarded")
         for run, error_class in letters.values_list("pk", "error_class"):
-            state, gathers = RunState.from_json(states[run]), steps.filter(kind="gather", run=run)
-            has_begun = state.ordinal or state.restarts
-            has_worked = error_class in ACCIDENTS and (has_begun or gathers.exists())
+            state = RunState.from_json(states[run])
+            has_worked = error_class in ACCIDENTS and has_begun_work(using, run, state)
             recorded = steps.filter(run=run, name__in=state.interrupted or ())
             is_in_doubt = recorded.count() < len(state.interrupted or ())
             if state.owes_compensation or has_worked or is_in_doubt:
                 runs.add(run)
     return sorted(runs)
+
+
+def has_begun_work(using: str, run: int, state: RunState) -> bool:
+    """Return whether the run has called the function of a step, or enqueued a child."""
+    gathers = Step.objects.using(using).filter(run=run, position=0, kind="gather")
+    return bool(state.ordinal or state.restarts) or gathers.exists()
 
 
 def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[int]:
