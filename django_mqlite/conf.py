@@ -96,6 +96,7 @@ class Settings:
     encoder: type[JSONEncoder] | None = None
     admin_body: Callable[..., Any] | None = None
     admin_masked_keys: tuple[str, ...] = ()
+    health_max_age_ms: int = 60_000
     listen: bool | Mapping[str, Any] = True
     refuse_copies: bool = True
     reuse_sessions: bool = True
@@ -455,6 +456,7 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "ENCODER": ("encoder", _encoder),
     "EXCLUDE_MODULES": ("exclude_modules", _module_patterns),
     "HANDLERS": ("handlers", partial(_modules, "handlers")),
+    "HEALTH_MAX_AGE": ("health_max_age_ms", _duration(1_000)),
     "LISTEN": ("listen", _listen),
     "MAIL_BACKEND": ("mail_backend", _mail_backend),
     "MAIL_OPTIONS": ("mail_options", _mail_options),

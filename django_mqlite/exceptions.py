@@ -151,11 +151,16 @@ class TopicNotFound(MqliteError):
 class ScheduleNotFound(MqliteError):
     """The project has no recurring schedule with this name."""
 
-    def __init__(self, name: str, known: Iterable[str] = ()) -> None:
+    def __init__(self, name: str, known: Iterable[str] = (), import_error: str = "") -> None:
         self.name = name
+        advice = (
+            f"A broken module may declare it. {import_error}"
+            if import_error
+            else "Declare it in MQLITE['SCHEDULES'] or with @periodic, or call "
+            "Schedule.objects.create_schedule()."
+        )
         super().__init__(
-            f"There is no schedule {name!r}.{suggestion_sentence(name, known)} Declare it in "
-            "MQLITE['SCHEDULES'] or with @periodic, or call Schedule.objects.create_schedule()."
+            f"There is no schedule {name!r}.{suggestion_sentence(name, known)} {advice}"
         )
 
 

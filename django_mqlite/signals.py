@@ -49,6 +49,13 @@ messages_purged = Signal()
 """Dead letters were purged, or a queue was emptied. Sent once per batch, with only `count` and
 `using` set."""
 
+problem_began = Signal()
+"""Work has stopped for longer than MQLITE['HEALTH_MAX_AGE']. Sent once by one worker, with only
+`using` and `problem`, which has `code`, `text`, `advice`, `queue`, `task` and `schedule`."""
+
+problem_ended = Signal()
+"""A problem has ended. Sent once by one worker, with the same arguments as when it began."""
+
 logger = get_logger("django_mqlite")
 
 

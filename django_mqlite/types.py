@@ -275,6 +275,8 @@ class WorkerRecord:
     `supervisor_pid`: 0, except for a child of `--processes` in version 0.3 or earlier.
     `queue_slots`: how many of the `slots` belong to single queues; the other queues share the rest.
     `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
+    `import_errors`: the errors of the modules with tasks or schedules that it cannot import.
+    `alerts`: it can check for problems and announce them.
     """
 
     worker: str
@@ -292,6 +294,8 @@ class WorkerRecord:
     supervisor_pid: int = 0
     queue_slots: Mapping[str, int] = field(default_factory=dict, hash=False)
     unknown_tasks: tuple[str, ...] = ()
+    import_errors: tuple[str, ...] = ()
+    alerts: bool = False
 
 
 class TaskWarning(NamedTuple):

@@ -48,8 +48,8 @@ class CeleryExtension(Extension):
     def schedules(self) -> list[Schedule]:
         return list({schedule.name: schedule for schedule in beat_schedules().values()}.values())
 
-    def may_lack_schedules(self) -> bool:
-        return any(map(import_tasks, celery_apps()))
+    def import_errors(self) -> list[Exception]:
+        return [error for app in celery_apps() for error in import_tasks(app)]
 
     def before_deleting_queue(self, using: str, queue: str) -> None:
         """Discard running tasks: the deletion of a locked message would count as its completion."""

@@ -9,22 +9,18 @@ from pathlib import Path
 from typing import Any
 
 from django.core.checks import run_checks
-from django.db import connections
 
 from ..formatting import printable
 from ..sqlite3.driver import has_wal_reset_bug
-from ..transactions import ids
-from ..verbs.health import (
-    FAILING,
-    LATE,
-    OVERDUE,
-    STUCK,
-    UNSERVED,
-    Health,
-    health,
-    lag_problems,
-    transaction_problems,
-    wal_problems,
+from ..types import TaskWarning
+from ..verbs.health import LOW_DISK, health, refusal_problems
+from ..verbs.health.problems import (
+    COPY,
+    LOW_DISK_SPACE,
+    OLD_TRANSACTION,
+    SEQUENCE_BEHIND,
+    WAL_TOO_LARGE,
+    Problem,
 )
 from ..verbs.inspection.task_warnings import LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT
 from ..verbs.upkeep.database_file import find_damage, unused_bytes
@@ -77,10 +73,13 @@ def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     """
     database = storage(using)
     current = health(using)
+    problems = [problem for problem in current.found if problem.code not in (COPY, SEQUENCE_BEHIND)]
+    problems = [*refusal_problems(using, thorough=True), *problems]
+    named = {problem.message for problem in problems}
     findings = [
         *_check_findings(using),
-        *_copy_findings(using, current),
-        *_health_findings(current),
+        *(_finding(problem, database) for problem in problems),
+        *(_warning(warning) for warning in current.task_warnings if warning.id not in named),
     ]
     thorough = thorough and isinstance(database, DatabaseFile) and not database.address
     if isinstance(database, DatabaseServer):
@@ -88,9 +87,8 @@ def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     elif not database.address:
         findings += [
             *(_damage_findings(using) if thorough else ()),
-            *_wal_findings(database),
             *_page_findings(database),
-            *_disk_findings(database, current),
+            *_disk_findings(database, current.disk_free),
         ]
     return Diagnosis(
         findings=tuple(sorted(findings, key=lambda finding: finding.level)),
@@ -121,17 +119,18 @@ def _check_findings(using: str) -> Iterator[Finding]:
             )
 
 
-def _copy_findings(using: str, current: Health) -> Iterator[Finding]:
-    if current.copy:
-        yield Finding(
-            level="error",
-            id="copied_database",
-            text=str(current.copy),
-            advice="If processes of one site differ in both SECRET_KEY and the database's address, "
-            "set MQLITE['REFUSE_COPIES'] to False.",
-        )
-    for problem in lag_problems(ids.find_lag(connections[using])):
-        yield Finding(level="error", id="sequence_behind", text=problem, advice=ids.ADVICE)
+def _finding(problem: Problem, database: DatabaseFile | DatabaseServer) -> Finding:
+    """Return the finding of a problem. It is an error only if no worker can overcome it."""
+    is_error = problem.code in (COPY, SEQUENCE_BEHIND, LOW_DISK_SPACE)
+    has_own_id = is_error or problem.code in (WAL_TOO_LARGE, OLD_TRANSACTION)
+    path = database.path if isinstance(database, DatabaseFile) else None
+    is_expected = problem.code == WAL_TOO_LARGE and path is not None and _has_litestream(path)
+    return Finding(
+        level="error" if is_error else "warning",
+        id=problem.code if has_own_id else "unhealthy",
+        text=printable(problem.text),
+        advice=LITESTREAM_ADVICE if is_expected else printable(problem.advice),
+    )
 
 
 def _damage_findings(using: str) -> Iterator[Finding]:
@@ -145,19 +144,11 @@ def _damage_findings(using: str) -> Iterator[Finding]:
         )
 
 
-def _wal_findings(file: DatabaseFile) -> Iterator[Finding]:
-    for problem in wal_problems(file.wal_size):
-        advice = (
-            "A long read transaction prevents checkpoints: end long transactions and close "
-            "unused shells."
-        )
-        if file.path is not None and _has_litestream(file.path):
-            advice = (
-                "Litestream controls the checkpoints of this file, and by default lets the log "
-                "grow to about 500 MB. To truncate it earlier, set `truncate-page-n: 20000` for "
-                "this database in litestream.yml. If it keeps growing, check Litestream's output."
-            )
-        yield Finding(level="warning", id="large_wal", text=problem, advice=advice)
+LITESTREAM_ADVICE = (
+    "Litestream controls the checkpoints of this file, and by default lets the log grow to about "
+    "500 MB. To truncate it earlier, set `truncate-page-n: 20000` for this database in "
+    "litestream.yml. If it keeps growing, check Litestream's output."
+)
 
 
 def _has_litestream(path: Path) -> bool:
@@ -182,11 +173,10 @@ def _page_findings(file: DatabaseFile) -> Iterator[Finding]:
         )
 
 
-def _disk_findings(file: DatabaseFile, current: Health) -> Iterator[Finding]:
-    free = current.disk_free
-    if free is not None and (current.is_disk_low or free < file.size):
+def _disk_findings(file: DatabaseFile, free: int | None) -> Iterator[Finding]:
+    if free is not None and LOW_DISK <= free < file.size:
         yield Finding(
-            level="error" if current.is_disk_low else "warning",
+            level="warning",
             id="low_disk_space",
             text=f"The disk has {free:,} bytes left; the file has {file.size:,} bytes.",
             advice="Free disk space: a full disk makes every enqueue fail, and a backup or a full "
@@ -196,13 +186,6 @@ def _disk_findings(file: DatabaseFile, current: Health) -> Iterator[Finding]:
 
 def _server_findings(server: DatabaseServer) -> Iterator[Finding]:
     facts = server.facts
-    for problem in transaction_problems(facts.oldest_transaction):
-        yield Finding(
-            level="warning",
-            id="long_transaction",
-            text=problem,
-            advice="Find it in pg_stat_activity by xact_start, or in pg_prepared_xacts; end it.",
-        )
     if not facts.autovacuum:
         yield Finding(
             level="warning",
@@ -230,30 +213,18 @@ def _server_findings(server: DatabaseServer) -> Iterator[Finding]:
 
 
 ADVICE = {
-    UNSERVED: "Start `manage.py runworker`.",
-    LATE: "Check why its handlers are slow, or start more workers.",
-    STUCK: "Read `manage.py mqlite why` about the message that the others wait for; run it now, "
-    "activate it or discard it.",
-    OVERDUE: "Start `manage.py runworker` or `manage.py runreaper` with the current code.",
-    FAILING: "Correct the schedule or its task; `manage.py mqlite schedules NAME` shows it.",
     LONG_RUNNING: "`manage.py mqlite why` shows where it is. A `timeout` would end such calls.",
     UNKNOWN_TASK: "Restart the workers with code that has the task, or discard its calls. If you "
     "have renamed a Django task, list its old name in `former_names`.",
     UNUSED_EVENT: "If the sender has misspelled the name, correct it and use `manage.py mqlite "
     "send-event`. An event for a later step needs no action.",
 }
-"""The advice for each problem of a queue, a schedule or a call."""
+"""The advice for each warning about a call."""
 
 
-def _health_findings(current: Health) -> Iterator[Finding]:
-    queues, schedules = current.queue_problems, current.schedule_problems
-    problems = [(problem.code, problem.text) for problem in queues]
-    problems += [(problem.code, problem.text) for problem in schedules]
-    for code, text in problems:
-        yield Finding(level="warning", id="unhealthy", text=text, advice=ADVICE[code])
-    for warning in current.task_warnings:
-        text = printable(str(warning))
-        yield Finding(level="warning", id=warning.code, text=text, advice=ADVICE[warning.code])
+def _warning(warning: TaskWarning) -> Finding:
+    text = printable(str(warning))
+    return Finding(level="warning", id=warning.code, text=text, advice=ADVICE[warning.code])
 
 
 def facts(diagnosis: Diagnosis) -> dict[str, Any]:

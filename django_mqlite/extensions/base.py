@@ -99,9 +99,9 @@ class Extension:
         """Return the schedules that it declares, each with its `enqueue_call`."""
         return ()
 
-    def may_lack_schedules(self) -> bool:
-        """Return whether a module that may declare schedules could not be imported."""
-        return False
+    def import_errors(self) -> Iterable[Exception]:
+        """Return the errors of the modules with its tasks or schedules that are broken."""
+        return ()
 
     # Messages with the property WORKFLOW_ROLE
 

@@ -4,6 +4,7 @@ Every process imports the same modules: the handler modules, the task modules an
 URLconf is among them because the web server and Django's system checks import it in any case.
 """
 
+import re
 import traceback
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -153,21 +154,36 @@ def _imported(name: str) -> ModuleType | None:
         return None
 
 
-@cache
 def _is_required(handler_module: str) -> bool:
     """Return whether the module is listed in the settings, or its source names this package.
 
     Many apps have a `handlers` module for another purpose, such as signal receivers.
     """
-    if get_settings().handlers is not None:
+    return get_settings().handlers is not None or _mentions(handler_module, rb"django_mqlite")
+
+
+def declares_work(module: str) -> bool:
+    """Return whether a module seems to have tasks or schedules for this package's workers.
+
+    The `tasks` module of an app may be meant for another queue, which need not be installed.
+    """
+    is_listed = module in (get_settings().task_modules or ())
+    return is_listed or _mentions(module, rb"django_mqlite|django[._]tasks")
+
+
+@cache
+def _mentions(module: str, pattern: bytes) -> bool:
+    """Return whether the source of the module matches the pattern, or cannot be read."""
+    try:
+        spec = find_spec(module)
+    except Exception:  # noqa: BLE001 - it imports the parent package
         return True
-    spec = find_spec(handler_module)
     if spec is None or spec.origin is None:
         return True
     file = Path(spec.origin)
     files = file.parent.rglob("*.py") if spec.submodule_search_locations else [file]
     try:
-        return any(b"django_mqlite" in file.read_bytes() for file in files)
+        return any(re.search(pattern, file.read_bytes()) for file in files)
     except OSError:
         return True
 
@@ -183,7 +199,7 @@ def _watch_broken(sender: BaseReloader | None = None, **_: Any) -> None:
 def _forget(*, setting: str, **_: Any) -> None:
     if setting in ("INSTALLED_APPS", "MQLITE", "ROOT_URLCONF"):
         module_names.cache_clear()
-        _is_required.cache_clear()
+        _mentions.cache_clear()
         _broken.clear()
 
 

@@ -12,9 +12,11 @@ from ..extensions import extensions
 from ..message.former_names import original_path
 from ..schedules import Schedule, ScheduleOptions
 from . import SourceLocation, get_handlers, is_reload, registering_location
-from .discovery import broken_modules
+from .discovery import broken_modules, declares_work
 
 T = TypeVar("T")
+
+MAX_IMPORT_ERROR = 500
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,6 +147,25 @@ def all_schedules() -> dict[str, Schedule]:
 
 def may_lack_schedules() -> bool:
     """Return whether a module that may declare schedules cannot be imported."""
-    return bool(broken_modules()) or any(
-        extension.may_lack_schedules() for extension in extensions.values()
-    )
+    return bool(import_errors(of_any_module=True))
+
+
+def import_errors(*, of_any_module: bool = False) -> list[str]:
+    """Describe the modules with tasks or schedules that cannot be imported.
+
+    `of_any_module` includes those that do not seem to be meant for this package.
+    """
+    broken = [
+        module for name, module in broken_modules().items() if of_any_module or declares_work(name)
+    ]
+    known = {repr(module.error) for module in broken_modules().values()}
+    others = [error for extension in extensions.values() for error in extension.import_errors()]
+    texts = [
+        *map(str, broken),
+        *(
+            f"A module with tasks cannot be imported: {type(error).__name__}: {error}"
+            for error in others
+            if repr(error) not in known
+        ),
+    ]
+    return [text[:MAX_IMPORT_ERROR] for text in texts]

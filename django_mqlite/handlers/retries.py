@@ -98,7 +98,12 @@ def postpone(message: "Message") -> None:
     """
     retries = message.uncounted_retries
     if retries < MAX_POSTPONEMENTS:
-        message.delivery.postponed_ms = min(1_000 * 2**retries, LONGEST_POSTPONEMENT_MS)
+        message.delivery.postponed_ms = postponement_ms(retries)
+
+
+def postponement_ms(retries: int) -> int:
+    """Return the delay of a postponement after this number of earlier ones."""
+    return min(1_000 << retries, LONGEST_POSTPONEMENT_MS)
 
 
 def outcome_of(

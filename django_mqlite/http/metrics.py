@@ -32,6 +32,7 @@ from ..signals import message_completed
 from ..transactions import service_connection
 from ..types import QueueStats, ScheduleStatus
 from ..utils.foreign_code import get_logger
+from ..verbs.health import find_problems
 from ..verbs.schedules.statuses import declared_statuses
 from ..verbs.statistics.client_counts import ClientCounts
 from ..verbs.statistics.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
@@ -121,6 +122,12 @@ class DatabaseCollector(Collector):
         yield from self._tasks(stats)
         yield from self._workers(stats)
         yield from self._schedules()
+        yield _gauges(
+            "django_mqlite_problem",
+            "1 for each problem that makes `mqlite health` fail.",
+            {(p.code, p.queue, p.task, p.schedule): 1 for p in find_problems(self._using)},
+            labels=["code", "queue", "task", "schedule"],
+        )
         yield from self._database()
 
     def _deliveries(self, stats: list[QueueStats]) -> Iterator[Metric]:

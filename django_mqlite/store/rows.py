@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from ..limits import QueueLimits
 from ..types import Lease
 from ..utils.validation import MAX_INTEGER
 from .rules import LARGE_BYTES
@@ -216,6 +217,39 @@ class MessageStatus(NamedTuple):
     content_type: str | None = None
     reply_to: str | None = None
     subject: str | None = None
+
+
+class DueQueue(NamedTuple):
+    """The times since which a queue's messages could be claimed, or wait for the reaper."""
+
+    name: str
+    claimable_since: int | None
+    unswept_since: int | None
+    oldest_blocked: int | None
+    has_leases: bool
+    limits: QueueLimits
+
+
+class FailedMessage(NamedTuple):
+    """A message that has failed, or else has been postponed. `task` is None for a plain one."""
+
+    id: int
+    queue: str
+    task: str | None
+    content_type: str | None
+    state: str
+    delivery_count: int
+    uncounted_retries: int
+    enqueued_at: int
+    visible_at: int
+    finished_at: int
+    first_failure: object
+    """The time of the oldest stored error, unless another program has written something else."""
+    error_class: str | None
+    reason: str | None
+    has_failed: int | None
+    is_tick: int | None
+    has_workflow_role: int | None
 
 
 class RunningMessage(NamedTuple):

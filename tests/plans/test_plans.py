@@ -74,6 +74,17 @@ EXPECTED = {
         ),
     },
     "calls.LONGEST_RUNNING": {LEASES},
+    "health.DUE_QUEUES": {
+        HEADS,
+        LIVE_LEASES,
+        "INDEX mqlite_messages_locked (queue=?)",
+        "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)",
+    },
+    "health.FAILURES": {
+        BY_ID,
+        DEAD_BETWEEN,
+        *(f"INDEX mqlite_messages_{s} (queue=?)" for s in ("active", "locked", "scheduled")),
+    },
     "find.ARRIVALS": {"INTEGER PRIMARY KEY (rowid>?)"},
     "find.BROWSE_SIZES": EACH_STATE | {BY_ID},
     "find.MESSAGES_BY_ID": {BY_ID},

@@ -26,7 +26,7 @@ def busiest(**options) -> list[tuple[str, bool, int, int]]:
 def condition() -> tuple[int, list[str]]:
     """Return the messages that keys hold back, and the problems while a worker is live."""
     register("default", record())
-    codes = [problem.code for problem in health("default").queue_problems]
+    codes = [problem.code for problem in health("default").found]
     return Queue.objects.stats_of("jobs").held_by_keys, codes
 
 

@@ -11,7 +11,8 @@ from django_mqlite.http.metrics import render
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.task_facts import task_facts
 from django_mqlite.timing import iso, moment
-from django_mqlite.verbs.health import STUCK, health
+from django_mqlite.verbs.health import health
+from django_mqlite.verbs.health.problems import STUCK
 from django_mqlite.verbs.statistics.task_stats import task_stats
 from django_mqlite.verbs.support import batches
 from django_mqlite.worker.options import WorkerOptions
@@ -162,7 +163,7 @@ def test_run_that_is_only_delayed_still_blocks_like_any_message(clock):
     order.using(group_id="customer").enqueue()
     clock.advance(3_600)
 
-    assert [problem.code for problem in health("default").queue_problems] == [STUCK]
+    assert [problem.code for problem in health("default").found] == [STUCK]
 
 
 def test_woken_run_is_not_late_by_the_length_of_its_wait(clock):

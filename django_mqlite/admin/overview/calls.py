@@ -62,6 +62,15 @@ def calls_context(
     return facts + (_counted(warnings) if sees_all and warnings != named else []), rows
 
 
+def sees_all_messages(request: HttpRequest, message_admin: object) -> bool:
+    """Return whether the user may learn of any task and message, as the text of a problem tells."""
+    return (
+        isinstance(message_admin, MessageColumns)
+        and message_admin.has_view_permission(request)
+        and not message_admin.hides_rows(request)
+    )
+
+
 def _visible(
     request: HttpRequest, message_admin: MessageColumns, ids: Collection[int]
 ) -> dict[int, Message]:

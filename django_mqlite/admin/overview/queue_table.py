@@ -16,7 +16,17 @@ from ...formatting import (
 )
 from ...limits import KeyLimits
 from ...types import DeliveryTimes, KeyStats, QueueOverview, State
-from ...verbs.health import LATE, STUCK, UNSERVED
+from ...verbs.health.problems import (
+    CRASHING,
+    HUNG,
+    IN_DOUBT,
+    LATE,
+    SKIPPING,
+    STUCK,
+    TASK_FAILS,
+    UNKNOWN,
+    UNSERVED,
+)
 from ...verbs.inspection.find import BLOCKED, RETRYING
 from ...verbs.inspection.plain_states import NOT_DUE, WAITING
 from ..charts import grouped, sparkline, totals
@@ -106,10 +116,18 @@ def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
         (overview.stats.paused, gettext("paused"), WARNING),
         (UNSERVED in problems, gettext("no worker"), ALARM),
         (STUCK in problems, gettext("stuck"), ALARM),
+        (bool(problems & {TASK_FAILS, CRASHING, UNKNOWN}), gettext("failing"), ALARM),
+        (bool(problems & {HUNG, IN_DOUBT, SKIPPING}), gettext("stuck"), ALARM),
         (overview.is_busy, gettext("all slots busy"), ALARM if LATE in problems else WARNING),
-        (is_due and overview.stats.limits.room == 0, gettext("at its limit"), WARNING),
+        (
+            is_due and overview.stats.limits.room == 0,
+            gettext("at its limit"),
+            ALARM if LATE in problems else WARNING,
+        ),
         (LATE in problems, gettext("late"), ALARM),
-        (overview.workers > 0, gettext("working") if is_working else gettext("idle"), PLAIN),
+        (overview.workers > 0 and is_working, gettext("working"), PLAIN),
+        (overview.workers > 0 and overview.stats.retrying > 0, gettext("retrying"), WARNING),
+        (overview.workers > 0, gettext("idle"), PLAIN),
         (is_due, gettext("no worker"), WARNING),
     ]
     return next(

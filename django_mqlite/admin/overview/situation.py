@@ -11,6 +11,7 @@ from ...exceptions import QueueNotFound
 from ...models import Queue
 from ...types import QueueOverview, WorkerRecord
 from ...verbs.health import Health, health_of
+from ...verbs.health.problems import BROKEN_CODE, Problem
 from ...verbs.inspection.plain_states import PlainCounts, plain_counts
 from ...verbs.statistics.workers import dead_workers, registered_workers, split_by_life
 
@@ -76,7 +77,8 @@ class Situation:
             workers, dead = _within(workers, names), _within(dead, names)
         health = health_of(overviews, workers, using=using, dead=dead)
         if restricted:
-            health = replace(health, schedule_problems=(), paused_schedules=())
+            found = tuple(problem for problem in health.found if _concerns(problem, names))
+            health = replace(health, found=found, paused_schedules=())
         return cls(
             overviews=overviews,
             counts=plain_counts(using, [row.stats for row in overviews]),
@@ -88,7 +90,14 @@ class Situation:
 
     def problems_of(self, queue: str) -> set[str]:
         """Return the codes of the queue's problems."""
-        return {problem.code for problem in self.health.queue_problems if problem.queue == queue}
+        return {problem.code for problem in self.health.found if problem.queue == queue}
+
+
+def _concerns(problem: Problem, names: Collection[str]) -> bool:
+    """Return whether the problem is about one of these queues, or about the database."""
+    if problem.schedule or problem.code == BROKEN_CODE:
+        return False
+    return problem.queue in ("", *names)
 
 
 def _within(workers: Iterable[WorkerRecord], names: Collection[str]) -> list[WorkerRecord]:

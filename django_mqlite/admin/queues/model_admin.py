@@ -28,10 +28,11 @@ from ..charts import day_chart, hour_chart
 from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
-from ..overview.calls import calls_context
+from ..overview.calls import calls_context, sees_all_messages
 from ..overview.context import OverviewFilter, overview_context
 from ..overview.queue_table import key_rows, queue_row, time_rows
 from ..overview.situation import Situation, Urls
+from ..overview.status_line import problem_details
 from ..tasks.model_admin import TaskAdmin
 from .form import QueueForm
 
@@ -125,6 +126,9 @@ class QueueAdmin(BaseAdmin):
         return {
             **overview_context(situation, self._urls(request), chosen, [*jumps, *warnings]),
             "running": running,
+            "problems": problem_details(situation, self._urls(request))
+            if sees_all_messages(request, self.admin_of(Message))
+            else [],
             "filter": chosen,
             "query": request.GET.urlencode(),
             "can_pause": self.has_pause_permission(request),

@@ -8,7 +8,8 @@ from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bu
 from django_mqlite.formatting import format_duration, format_time, printable
 from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
-from django_mqlite.verbs.health import MAX_LISTED, health
+from django_mqlite.verbs.health import health
+from django_mqlite.verbs.health.schedules import MAX_LISTED
 from django_mqlite.verbs.upkeep.storage import DatabaseFile, DatabaseServer
 
 from .arguments import Options, Subcommand, seconds
@@ -23,23 +24,27 @@ HEALTH = (
 
 
 def _add_health_arguments(parser: ArgumentParser) -> None:
-    text = "report messages that have been due for longer than this (60s)"
-    parser.add_argument("--max-age", type=seconds, default=60.0, metavar="DURATION", help=text)
+    text = "report work that has stopped for longer than this (HEALTH_MAX_AGE, or 60s)"
+    parser.add_argument("--max-age", type=seconds, metavar="DURATION", help=text)
     text = "also exit with 1 if a task's run time or failure rate has jumped"
     parser.add_argument("--fail-on-jumps", action="store_true", help=text)
 
 
 def _health(options: Options, output: Output) -> None:
     using = options["database"] or queue_alias()
-    result = health(using, max_age_ms=milliseconds(options["max_age"], "--max-age"))
+    max_age = options["max_age"]
+    max_age_ms = None if max_age is None else milliseconds(max_age, "--max-age")
+    result = health(using, max_age_ms=max_age_ms)
     jumps = [(task.name, jump) for task in result.jumped_tasks for jump in task.jumps]
-    problems = list(result.problems)
-    warnings = list(map(str, result.task_warnings))
+    problems, named = list(result.problems), {problem.message for problem in result.found}
+    advice = {problem.text: f"\n    {printable(problem.advice)}" for problem in result.found}
+    warnings = [str(warning) for warning in result.task_warnings if warning.id not in named]
     for name, jump in jumps:
         (problems if options["fail_on_jumps"] else warnings).append(f"Task {name}: {jump}.")
     document = {
         "healthy": not problems,
         "problems": problems,
+        "details": list(map(asdict, result.found)),
         **{name: getattr(result, name) for name in HEALTH},
         "task_jumps": [{"task": name, **jump_document(jump)} for name, jump in jumps],
         "task_warnings": [warning._asdict() for warning in result.task_warnings],
@@ -47,7 +52,10 @@ def _health(options: Options, output: Output) -> None:
     verdict = ("healthy, with warnings", WARNING) if result.task_warnings else ("healthy", SUCCESS)
     text = [
         *(
-            [output.colored(f"PROBLEM: {printable(problem)}", ERROR) for problem in problems]
+            [
+                output.colored(f"PROBLEM: {printable(problem)}", ERROR) + advice.get(problem, "")
+                for problem in problems
+            ]
             or [output.colored(*verdict)]
         ),
         *(output.colored(f"WARNING: {printable(warning)}", WARNING) for warning in warnings),
@@ -166,7 +174,7 @@ def _server_facts(server: DatabaseServer) -> Iterator[str]:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("health", "Check that due messages are being consumed; exit with 1 if not.",
+    Subcommand("health", "Name the work that has stopped, and why; exit with 1 if any has.",
         _health, _add_health_arguments, "mqlite health --max-age 5m"),
     Subcommand("doctor", "Check settings, database, disk and workers, and suggest solutions.",
         _doctor, _add_doctor_arguments, "mqlite doctor --quick"),

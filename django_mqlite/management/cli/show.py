@@ -2,12 +2,14 @@
 
 import json
 from argparse import ArgumentParser
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import asdict
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
+from django.db.models import QuerySet
 
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.extensions import workflow_extensions
@@ -20,13 +22,17 @@ from django_mqlite.formatting import (
     printable,
 )
 from django_mqlite.formatting.message_fields import View, shown_fields
+from django_mqlite.handlers.periodic import import_errors
 from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.models import Message, Schedule
+from django_mqlite.routers import queue_alias
 from django_mqlite.task_facts import shown_result
 from django_mqlite.timing import iso, now_ms
 from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
-from django_mqlite.utils.validation import MAX_TEXT
+from django_mqlite.utils.validation import MAX_TEXT, checked_id
+from django_mqlite.verbs.health import find_problems
+from django_mqlite.verbs.health.problems import BROKEN_CODE, COPY, Problem
 from django_mqlite.verbs.inspection.plain_states import attach_waits
 from django_mqlite.verbs.statistics.workers import Stack, stack_of
 
@@ -69,18 +75,51 @@ def _add_why_arguments(parser: ArgumentParser) -> None:
 def _why(options: Options, output: Output) -> None:
     if (status := _schedule(options)) is not None:
         why = explanation_document(status.explanation)
-        output.answer({"schedule": status.name, **why}, schedules.explained(status))
+        problems = _problems(
+            options, lambda p: p.schedule == status.name or p.message == (status.last_message or 0)
+        )
+        answer = {"schedule": status.name, **why, "problems": list(map(asdict, problems))}
+        output.answer(answer, "\n".join([schedules.explained(status), *map(_line, problems)]))
         return
     messages = Message.objects.db_manager(options["database"])
     other_names = ", and no recurring schedule has this name"
+    if not options["id"].isdecimal() and (errors := _import_errors()):
+        other_names += f" unless a broken module declares it. {printable(errors[0])}"
     id = sequence_number(messages, options["id"], other_names=other_names)
     explanation = messages.explain(id)
     answer, text = {"id": id, **explanation_document(explanation)}, [_explained(id, explanation)]
+    problems = _problems_of_message(
+        options, messages.using(messages.database).filter(pk=checked_id(id))
+    )
+    answer["problems"] = list(map(asdict, problems))
+    text += map(_line, problems)
     if explanation.facts["state"] == State.LOCKED and (stack := _stack(messages.database, id)):
         answer["stack"] = {"text": stack.text, "sampled_at": iso(stack.sampled_at)}
         at = format_time(stack.sampled_at, now=now_ms())
         text += [f"Stack at {at}, most recent call last:", lines(stack.text)]
     output.answer(answer, "\n".join(text))
+
+
+def _problems(options: Options, applies: Callable[[Problem], bool]) -> list[Problem]:
+    """Return the problems that apply, and those that stop all work."""
+    problems = find_problems(options["database"] or queue_alias())
+    return [p for p in problems if p.code in (COPY, BROKEN_CODE) or applies(p)]
+
+
+def _problems_of_message(options: Options, rows: QuerySet[Message]) -> list[Problem]:
+    row = rows.exclude(state=State.COMPLETED).values_list("queue", "subject").first()
+    return _problems(options, lambda p: p.queue == row[0] and p.task in ("", row[1])) if row else []
+
+
+def _line(problem: Problem) -> str:
+    return f"PROBLEM: {printable(problem.text)}\n    {printable(problem.advice)}"
+
+
+def _import_errors() -> list[str]:
+    try:
+        return import_errors(of_any_module=True)
+    except MqliteError as error:
+        return [str(error)]
 
 
 def _stack(using: str, id: int) -> Stack | None:

@@ -13,7 +13,8 @@ from django_mqlite.formatting import format_duration, format_key_limits, format_
 from django_mqlite.models import Queue
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
-from django_mqlite.verbs.health import LATE, STUCK, UNSERVED, health_of
+from django_mqlite.verbs.health import find_problems
+from django_mqlite.verbs.health.problems import LATE, STUCK, UNSERVED
 from django_mqlite.verbs.inspection.plain_states import PlainCounts, plain_counts
 
 from .arguments import Options, Subcommand, interval
@@ -119,7 +120,7 @@ def _seconds(times: DeliveryTimes | None) -> dict[str, float] | None:
 
 
 def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[object]]:
-    problems = health_of(queues, (), using=using).queue_problems
+    problems = find_problems(using)
     plain = plain_counts(using, [queue.stats for queue in queues])
     for queue in queues:
         name = queue.stats.queue

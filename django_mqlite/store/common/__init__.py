@@ -21,6 +21,7 @@ from .duplicates import Duplicates
 from .enqueue import Enqueue
 from .explain import Explain
 from .find import Find
+from .health import Health
 from .holds import Holds
 from .key_usage import KeyUsage
 from .leases import Leases
@@ -57,6 +58,7 @@ class Store(Protocol):
     round_trip: RoundTrip | None
     explain: Explain
     find: Find
+    health: Health
     holds: Holds
     key_usage: KeyUsage
     access_keys: AccessKeys

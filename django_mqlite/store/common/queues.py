@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, fields
 from typing import Any, Protocol
 
+from ...limits import QueueLimits
 from ...types import BlockingHead, QueueConfig, QueueStats
 from ..statement import Statement
 from .key_usage import KeyUsage
@@ -160,9 +161,8 @@ def _queue_stats(key_usage: KeyUsage, row: tuple[Any, ...], *, now: int) -> Queu
     claimable, active_since = json.loads(claimable_json)
     blocked, oldest_blocked = json.loads(blocked_json)
     scheduled, retrying = json.loads(scheduled_json)
-    limits, held_by_keys = queue_limits(limit_columns, now=now), 0
-    if claimable and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
-        held_by_keys, active_since = key_usage.backlog(name, limits.keys, active=claimable, now=now)
+    limits = queue_limits(limit_columns, now=now)
+    held_by_keys, active_since = due_behind_keys(key_usage, name, limits, claimable, active_since)
     due_since = (active_since, scheduled_since, leased_since)
     return QueueStats(
         queue=name,
@@ -183,6 +183,15 @@ def _queue_stats(key_usage: KeyUsage, row: tuple[Any, ...], *, now: int) -> Queu
         limits=limits,
         held_by_keys=held_by_keys,
     )
+
+
+def due_behind_keys(
+    key_usage: KeyUsage, queue: str, limits: QueueLimits, active: int, since: int | None
+) -> tuple[int, int | None]:
+    """Return how many of the `active` messages their keys hold back, and `since` without those."""
+    if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
+        return key_usage.backlog(queue, limits.keys, active=active, now=limits.at)
+    return 0, since
 
 
 def blocking_head(row: tuple[Any, ...]) -> BlockingHead:

@@ -23,6 +23,7 @@ from .duplicates import Duplicates
 from .enqueue import Enqueue
 from .explain import Explain
 from .find import Find
+from .health import Health
 from .holds import Holds
 from .key_usage import KeyUsage
 from .leases import Leases
@@ -61,6 +62,7 @@ class PostgreSQLStore(Store):
         self.round_trip = RoundTrip(self)
         self.explain = Explain(self)
         self.find = Find(self)
+        self.health = Health(self)
         self.holds = Holds(self)
         self.key_usage = KeyUsage(self)
         self.access_keys = AccessKeys(self)

@@ -7,15 +7,16 @@ from .base import PostgreSQL
 from .connection_limits import CLIENTS
 
 # A snapshot or a write of an older transaction keeps vacuum from removing the rows that have been
-# deleted since, in every table. A writer that is idle in READ COMMITTED has an id but no snapshot.
-# Transactions of other users are visible to members of pg_monitor only.
+# deleted since, in every table of its database. A writer that is idle in READ COMMITTED has an id
+# but no snapshot. Transactions of other users are visible to members of pg_monitor only.
 OLDEST_SECONDS = """(SELECT coalesce(max(extract(epoch FROM clock_timestamp() - since)), 0)::bigint
               FROM (SELECT xact_start AS since FROM pg_stat_activity
                      WHERE (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)
                        AND pid <> pg_backend_pid()
-                       AND backend_type = 'client backend'
+                       AND backend_type = 'client backend' AND datname = current_database()
                      UNION ALL
-                    SELECT prepared FROM pg_prepared_xacts) AS transactions)"""
+                    SELECT prepared FROM pg_prepared_xacts
+                     WHERE database = current_database()) AS transactions)"""
 
 
 class Storage(PostgreSQL, common.Storage):

@@ -19,6 +19,7 @@ from .duplicates import Duplicates
 from .enqueue import Enqueue
 from .explain import Explain
 from .find import Find
+from .health import Health
 from .holds import Holds
 from .key_usage import KeyUsage
 from .leases import Leases
@@ -56,6 +57,7 @@ class SQLiteStore(Store):
         self.round_trip = None
         self.explain = Explain(self)
         self.find = Find(self)
+        self.health = Health(self)
         self.holds = Holds(self)
         self.key_usage = KeyUsage(self)
         self.access_keys = AccessKeys(self)

@@ -1,6 +1,7 @@
 """Find the calls that are probably in trouble although nothing has failed. Reads only."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from django.db import connections
 from django.utils.translation import gettext as _
@@ -12,8 +13,8 @@ from ...formatting import format_duration, format_precise_duration
 from ...store import for_connection
 from ...store.rows import MessageStatus, RunningMessage
 from ...types import UNFINISHED, QueueOverview, State, TaskWarning, WorkerRecord
-from ..statistics.delivery_stats import OUTCOMES
-from ..statistics.task_counts import Period
+from ..statistics.delivery_stats import OUTCOMES, middle_of_class
+from ..statistics.task_counts import Period, TaskCounts
 from ..statistics.task_stats import counted_runs
 from ..statistics.unfinished_calls import call_groups
 
@@ -89,21 +90,32 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
     counted = counted_runs(using, lambda task, queue: (task, queue) in tasks) if calls else {}
     for call in calls:
         task, ran_ms = call.task or "", now - call.locked_at
-        counts = counted.get((task, call.queue))
-        if counts is None or counts.outcomes[OUTCOMES.index("completed")] < MIN_RUNS:
-            continue
-        usual = Period(0, run_classes=counts.run_classes).run
-        has_p95 = sum(counts.run_classes) >= MIN_RUNS_FOR_P95
-        if (
-            usual
-            and ran_ms
-            > (usual.p95_ms if has_p95 else usual.median_ms) * LONGER_BY_FACTOR + LONGER_BY_MS
-        ):
+        usual = usual_run(counted.get((task, call.queue), TaskCounts()))
+        if usual and ran_ms > usual.limit_ms:
             text = _("has been running for %(time)s, but usually takes %(usual)s") % {
                 "time": format_duration(ran_ms),
                 "usual": format_precise_duration(usual.median_ms),
             }
             yield TaskWarning(LONG_RUNNING, call.id, call.queue, task, text)
+
+
+class UsualRun(NamedTuple):
+    """The run times of a task. A call that runs for longer than `limit_ms` may be stuck."""
+
+    median_ms: int
+    limit_ms: int
+    max_ms: int
+
+
+def usual_run(counts: TaskCounts) -> UsualRun | None:
+    """Return the run times of a task, or None if it has not succeeded often enough."""
+    times = Period(0, run_classes=counts.run_classes).run
+    if times is None or counts.outcomes[OUTCOMES.index("completed")] < MIN_RUNS:
+        return None
+    usual_ms = times.p95_ms if sum(counts.run_classes) >= MIN_RUNS_FOR_P95 else times.median_ms
+    longest = max(label for label, count in enumerate(counts.run_classes) if count)
+    limit_ms = usual_ms * LONGER_BY_FACTOR + LONGER_BY_MS
+    return UsualRun(times.median_ms, limit_ms, max_ms=middle_of_class(longest + 1))
 
 
 def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:
@@ -120,11 +132,11 @@ def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[Task
 def _absence(task: str, content_type: str | None) -> str:
     extension = extension_for(content_type)
     if extension and extension.lacks_task(task):
-        return _("cannot run, because the code does not define its task")
+        return _("cannot run, because the code does not define %(task)s") % {"task": task}
     return ""
 
 
 def _refusal(task: str, workers: Iterable[WorkerRecord]) -> str:
-    text = _("was postponed, because worker %(worker)s lacks the task or has another version of it")
+    text = _("was postponed, because worker %(worker)s lacks %(task)s or has another version of it")
     names = (worker.worker for worker in workers if task in worker.unknown_tasks)
-    return next((text % {"worker": name} for name in names), "")
+    return next((text % {"worker": name, "task": task} for name in names), "")

@@ -13,7 +13,7 @@ from django.db.models import Q
 from ...doorbell import ring_after_commit
 from ...exceptions import ScheduleExists, ScheduleNotFound
 from ...extensions.tasks import get_known_tasks
-from ...handlers.periodic import all_schedules
+from ...handlers.periodic import all_schedules, import_errors
 from ...schedules import Schedule
 from ...store import for_connection
 from ...store.rules import RUNTIME_PREFIX
@@ -244,7 +244,8 @@ class ScheduleVerbs(Verbs[M]):
 
     def _not_found(self, name: str) -> ScheduleNotFound:
         neighbors = schedule_names(self.using(self.database), after=name[: len(name) // 2])
-        return ScheduleNotFound(name, {*all_schedules(), *islice(neighbors, MAX_SUGGESTED)})
+        known = {*all_schedules(), *islice(neighbors, MAX_SUGGESTED)}
+        return ScheduleNotFound(name, known, *import_errors(of_any_module=True)[:1])
 
 
 def _save(

@@ -20,6 +20,7 @@ from .task_counts import (
     TaskCounts,
     aged,
     from_json,
+    last_success,
     merged,
     to_json,
 )
@@ -74,9 +75,11 @@ class _Unwritten:
             if state != State.DEFERRED:
                 seconds[second][similar] = count
         total = _period(0, self.similar)
+        last_runs = list(map(_as_run, self.last_runs))
         return TaskCounts(
+            last_success_ms=last_success(last_runs) if total.completed else 0,
             periods=[_period(second * 1000, runs) for second, runs in seconds.items()],
-            last_runs=list(map(_as_run, self.last_runs)),
+            last_runs=last_runs,
             last_failure=_as_run(self.last_failure) if self.last_failure else None,
             outcomes=list(outcomes.values()),
             wait_classes=total.wait_classes,

@@ -119,6 +119,9 @@ class TaskCounts:
     run_classes: Histogram = ()
     wait_ms: int = 0
     run_ms: int = 0
+    last_success_ms: int = 0
+    failing_since_ms: int = 0
+    """The end of the first failed run after the last success, or of a later one; 0 for none."""
 
     @property
     def wait_totals(self) -> DurationTotals:
@@ -147,7 +150,12 @@ def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
     since = DAY.since(now)
     periods = [p for counts in all_counts for p in counts.periods if p.began_ms >= since]
     runs = sorted((run for counts in all_counts for run in counts.last_runs), reverse=True)
+    succeeded_at = max((counts.last_success_ms for counts in all_counts), default=0)
+    failed_at = [counts.failing_since_ms for counts in all_counts]
+    failed_at += [run.ended_at for run in runs if run.outcome in ("retried", "dead_lettered")]
     return TaskCounts(
+        last_success_ms=succeeded_at,
+        failing_since_ms=min((at for at in failed_at if at > succeeded_at), default=0),
         periods=_grouped(periods, lambda ms: min(ms, now)),  # a clock may have been set back
         last_runs=runs[:LAST_RUNS],
         last_failure=max(filter(None, map(attrgetter("last_failure"), all_counts)), default=None),
@@ -192,6 +200,7 @@ def to_json(counts: TaskCounts) -> str:
         "outcomes": counts.outcomes,
         "classes": [_packed(counts.wait_classes), _packed(counts.run_classes)],
         "ms": [counts.wait_ms, counts.run_ms],
+        "streak": [counts.last_success_ms, counts.failing_since_ms],
     }
     return json.dumps(document, separators=(",", ":"))
 
@@ -202,9 +211,16 @@ def from_json(text: str | None) -> TaskCounts:
         document = json.loads(text or "{}")
         wait_classes, run_classes = map(_unpacked, map(_numbers, document["classes"]))
         wait_ms, run_ms = _numbers(document["ms"])
+        last_runs = list(map(_unpacked_run, document["last_runs"]))
+        # Earlier releases write no streak.
+        succeeded_at, failing_since = _numbers(
+            document.get("streak") or [last_success(last_runs), 0]
+        )
         return TaskCounts(
+            last_success_ms=succeeded_at,
+            failing_since_ms=failing_since,
             periods=list(map(_unpacked_period, document["periods"])),
-            last_runs=list(map(_unpacked_run, document["last_runs"])),
+            last_runs=last_runs,
             last_failure=_unpacked_run(run) if (run := document["last_failure"]) else None,
             outcomes=_numbers(document["outcomes"]),
             wait_classes=wait_classes,
@@ -214,6 +230,14 @@ def from_json(text: str | None) -> TaskCounts:
         )
     except (LookupError, RecursionError, TypeError, ValueError):
         return TaskCounts()
+
+
+def last_success(runs: Sequence[EndedAttempt]) -> int:
+    """Return the time after which none of a task's last runs has succeeded."""
+    ends = [run.ended_at for run in runs if run.outcome == "completed"]
+    if ends or len(runs) < LAST_RUNS:
+        return max(ends, default=0)
+    return min(run.ended_at for run in runs) - 1
 
 
 def _packed(classes: Histogram) -> list[int]:

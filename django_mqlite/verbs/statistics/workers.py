@@ -95,6 +95,7 @@ def _parse_record(worker: str, text: str, seen_at: int) -> WorkerRecord | None:
     try:
         known["queues"] = tuple(known["queues"])
         known["unknown_tasks"] = tuple(known.get("unknown_tasks", ()))
+        known["import_errors"] = tuple(map(str, known.get("import_errors", ())))
         record = WorkerRecord(worker=worker, seen_at=seen_at, **known)
     except (KeyError, TypeError):
         return None
@@ -183,6 +184,8 @@ def unregister(using: str, worker: str, *, died: bool = False) -> None:
         row = store.workers.take_record(worker)
         text = store.workers.take_tallies(worker)
         store.workers.delete_stacks(worker)
+        if row and not died:
+            store.health.write_stop(now=now)
         if died and row:
             store.workers.lock_totals()
             deaths = _recent_deaths(store.workers.deaths(), now=now)

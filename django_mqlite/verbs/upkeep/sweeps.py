@@ -8,14 +8,16 @@ from django.db import connections
 
 from ... import timing
 from ...doorbell import ring_after_commit
+from ...formatting import printable
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
 from ...store.common import Store
 from ...store.rows import LateLease, QueueLine, Released
-from ...transactions import write_transaction
+from ...transactions import after_commit, write_transaction
 from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ..delivery.holds import end_free_holds
+from ..schedules.dropped_ticks import Tick, record_drops, unstarted_ticks
 from ..support.base import get_model
 from ..support.batches import Change
 from ..support.decorator import verb
@@ -24,6 +26,8 @@ from .retention import Retention
 from .sweep_window import SweepWindow
 
 logger = get_logger("django_mqlite")
+
+DROPPED = "schedule %s: tick #%d was dropped, because it expired before a worker started it"
 
 
 Keep = Callable[[list[LateLease]], list[LateLease]]
@@ -123,21 +127,40 @@ def expire(using: str, *, limit: int, since: int = 0) -> int:
     dead_letters, deletions = store.sweeps.find_ttl_expired(
         now=timing.now_ms(), limit=limit, since=since
     )
-    count = 0
-    if dead_letters:
-        with write_transaction(using):
-            count = _dead_letter_ttl_expired(using, dead_letters)
-    return count + _delete_ttl_expired(using, deletions)
+    return _end_expired(using, dead_letters, deletions) if dead_letters or deletions else 0
 
 
 def end_expired(using: str, queue: str, ids: Sequence[int]) -> None:
     """Dead-letter or delete these messages of `queue` now, because their time to live is over."""
     queues = get_model("Queue").objects.using(using).filter(name=queue)
+    keeps = queues.values_list("dead_letter_on_expire", flat=True).first()
+    _end_expired(using, ids if keeps else (), () if keeps else ids)
+
+
+def _end_expired(using: str, dead_letters: Sequence[int], deletions: Sequence[int]) -> int:
+    """End the messages. A tick that has not started is dropped, whatever its queue keeps."""
     with write_transaction(using):
-        if queues.values_list("dead_letter_on_expire", flat=True).first():
-            _dead_letter_ttl_expired(using, ids)
-        else:
-            _delete_ttl_expired(using, ids)
+        ticks = unstarted_ticks(using, [*dead_letters, *deletions])
+        dropped = {tick.id for tick in ticks}
+        kept = [id for id in dead_letters if id not in dropped]
+        count = _dead_letter_ttl_expired(using, kept) if kept else 0
+        count += _delete_ttl_expired(using, [id for id in deletions if id not in dropped])
+        return count + (_drop_ticks(using, ticks) if ticks else 0)
+
+
+def _drop_ticks(using: str, ticks: Sequence[Tick]) -> int:
+    """Delete the ticks by way of a dead letter, from which Celery's trigger learns the reason."""
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        expired = store.sweeps.dead_letter_ttl_expired([tick.id for tick in ticks], now=now)
+        ids = [message.id for message in expired]
+        _delete_skipping_referenced(using, ids, store.dead_letters.purge, len)
+        ticks = [tick for tick in ticks if tick.id in ids]
+        record_drops(connection, ticks, now=now)
+    for tick in ticks:
+        after_commit(using, partial(logger.info, DROPPED, printable(tick.schedule), tick.id))
+    ring_after_commit(connection)
+    return len(ticks)
 
 
 def _dead_letter_ttl_expired(using: str, ids: Sequence[int]) -> int:

@@ -11,7 +11,9 @@ from functools import lru_cache
 
 from ... import timing
 from ...doorbell import database_path
+from ...exceptions import HandlersNotImported
 from ...extensions.tasks import extension_for
+from ...handlers.periodic import import_errors
 from ...handlers.retries import LONGEST_POSTPONEMENT_MS
 from ...models import Message
 from ...timing import epoch_ms
@@ -24,6 +26,7 @@ from ...verbs.support.batches import BATCH
 from ...verbs.upkeep.sweeps import release_worker
 from ..options import WorkerOptions
 from ..subprocesses import kill, marked_by
+from .alerts import Alerts
 from .identity import ProcessIdentity, this_process
 
 WRITE_INTERVAL = 15.0
@@ -47,6 +50,8 @@ class WorkerEntry:
 
     def __init__(self, options: WorkerOptions) -> None:
         self._options = options
+        self._import_errors = _import_errors()
+        self.alerts = None if options.burst else Alerts(options.using, options.name)
         self._process = this_process()
         self._started_at = timing.now_ms()
         self._next_write = 0.0
@@ -100,11 +105,12 @@ class WorkerEntry:
         return self._tally.recent(now=timing.now_ms())
 
     def refresh(self, *, in_flight: int, stacks: Stacks = dict) -> None:
-        """Write the registration if WRITE_INTERVAL has passed since the last write."""
-        if time.monotonic() < self._next_write:
-            return
-        self._next_write = time.monotonic() + WRITE_INTERVAL
-        self._write(in_flight, stacks)
+        """Write the registration after each WRITE_INTERVAL, and check for problems when due."""
+        if time.monotonic() >= self._next_write:
+            self._next_write = time.monotonic() + WRITE_INTERVAL
+            self._write(in_flight, stacks)
+        if self.alerts:
+            self.alerts.poll()
 
     def _write(self, in_flight: int, stacks: Stacks = dict, *, is_last: bool = False) -> None:
         options = self._options
@@ -128,6 +134,8 @@ class WorkerEntry:
                 started_at=self._started_at,
                 reaps=self._options.reaper,
                 unknown_tasks=tuple(self._unknown_tasks),
+                import_errors=self._import_errors,
+                alerts=self.alerts is not None,
             ),
             deliveries,
             previous=self._written,
@@ -142,6 +150,15 @@ class WorkerEntry:
         if self._recent():
             self._write(in_flight=0, is_last=True)
         unregister(self._options.using, self._options.name)
+        if self.alerts:
+            self.alerts.close()
+
+
+def _import_errors() -> tuple[str, ...]:
+    try:
+        return tuple(import_errors()[:MAX_UNKNOWN_TASKS])
+    except HandlersNotImported as error:  # only a standalone reaper runs nevertheless
+        return (str(error),)
 
 
 def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda worker: True) -> int:

@@ -507,7 +507,7 @@ def test_check_reports_an_unknown_queue(settings, queue):
 
 
 def problems():
-    return [(problem.code, problem.text) for problem in health("default").schedule_problems]
+    return [(problem.code, problem.text) for problem in health("default").found]
 
 
 @pytest.mark.rule("12.8")

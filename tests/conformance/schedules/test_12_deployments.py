@@ -82,7 +82,7 @@ def ticks():
 
 
 def problems():
-    return [problem.text for problem in health("default").schedule_problems]
+    return [problem.text for problem in health("default").found]
 
 
 @pytest.mark.rule("12.10")

@@ -50,7 +50,7 @@ def declare(settings, name):
 
 
 def problems():
-    return {problem.schedule: problem.text for problem in health("default").schedule_problems}
+    return {problem.schedule: problem.text for problem in health("default").found}
 
 
 @pytest.mark.parametrize("task", [report, REPORT], ids=["task", "path"])
@@ -398,7 +398,7 @@ def test_health_names_some_overdue_schedules_and_counts_the_others(clock):
     assert problems() == {}
     clock.advance(1)
 
-    reported = health("default").schedule_problems
+    reported = health("default").found
 
     assert (len(reported), sum(problem.count for problem in reported)) == (10, 25)
     assert reported[-1].text.startswith("Schedule s10009, like 15 more, has been due for 16 s")

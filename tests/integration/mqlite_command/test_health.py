@@ -8,7 +8,8 @@ from django.db import connection
 from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message, Queue
 from django_mqlite.verbs import health as health_verb
-from django_mqlite.verbs.health import LARGE_WAL, RESTART_MS, health
+from django_mqlite.verbs.health import LARGE_WAL, health
+from django_mqlite.verbs.health.survey import RESTART_MS
 from django_mqlite.verbs.statistics.workers import LIVE_WITHIN_MS
 from tests.support.verbs import claim_one, enqueue_and_claim
 

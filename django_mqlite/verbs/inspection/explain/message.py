@@ -102,7 +102,9 @@ def _read_context(
         context = replace(context, key=key)
     serving = context.serving(message.queue)
     if not serving:
-        return replace(context, has_handler=_has_handler(connection.alias, message))
+        return replace(
+            context, has_handler=has_handler(connection.alias, message.queue, message.id)
+        )
     return replace(
         context,
         held=tuple(leases_in_slots(connection.alias, message.queue, serving)),
@@ -133,16 +135,17 @@ def _explain_head(
     return None if head is None else explain(connection, head, quote_errors=quote_errors)
 
 
-def _has_handler(using: str, message: MessageStatus) -> bool:
-    """Return whether a worker would serve the message, or True if the handlers cannot be imported.
+def has_handler(using: str, queue: str, id: int | None = None) -> bool:
+    """Return whether a worker would serve the queue or its message, or True if that is not known.
 
     The worker reports import errors when it starts; an explanation is still possible.
     """
     try:
-        if message.queue in {*get_handlers(), *queues_of_tasks()}:
+        if queue in {*get_handlers(), *queues_of_tasks()}:
             return True
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
     tasks = get_model("Message").objects.using(using).filter(content_type__in=task_content_types())
-    is_open = message.queue in open_queues() or message.queue in created_queues(using)
-    return is_open and tasks.filter(pk=message.id).exists()
+    is_open = queue in open_queues() or queue in created_queues(using)
+    chosen = {"queue": queue, "state": State.ACTIVE} if id is None else {"pk": id}
+    return is_open and tasks.filter(**chosen).exists()

@@ -1,0 +1,222 @@
+"""The problems of tasks, handlers and mail whose calls start, but do not succeed."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from operator import itemgetter
+
+from django.db import connections
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
+from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
+from ...message.mail import MAIL
+from ...store.rows import FailedMessage
+from ...store.rules import MAX_ERRORS
+from ...types import State
+from ..inspection.explain.message import explain, has_handler
+from ..support.base import get_model
+from .problems import CRASHING, IN_DOUBT, TASK_FAILS, UNKNOWN, Problem
+from .survey import Survey
+
+MIN_FAILED = 3
+"""Fewer calls that fail may have bad arguments, while their task works."""
+
+DEAD_LETTERS_COUNT_MS = 86_400_000
+MAX_READ = 1_000
+"""About the most messages of each state that are read."""
+
+MAX_EXPLAINED = 10
+"""The most dead runs of a workflow that are examined."""
+
+INTENDED_ENDS = ("Discarded", "Cancelled", "WaitTimeout")
+CRASHES = ("WorkerDied", "LeaseExpired")
+FAULTS_OF_ONE_MAIL = (
+    "SMTPRecipientsRefused", "SMTPDataError", "AnymailRecipientsRefused", "MailUnconfirmed",
+)  # fmt: skip
+
+
+def failure_problems(survey: Survey) -> Iterator[Problem]:
+    """Yield at most one problem for each task and queue."""
+    calls: dict[tuple[str, str], list[FailedMessage]] = defaultdict(list)
+    for message in survey.store.health.failures(
+        now=survey.now,
+        long_ago=survey.now - survey.max_age_ms - 1,
+        died_after=survey.now - DEAD_LETTERS_COUNT_MS,
+        postponed=any(worker.unknown_tasks for worker in survey.live),
+        limit=MAX_READ,
+    ):
+        if message.reason not in INTENDED_ENDS:
+            calls[message.queue, message.task or ""].append(message)
+    for _key, failed in sorted(calls.items()):
+        problem = _unknown(survey, failed) or _in_doubt(survey, failed) or _failing(survey, failed)
+        if problem:
+            yield problem
+
+
+def _unknown(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
+    """Return a problem if workers keep postponing a call because their code cannot run it."""
+    workers = [worker for worker in survey.live if failed[0].task in worker.unknown_tasks]
+    postponed = [call for call in failed if call.uncounted_retries and not call.finished_at]
+    if not (workers and postponed):
+        return None
+    module = (failed[0].task or "").rpartition(".")[0]
+    if any(error.startswith(f"Module {module!r}") for error in workers[0].import_errors):
+        return None  # the broken module is the problem
+    first = min(postponed, key=_postponed_since)
+    if not survey.is_old(since := _postponed_since(first)):
+        return None
+    words = {"task": first.task, "time": survey.age(since), "worker": workers[0].worker}
+    text = _(
+        "Task %(task)s has been postponed for %(time)s: worker %(worker)s lacks it, or has another "
+        "version of it."
+    )
+    advice = _(
+        "Restart the workers with code that has the task, or discard its calls. If you have "
+        "renamed a Django task, list its old name in `former_names`."
+    )
+    return _problem(UNKNOWN, first, text % words, advice)
+
+
+def _postponed_since(call: FailedMessage) -> int:
+    """A postponement leaves no time behind, but its delays are known."""
+    delays = map(postponement_ms, range(min(call.uncounted_retries, MAX_POSTPONEMENTS)))
+    return max(call.enqueued_at, call.visible_at - sum(delays))
+
+
+def _in_doubt(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
+    """Return a problem if a workflow's run waits for an operator, however well the others do."""
+    dead = (run for run in failed if run.has_workflow_role and run.state == State.DEAD_LETTERED)
+    interrupted = (
+        run
+        for run in dead
+        if survey.is_old(run.finished_at)
+        and {run.reason, run.error_class} & {"InDoubt", "TimeoutError", *CRASHES}
+    )
+    for run in islice(interrupted, MAX_EXPLAINED):
+        explanation = explain(connections[survey.using], run.id, quote_errors=False)
+        if explanation.code == "in_doubt":
+            words = {"id": run.id, "task": run.task, "step": explanation.facts["step"]}
+            text = _(
+                "Run #%(id)d of %(task)s has stopped at step “%(step)s”, which was interrupted and "
+                "may have had its effect."
+            )
+            advice = _("Check that, and use `manage.py mqlite resume-run %(id)d`.")
+            return _problem(IN_DOUBT, run, text % words, advice % words)
+    return None
+
+
+def _failing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
+    """Return a problem if enough calls have kept failing since the last success."""
+    queue, task = failed[0].queue, failed[0].task
+    failed = [call for call in failed if call.has_failed]
+    if not failed or not (task or survey.serving(queue) or has_handler(survey.using, queue)):
+        return None  # only workers count their successes
+    if crash := _crashing(survey, [call for call in failed if not call.finished_at]):
+        return crash
+    if len(failed) < MIN_FAILED and not any(map(_is_proof, failed)):
+        return None
+    succeeded_at = survey.last_success(queue, task)
+    streak_at = survey.counts(queue, task).failing_since_ms
+    dated = [(_failing_since(call, streak_at), call) for call in failed]
+    dated = sorted((pair for pair in dated if pair[0] > succeeded_at), key=itemgetter(0))
+    proofs = [
+        pair for number, pair in enumerate(dated, 1) if number >= MIN_FAILED or _is_proof(pair[1])
+    ]
+    if not (
+        proofs and survey.is_old(proofs[0][0]) and survey.has_counts_after(queue, proofs[0][0])
+    ):
+        return None
+    calls = [call for _since, call in dated]
+    return _crashing(survey, calls) or _fails(survey, proofs[0][1], len(calls), dated[0][0])
+
+
+def _is_proof(call: FailedMessage) -> bool:
+    """Return whether this one failure says more than that a call has bad arguments."""
+    is_outage = call.content_type == MAIL and call.error_class not in FAULTS_OF_ONE_MAIL
+    return bool(call.is_tick or _keeps_crashing(call) or (is_outage and not call.finished_at))
+
+
+def _keeps_crashing(call: FailedMessage) -> bool:
+    """One death proves nothing: it also ends the healthy calls of that process."""
+    ended = call.delivery_count - (call.state == State.LOCKED)
+    return call.error_class in CRASHES and ended >= (2 if call.finished_at else 3)
+
+
+def _failing_since(call: FailedMessage, streak_at: int = 0) -> int:
+    if str(call.first_failure).isdecimal():
+        is_first = call.delivery_count <= MAX_ERRORS
+        return int(str(call.first_failure)) if is_first else call.enqueued_at
+    if call.finished_at:
+        return call.finished_at
+    return min(call.enqueued_at, streak_at or call.enqueued_at)  # Celery retries as a new message
+
+
+def _crashing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
+    crashing = [c for c in failed if _keeps_crashing(c) and survey.is_old(_failing_since(c))]
+    if not crashing:
+        return None
+    call = max(crashing, key=lambda call: call.delivery_count)
+    words = {"subject": _subject(survey, call), "id": call.id, "attempts": call.delivery_count}
+    text = _(
+        "%(subject)s kills its worker: #%(id)d has had %(attempts)d attempts, and the process died "
+        "or stopped responding in the last one."
+    )
+    advice = _(
+        "`manage.py mqlite workers` shows the exit code and the memory. Correct the cause, and "
+        "redrive or discard #%(id)d."
+    )
+    return _problem(CRASHING, call, text % words, advice % words)
+
+
+def _fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Problem:
+    error = call.reason if call.reason == "TTLExpired" else call.error_class or call.reason
+    words = {
+        "subject": _subject(survey, call),
+        "time": survey.age(since),
+        "count": count,
+        "id": call.id,
+        "error": error or "Retry",
+        "queue": call.queue,
+    }
+    text = ngettext(
+        "%(subject)s has not succeeded for %(time)s: #%(id)d has failed with %(error)s.",
+        "%(subject)s has not succeeded for %(time)s: at least %(count)d messages have failed, "
+        "#%(id)d with %(error)s.",
+        count,
+    )
+    advice = _(
+        "`manage.py mqlite show %(id)d` has the error. Correct the cause; then redrive or purge "
+        "any dead letters of queue %(queue)s."
+    )
+    if call.content_type == MAIL:
+        advice = _(
+            "Check the mail server and its settings; `manage.py mqlite show %(id)d` has the "
+            "error. Waiting mail then leaves by itself; redrive any dead letters."
+        )
+    return _problem(TASK_FAILS, call, text % words, advice % words)
+
+
+def _subject(survey: Survey, call: FailedMessage) -> str:
+    names = {"queue": call.queue, "task": call.task}
+    if call.content_type == MAIL:
+        return _("Sending mail from queue %(queue)s") % names
+    if call.is_tick and (schedule := _schedule_of(survey, call)):
+        text = _("Schedule %(schedule)s (%(target)s)")
+        return text % {"schedule": schedule, "target": call.task or call.queue}
+    return (_("Task %(task)s") if call.task else _("The handler of queue %(queue)s")) % names
+
+
+def _schedule_of(survey: Survey, call: FailedMessage) -> str:
+    rows = get_model("Message").objects.using(survey.using).filter(pk=call.id)
+    match rows.values_list("properties", flat=True).first():
+        case {"schedule": str(name)}:
+            return name
+    return ""
+
+
+def _problem(code: str, call: FailedMessage, text: str, advice: str) -> Problem:
+    task = call.task or ""
+    return Problem(
+        code=code, queue=call.queue, task=task, message=call.id, text=text, advice=advice
+    )

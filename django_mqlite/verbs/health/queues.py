@@ -1,0 +1,185 @@
+"""The problems of queues: messages that wait for too long, and calls that do not end."""
+
+from collections import Counter
+from collections.abc import Iterator
+from functools import partial
+
+from django.utils.translation import gettext as _
+
+from ...formatting import format_duration, format_precise_duration
+from ...store.rows import DueQueue, RunningMessage
+from ...types import BlockingHead, State
+from ..inspection.explain.message import has_handler
+from ..inspection.task_warnings import LONGER_BY_MS, usual_run
+from ..statistics.slots import leases_in_slots, slots_for
+from ..statistics.workers import dead_workers
+from ..support.base import get_model
+from .problems import HUNG, LATE, STUCK, UNSERVED, Problem
+from .survey import Survey
+
+
+def queue_problems(survey: Survey) -> Iterator[Problem]:
+    """Yield the problems of the queues that are not paused."""
+    blocked = [queue.oldest_blocked for queue in survey.queues if queue.oldest_blocked]
+    heads = survey.store.queues.blocking_heads(blocked) if blocked else {}
+    for queue in survey.queues:
+        if problem := _due_problem(survey, queue):
+            yield problem
+        if head := heads.get(queue.oldest_blocked or 0):
+            yield from _stuck(survey, queue.name, head)
+    yield from _hung(survey)
+
+
+def _due_problem(survey: Survey, queue: DueQueue) -> Problem | None:
+    times = [at for at in (queue.claimable_since, queue.unswept_since) if at is not None]
+    if not times:
+        return None
+    if not survey.serving(queue.name):
+        return _unserved(survey, queue.name) if survey.outlasts_restart(min(times)) else None
+    if queue.unswept_since is not None and survey.is_old(queue.unswept_since):
+        return _unswept(survey, queue.name, queue.unswept_since)
+    if queue.claimable_since is not None and survey.is_old(queue.claimable_since):
+        return _late(survey, queue, queue.claimable_since)
+    return None
+
+
+def _unserved(survey: Survey, queue: str) -> Problem:
+    text = _("Queue %(queue)s has due messages, but no live worker serves it.") % {"queue": queue}
+    advice = _("Start `manage.py runworker`.")
+    gone = [*dead_workers(survey.using, survey.workers), *survey.silent]
+    if last := max((w for w in gone if queue in w.queues), key=lambda w: w.seen_at, default=None):
+        words = {"worker": last.worker, "time": survey.age(last.seen_at)}
+        text += _(" Worker %(worker)s was last seen %(time)s ago.") % words
+        advice = _(
+            "Read its log and `manage.py mqlite workers`: it has died, is frozen, or cannot write "
+            "to the database. Then restart it."
+        )
+    elif not has_handler(survey.using, queue):
+        advice = _("The code has no handler or task for it: add one, or delete the messages.")
+    elif any(worker.queues for worker in survey.live):
+        advice = _("Add it to the `--queues` of a worker, or restart the workers if it is new.")
+    return Problem(code=UNSERVED, queue=queue, text=text, advice=advice)
+
+
+def _late_text(survey: Survey, queue: str, since: int, cause: str) -> str:
+    text = _("Queue %(queue)s has had a due message for %(time)s: %(cause)s.")
+    return text % {"queue": queue, "time": survey.age(since), "cause": cause}
+
+
+def _unswept(survey: Survey, queue: str, since: int) -> Problem:
+    cause = _("no reaper is running")
+    advice = _("Start `manage.py runreaper`, or a worker without `--no-reaper`.")
+    if any(worker.reaps for worker in survey.live):
+        cause = _("the reaper has not made it available")
+        advice = _(
+            "Read the workers' log, and look for an open transaction that holds the message."
+        )
+    text = _late_text(survey, queue, since, cause)
+    return Problem(code=LATE, queue=queue, text=text, advice=advice)
+
+
+def _late(survey: Survey, queue: DueQueue, since: int) -> Problem | None:
+    serving, limit = survey.serving(queue.name), queue.limits.max_in_flight
+    slots = slots_for(queue.name, serving)
+    held = {held.lease.id for held in leases_in_slots(survey.using, queue.name, serving)}
+    own = [call for call in survey.running if call.queue == queue.name]
+    words = {"slots": slots, "free": slots - len(held), "limit": limit}
+    if len(held) >= slots:
+        calls = [call for call in survey.running if call.id in held]
+        cause = _("its workers have no free slot (%(slots)d in all)") % words
+    elif limit and _is_moving(survey, queue.name, own):
+        return None  # as fast as the project allows
+    elif limit and not queue.limits.free_leases:
+        calls, cause = own, _("it is at its max_in_flight of %(limit)d") % words
+    else:
+        calls = []
+        cause = _("its workers do not claim it, although %(free)d of %(slots)d slots are free")
+        cause %= words
+    problem = partial(Problem, code=LATE, queue=queue.name)
+    text = _late_text(survey, queue.name, since, cause)
+    if not calls:
+        advice = _("Read their log: they may be frozen, or wait for a lock or a connection.")
+        return problem(text=text, advice=advice)
+    details, advice = _occupants(survey, calls)
+    return problem(text=f"{text} {details}", advice=advice, message=calls[0].id)
+
+
+def _is_moving(survey: Survey, queue: str, calls: list[RunningMessage]) -> bool:
+    started_at = max((call.locked_at for call in calls), default=0)
+    return not survey.is_old(started_at or survey.last_success(queue, None))
+
+
+def _occupants(survey: Survey, calls: list[RunningMessage]) -> tuple[str, str]:
+    """Return a sentence about the calls that fill the slots, the longest first, and advice."""
+    ((name, count),) = Counter(call.task or call.queue for call in calls).most_common(1)
+    longest = calls[0]
+    words = {"name": name, "count": count, "all": len(calls), "id": longest.id}
+    text = _("%(name)s has %(count)d of the %(all)d running calls; #%(id)d has run for %(time)s.")
+    if survey.is_old(longest.locked_at):
+        advice = _stack_advice(longest.id)
+    else:
+        advice = _("Add workers or slots, or give that work its own queue.")
+    return text % (words | {"time": survey.age(longest.locked_at)}), advice
+
+
+def _stack_advice(id: int) -> str:
+    text = _("`manage.py mqlite why %(id)d` shows where it is. A `timeout` would end such calls.")
+    return text % {"id": id}
+
+
+def _stuck(survey: Survey, queue: str, head: BlockingHead) -> Iterator[Problem]:
+    """Yield a problem if messages wait for a head that no worker can take."""
+    if head.is_waiting_run or not survey.is_old(head.blocked_since_ms):
+        return
+    if head.state == State.DEFERRED:
+        reason = _("is waiting to be activated")
+    elif head.state == State.SCHEDULED and head.visible_at_ms > survey.now:
+        reason = _("is retried in %(time)s") if head.is_retry else _("is due in %(time)s")
+        reason %= {"time": format_duration(head.visible_at_ms - survey.now)}
+    else:
+        return
+    words = {"queue": queue, "id": head.id, "reason": reason}
+    yield Problem(
+        code=STUCK,
+        queue=queue,
+        message=head.id,
+        text=_("Queue %(queue)s has messages that wait for #%(id)d, which %(reason)s.") % words,
+        advice=_("Read `manage.py mqlite why %(id)d`; run it now, activate it or discard it.")
+        % words,
+    )
+
+
+def _hung(survey: Survey) -> Iterator[Problem]:
+    """Yield the first call of each task that has far outlasted all earlier ones, in silence."""
+    first_calls = {}
+    for call in reversed(survey.running):
+        is_long = survey.is_old(call.locked_at + LONGER_BY_MS)
+        if is_long and call.task and not call.is_run and call.queue in survey.queue_names:
+            first_calls[call.queue, call.task] = call
+    for (queue, task), call in first_calls.items():
+        usual = usual_run(survey.counts(queue, task))
+        if usual is None or not survey.is_old(call.locked_at + max(usual.limit_ms, usual.max_ms)):
+            continue
+        if not survey.is_old(progress_at(survey, call.id) + usual.limit_ms):
+            continue
+        words = {"id": call.id, "task": task, "time": survey.age(call.locked_at)}
+        text = _(
+            "Call #%(id)d of %(task)s has been running for %(time)s, but usually takes %(usual)s."
+        )
+        yield Problem(
+            code=HUNG,
+            queue=queue,
+            task=task,
+            message=call.id,
+            text=text % (words | {"usual": format_precise_duration(usual.median_ms)}),
+            advice=_stack_advice(call.id),
+        )
+
+
+def progress_at(survey: Survey, id: int) -> int:
+    """Return the time at which a running call last reported its progress, or 0."""
+    rows = get_model("Message").objects.using(survey.using).filter(pk=id)
+    match rows.values_list("progress", flat=True).first():
+        case {"updated_at": int(at)}:
+            return at
+    return 0

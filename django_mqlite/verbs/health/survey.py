@@ -1,0 +1,85 @@
+"""The facts that several rules need. Each is read once, and only if a rule asks for it."""
+
+from functools import cached_property
+
+from django.db import connections
+
+from ... import timing
+from ...formatting import format_duration
+from ...store import for_connection
+from ...store.rows import DueQueue, RunningMessage
+from ...types import Tallies, WorkerRecord
+from ..inspection.task_warnings import longest_running
+from ..statistics.delivery_stats import SERIES, periods
+from ..statistics.task_counts import TaskCounts, from_json
+from ..statistics.workers import counted_deliveries, registered_workers, split_by_life
+
+RESTART_MS = 15_000
+"""The time for which due work may have no worker, unless one has just been stopped."""
+
+
+class Survey:
+    """The state of the queues at one time. Reads only."""
+
+    def __init__(self, using: str, *, max_age_ms: int) -> None:
+        self.using = using
+        self.max_age_ms = max_age_ms
+        self.store = for_connection(connections[using])
+        self.workers = registered_workers(using)
+        self.live, self.silent = split_by_life(self.workers)
+        self.now = timing.now_ms()
+        self.queues: list[DueQueue] = self.store.health.due_queues(now=self.now)
+        self.queue_names = {queue.name for queue in self.queues}
+
+    def is_old(self, since: int) -> bool:
+        return self.now - since > self.max_age_ms
+
+    def age(self, since: int) -> str:
+        """Return the time since then as text, in whole seconds."""
+        return format_duration(max(1, (self.now - since) // 1000) * 1000)
+
+    def outlasts_restart(self, since: int) -> bool:
+        """Return whether work has had no worker for too long. A deployment gets more time."""
+        if self.is_old(since):
+            return True
+        return self.now - since > RESTART_MS and self.is_old(self._last_stop)
+
+    @cached_property
+    def _last_stop(self) -> int:
+        return self.store.health.last_stop()
+
+    def serving(self, queue: str) -> list[WorkerRecord]:
+        return [worker for worker in self.live if queue in worker.queues]
+
+    @cached_property
+    def running(self) -> list[RunningMessage]:
+        """The running messages, the longest first."""
+        has_leases = any(queue.has_leases for queue in self.queues)
+        return longest_running(self.using) if has_leases else []
+
+    @cached_property
+    def tallies(self) -> Tallies:
+        return counted_deliveries(self.using)
+
+    def counts(self, queue: str, task: str | None) -> TaskCounts:
+        """Return the counted runs of a task; none for a handler."""
+        return from_json(task and self.store.workers.task_counts(task, queue))
+
+    def last_success(self, queue: str, task: str | None) -> int:
+        """Return a time after which workers have counted no success of the task or handler.
+
+        A handler, and a task without its own counts, has only the counts of its queue by minute.
+        """
+        counts = self.counts(queue, task)
+        if counts.last_runs:
+            return counts.last_success_ms
+        for name in ("minutes", "half_hours"):
+            tallies = periods(self.tallies, name, queue, now=self.now)
+            if starts := [period.began_ms for period in tallies if period.completed]:
+                return starts[-1] + SERIES[name].period_ms
+        return 0
+
+    def has_counts_after(self, queue: str, since: int) -> bool:
+        """Return whether the queue's workers would have stored the successes after that time."""
+        stored_at = min((worker.seen_at for worker in self.serving(queue)), default=self.now)
+        return stored_at - since > self.max_age_ms / 2

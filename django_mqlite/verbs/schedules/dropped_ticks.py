@@ -1,0 +1,85 @@
+"""The ticks that expired before a worker started them.
+
+Dropping a late tick is the purpose of its time to live, so it leaves no dead letter. One row keeps
+the last such times of each schedule, so that `health` notices one that no longer runs at all.
+"""
+
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ... import timing
+from ...extensions.tasks import extension_for
+from ...store import for_connection
+from ..support.base import get_model
+
+MIN_DROPPED = 3
+"""The ticks that a schedule must have dropped since its last success to count as stopped."""
+
+KEPT_MS = 8 * 86_400_000
+"""The time after which a schedule without further drops is forgotten: over a week."""
+
+MAX_SCHEDULES = 100
+
+
+class Drops(NamedTuple):
+    """The times of a schedule's first and last drops. `task` is None for a plain message."""
+
+    queue: str
+    task: str | None
+    first: int
+    last: Sequence[int]
+
+    def streak_since(self, succeeded_at: int) -> int:
+        """Return since when the schedule has only dropped its ticks, or 0."""
+        is_streak = len(self.last) >= MIN_DROPPED and self.last[0] > succeeded_at
+        return max(self.first, succeeded_at) if is_streak else 0
+
+
+class Tick(NamedTuple):
+    """The message of a schedule's tick."""
+
+    id: int
+    schedule: str
+    queue: str
+    task: str | None
+
+
+def dropped_ticks(using: str) -> dict[str, Drops]:
+    """Return the recent drops by schedule; none if another program has damaged them."""
+    try:
+        rows = json.loads(for_connection(connections[using]).health.dropped_ticks() or "{}")
+        drops = {
+            name: Drops(str(queue), task and str(task), int(first), list(map(int, last)))
+            for name, (queue, task, first, last) in rows.items()
+        }
+        return {
+            name: row for name, row in drops.items() if timing.now_ms() - row.last[-1] < KEPT_MS
+        }
+    except (AttributeError, LookupError, TypeError, ValueError):
+        return {}
+
+
+def unstarted_ticks(using: str, ids: Sequence[int]) -> list[Tick]:
+    """Return the ticks among these messages that no worker has tried."""
+    rows = get_model("Message").objects.using(using).filter(pk__in=ids, errors__isnull=True)
+    columns = ("pk", "properties", "queue", "content_type", "subject")
+    return [
+        Tick(id, name, queue, subject if extension_for(content_type) else None)
+        for id, properties, queue, content_type, subject in rows.order_by().values_list(*columns)
+        if isinstance(properties, dict) and isinstance(name := properties.get("schedule"), str)
+    ]
+
+
+def record_drops(connection: BaseDatabaseWrapper, ticks: Sequence[Tick], *, now: int) -> None:
+    """Remember that these ticks have expired, inside a write transaction."""
+    drops = dropped_ticks(connection.alias)
+    for tick in ticks:
+        before = drops.pop(tick.schedule, Drops(tick.queue, tick.task, now, ()))
+        last = [*before.last, now][-MIN_DROPPED:]
+        drops[tick.schedule] = Drops(tick.queue, tick.task, before.first, last)
+    newest = dict(list(drops.items())[-MAX_SCHEDULES:])
+    for_connection(connection).health.write_dropped_ticks(json.dumps(newest), now=now)

@@ -1,0 +1,122 @@
+"""Check for problems at intervals, and announce when each begins and ends."""
+
+import logging
+import threading
+import time
+from contextlib import suppress
+
+from django.db import connections
+from django.utils import translation
+from django.utils.log import AdminEmailHandler
+
+from ...conf import get_settings
+from ...formatting import format_duration, printable
+from ...signals import problem_began, problem_ended
+from ...utils.foreign_code import get_logger
+from ...verbs.health import lasting_problems
+from ...verbs.health.alerts import Changes, update_alerts
+from ...verbs.health.problems import Problem
+from ...verbs.statistics.workers import live_workers
+
+logger = get_logger("django_mqlite.health")
+
+CHECK_INTERVAL = 15.0
+"""Seconds between two checks, unless a quarter of the maximum age is shorter."""
+
+CHECKS_APART = 100
+"""The least time between two checks as a multiple of their duration, which a backlog prolongs."""
+
+MAX_INTERVAL = 60.0
+
+MAX_ERRORS = 10
+"""The most ERROR records of one check, because each can become a mail. The others are warnings."""
+
+ANNOUNCE_TIMEOUT = 5.0
+"""Seconds that a process waits at its end for a slow mail server or receiver."""
+
+
+class Alerts:
+    """The checks of one process. Only the last to start checks, because it has the newest code."""
+
+    def __init__(self, using: str, worker: str) -> None:
+        self._using = using
+        self._worker = worker
+        self._max_age_ms = get_settings().health_max_age_ms
+        self._interval = min(CHECK_INTERVAL, max(0.25, self._max_age_ms / 4000))
+        self._due_at = time.monotonic() + self._interval / 2  # between two heartbeats
+        self._announcer: threading.Thread | None = None
+        self._is_failing = False
+        _reach_admins()
+
+    def poll(self) -> None:
+        """Check if that is due. Only reads, unless a problem begins or ends."""
+        if (started := time.monotonic()) < self._due_at:
+            return
+        try:
+            self._check()
+            self._is_failing = False
+        except Exception:  # an error of this check must not stop the work
+            if not self._is_failing:
+                logger.warning("the check for problems has failed; retrying", exc_info=True)
+            self._is_failing = True
+        pause = min(
+            (time.monotonic() - started) * CHECKS_APART, MAX_INTERVAL, self._max_age_ms / 1000
+        )
+        self._due_at = time.monotonic() + max(self._interval, pause)
+
+    def _check(self) -> None:
+        watching = (worker for worker in live_workers(self._using) if worker.alerts)
+        newest = max(watching, key=lambda w: (w.started_at, w.worker), default=None)
+        if newest is None or newest.worker != self._worker:
+            return
+        with translation.override(None):
+            problems = lasting_problems(self._using, loaded_at=newest.started_at)
+        changes = update_alerts(self._using, problems, max_age_ms=self._max_age_ms)
+        if changes.began or changes.ended:
+            # A mail server or a receiver may block, and the caller has to go on claiming.
+            arguments = (self._using, changes, self._announcer)
+            self._announcer = threading.Thread(
+                target=_announce, args=arguments, name="mqlite-alerts", daemon=True
+            )
+            self._announcer.start()
+
+    def close(self) -> None:
+        if self._announcer:
+            self._announcer.join(ANNOUNCE_TIMEOUT)
+
+
+def _announce(using: str, changes: Changes, previous: threading.Thread | None) -> None:
+    if previous:
+        previous.join(ANNOUNCE_TIMEOUT)
+    try:
+        for number, alert in enumerate(changes.began):
+            level = logging.ERROR if number < MAX_ERRORS else logging.WARNING
+            _log(level, alert.problem, "has begun: %s", str(alert.problem))
+            problem_began.send_robust(Problem, using=using, problem=alert.problem)
+        for alert in changes.ended:
+            lasted = format_duration(max(1, (alert.gone_at - alert.began_at) // 1000) * 1000)
+            _log(logging.INFO, alert.problem, "has ended after %s: %s", lasted, alert.problem.text)
+            problem_ended.send_robust(Problem, using=using, problem=alert.problem)
+    finally:
+        connections.close_all()
+
+
+def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
+    template = f"problem {problem.code} {template}"  # Sentry groups events by their template
+    names = {"queue": problem.queue, "task": printable(problem.task), "schedule": problem.schedule}
+    with suppress(Exception):  # AdminEmailHandler raises the errors of some mail backends
+        logger.log(
+            level, template, *map(printable, texts), extra={"problem": problem.code, **names}
+        )
+
+
+def _reach_admins() -> None:
+    """Borrow the handler with which Django mails its own errors, unless the project has set one."""
+    own: logging.Logger | None = logging.getLogger(logger.name)
+    while own is not None:
+        if any(isinstance(handler, AdminEmailHandler) for handler in own.handlers):
+            return
+        own = own.parent if own.propagate else None
+    for handler in logging.getLogger("django").handlers:
+        if isinstance(handler, AdminEmailHandler):
+            logging.getLogger(logger.name).addHandler(handler)
