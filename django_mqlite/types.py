@@ -277,6 +277,7 @@ class WorkerRecord:
     `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
     `import_errors`: the errors of the modules with tasks or schedules that it cannot import.
     `alerts`: it can check for problems and announce them.
+    `succeeded_at`: the time of its last completion in each queue.
     """
 
     worker: str
@@ -296,6 +297,7 @@ class WorkerRecord:
     unknown_tasks: tuple[str, ...] = ()
     import_errors: tuple[str, ...] = ()
     alerts: bool = False
+    succeeded_at: Mapping[str, int] = field(default_factory=dict, hash=False)
 
 
 class TaskWarning(NamedTuple):

@@ -10,6 +10,7 @@ from typing import Any
 
 from django.core.checks import run_checks
 
+from ..conf import Settings
 from ..formatting import printable
 from ..sqlite3.driver import has_wal_reset_bug
 from ..types import TaskWarning
@@ -25,7 +26,7 @@ from ..verbs.health.problems import (
 from ..verbs.inspection.task_warnings import LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT
 from ..verbs.upkeep.database_file import find_damage, unused_bytes
 from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
-from . import checking
+from . import checking, settings_are_valid
 
 FREE_PAGES_RATIO = 0.25
 LARGE_FILE = 64 * 1024 * 1024
@@ -72,7 +73,9 @@ def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     On a server, `thorough` has no effect.
     """
     database = storage(using)
-    current = health(using)
+    current = health(
+        using, max_age_ms=None if settings_are_valid() else Settings().health_max_age_ms
+    )
     problems = [problem for problem in current.found if problem.code not in (COPY, SEQUENCE_BEHIND)]
     problems = [*refusal_problems(using, thorough=True), *problems]
     named = {problem.message for problem in problems}

@@ -147,6 +147,10 @@ DETAILS = {
         With --json, each task also has its last 20 runs, and a `trend` by hour or by 5 minutes.
     """,
     "health": f"""
+        A problem is a queue whose messages wait, a task, handler or mail that keeps failing or
+        hangs, a schedule that does not run, a broken module, or a fault of the database. Each is
+        named with its cause and the next step.
+
         Some figures are informational and do not affect the exit code. `retrying` counts messages
         that wait for a retry, and `recent_dead_letters` the dead letters of the last hour.
         `busy_queues` have due messages but no free worker slot. `lost_workers` have been silent for

@@ -86,11 +86,11 @@ def _late(survey: Survey, queue: DueQueue, since: int) -> Problem | None:
     words = {"slots": slots, "free": slots - len(held), "limit": limit}
     if len(held) >= slots:
         calls = [call for call in survey.running if call.id in held]
-        cause = _("its workers have no free slot (%(slots)d in all)") % words
+        cause = _("the slots of its workers (%(slots)d) are all busy") % words
     elif limit and _is_moving(survey, queue.name, own):
         return None  # as fast as the project allows
     elif limit and not queue.limits.free_leases:
-        calls, cause = own, _("it is at its max_in_flight of %(limit)d") % words
+        calls, cause = own, _("the slots of its max_in_flight (%(limit)d) are all busy") % words
     else:
         calls = []
         cause = _("its workers do not claim it, although %(free)d of %(slots)d slots are free")
@@ -111,15 +111,19 @@ def _is_moving(survey: Survey, queue: str, calls: list[RunningMessage]) -> bool:
 
 def _occupants(survey: Survey, calls: list[RunningMessage]) -> tuple[str, str]:
     """Return a sentence about the calls that fill the slots, the longest first, and advice."""
-    ((name, count),) = Counter(call.task or call.queue for call in calls).most_common(1)
+    ((name, count),) = Counter(map(_name_of, calls)).most_common(1)
     longest = calls[0]
-    words = {"name": name, "count": count, "all": len(calls), "id": longest.id}
-    text = _("%(name)s has %(count)d of the %(all)d running calls; #%(id)d has run for %(time)s.")
+    words = {"name": name, "count": count, "id": longest.id}
+    text = _("%(name)s occupies %(count)d of them, and #%(id)d has been running for %(time)s.")
     if survey.is_old(longest.locked_at):
         advice = _stack_advice(longest.id)
     else:
         advice = _("Add workers or slots, or give that work its own queue.")
     return text % (words | {"time": survey.age(longest.locked_at)}), advice
+
+
+def _name_of(call: RunningMessage) -> str:
+    return (_("Task %(task)s") if call.task else _("Queue %(queue)s")) % call._asdict()
 
 
 def _stack_advice(id: int) -> str:

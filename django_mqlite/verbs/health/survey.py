@@ -68,16 +68,18 @@ class Survey:
     def last_success(self, queue: str, task: str | None) -> int:
         """Return a time after which workers have counted no success of the task or handler.
 
-        A handler, and a task without its own counts, has only the counts of its queue by minute.
+        A handler, and a task without its own counts, is judged by its queue. Once the worker of
+        the last success has gone, only the minute is known.
         """
         counts = self.counts(queue, task)
         if counts.last_runs:
             return counts.last_success_ms
+        known = max((worker.succeeded_at.get(queue, 0) for worker in self.workers), default=0)
         for name in ("minutes", "half_hours"):
             tallies = periods(self.tallies, name, queue, now=self.now)
             if starts := [period.began_ms for period in tallies if period.completed]:
-                return starts[-1] + SERIES[name].period_ms
-        return 0
+                return known if known >= starts[-1] else starts[-1] + SERIES[name].period_ms
+        return known
 
     def has_counts_after(self, queue: str, since: int) -> bool:
         """Return whether the queue's workers would have stored the successes after that time."""

@@ -80,6 +80,7 @@ FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("pid_namespace", "pid", "slots", "in_flight", "started_at", "reaps"), int),
     "supervisor_pid": int,
     "queue_slots": dict,
+    "succeeded_at": dict,
     "process_started_at": int | float,
 }
 RECORD_FIELDS = {field.name for field in fields(WorkerRecord)} - {"worker", "seen_at"}
@@ -107,6 +108,7 @@ def _has_valid_types(record: WorkerRecord) -> bool:
         all(isinstance(queue, str) for queue in record.queues)
         and all(isinstance(getattr(record, name), kind) for name, kind in FIELD_TYPES.items())
         and all(isinstance(slots, int) for slots in record.queue_slots.values())
+        and all(isinstance(at, int) for at in record.succeeded_at.values())
     )
 
 

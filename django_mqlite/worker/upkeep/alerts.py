@@ -3,7 +3,6 @@
 import logging
 import threading
 import time
-from contextlib import suppress
 
 from django.db import connections
 from django.utils import translation
@@ -21,7 +20,7 @@ from ...verbs.statistics.workers import live_workers
 logger = get_logger("django_mqlite.health")
 
 CHECK_INTERVAL = 15.0
-"""Seconds between two checks, unless a quarter of the maximum age is shorter."""
+"""Seconds between two checks."""
 
 CHECKS_APART = 100
 """The least time between two checks as a multiple of their duration, which a backlog prolongs."""
@@ -35,6 +34,11 @@ ANNOUNCE_TIMEOUT = 5.0
 """Seconds that a process waits at its end for a slow mail server or receiver."""
 
 
+def within_max_age(interval: float) -> float:
+    """Return the interval in seconds, or a shorter one if a low HEALTH_MAX_AGE requires that."""
+    return min(interval, get_settings().health_max_age_ms / 4_000)
+
+
 class Alerts:
     """The checks of one process. Only the last to start checks, because it has the newest code."""
 
@@ -42,7 +46,7 @@ class Alerts:
         self._using = using
         self._worker = worker
         self._max_age_ms = get_settings().health_max_age_ms
-        self._interval = min(CHECK_INTERVAL, max(0.25, self._max_age_ms / 4000))
+        self._interval = within_max_age(CHECK_INTERVAL)
         self._due_at = time.monotonic() + self._interval / 2  # between two heartbeats
         self._announcer: threading.Thread | None = None
         self._is_failing = False
@@ -104,19 +108,16 @@ def _announce(using: str, changes: Changes, previous: threading.Thread | None) -
 def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
     template = f"problem {problem.code} {template}"  # Sentry groups events by their template
     names = {"queue": problem.queue, "task": printable(problem.task), "schedule": problem.schedule}
-    with suppress(Exception):  # AdminEmailHandler raises the errors of some mail backends
-        logger.log(
-            level, template, *map(printable, texts), extra={"problem": problem.code, **names}
-        )
+    logger.log(level, template, *map(printable, texts), extra={"problem": problem.code, **names})
 
 
 def _reach_admins() -> None:
     """Borrow the handler with which Django mails its own errors, unless the project has set one."""
-    own: logging.Logger | None = logging.getLogger(logger.name)
+    own: logging.Logger | None = logger.logger
     while own is not None:
         if any(isinstance(handler, AdminEmailHandler) for handler in own.handlers):
             return
         own = own.parent if own.propagate else None
     for handler in logging.getLogger("django").handlers:
         if isinstance(handler, AdminEmailHandler):
-            logging.getLogger(logger.name).addHandler(handler)
+            logger.logger.addHandler(handler)

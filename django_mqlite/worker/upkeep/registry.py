@@ -26,7 +26,7 @@ from ...verbs.support.batches import BATCH
 from ...verbs.upkeep.sweeps import release_worker
 from ..options import WorkerOptions
 from ..subprocesses import kill, marked_by
-from .alerts import Alerts
+from .alerts import Alerts, within_max_age
 from .identity import ProcessIdentity, this_process
 
 WRITE_INTERVAL = 15.0
@@ -57,6 +57,7 @@ class WorkerEntry:
         self._next_write = 0.0
         self._unknown_tasks: dict[str, int] = {}
         """The time of the last postponement of each task."""
+        self._succeeded_at: dict[str, int] = {}
         self._tally = Tally()
         self._written: Tallies = {}
         self._tasks = TaskCounter()
@@ -96,6 +97,8 @@ class WorkerEntry:
             waited_ms = started_ms - _epoch_ms(due_at) if due_at else 0
             ran_ms = now - started_ms
             self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
+            if state == "completed":
+                self._succeeded_at[queue] = now
             if task:
                 self._tasks.add(task[0] or "", queue, (now, task[1], state, waited_ms, ran_ms))
         self._ended.clear()
@@ -107,7 +110,7 @@ class WorkerEntry:
     def refresh(self, *, in_flight: int, stacks: Stacks = dict) -> None:
         """Write the registration after each WRITE_INTERVAL, and check for problems when due."""
         if time.monotonic() >= self._next_write:
-            self._next_write = time.monotonic() + WRITE_INTERVAL
+            self._next_write = time.monotonic() + within_max_age(WRITE_INTERVAL)
             self._write(in_flight, stacks)
         if self.alerts:
             self.alerts.poll()
@@ -136,6 +139,7 @@ class WorkerEntry:
                 unknown_tasks=tuple(self._unknown_tasks),
                 import_errors=self._import_errors,
                 alerts=self.alerts is not None,
+                succeeded_at=self._succeeded_at,
             ),
             deliveries,
             previous=self._written,

@@ -560,10 +560,12 @@ def test_schedule_that_cannot_enqueue_is_a_problem(declare, clock, queue):
 
 
 @pytest.mark.rule("12.8")
-def test_health_ignores_schedules_whose_code_cannot_be_imported(declare, clock, settings):
-    """The system checks report the module; health is about the queues."""
+def test_health_names_schedules_whose_code_cannot_be_imported(declare, clock, settings):
     declare()
     clock.advance(3_600)
     settings.MQLITE = {**settings.MQLITE, "HANDLERS": ["no.such.module"]}
 
-    assert problems() == []
+    ((code, text),) = problems()
+    assert code == "broken_code"
+    assert text.startswith("Module 'no.such.module' cannot be imported: ModuleNotFoundError")
+    assert text.endswith("These schedules do not run: s.")

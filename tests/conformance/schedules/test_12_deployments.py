@@ -82,7 +82,7 @@ def ticks():
 
 
 def problems():
-    return [problem.text for problem in health("default").found]
+    return [problem.text for problem in health("default").found if problem.schedule]
 
 
 @pytest.mark.rule("12.10")
@@ -230,7 +230,7 @@ def test_health_fails_for_schedules_that_nobody_dispatches():
     run_old()
 
     assert problems() == [
-        "Schedule added is not dispatched: start a worker or reaper that has it.",
+        "Schedule added is not dispatched: no worker or reaper has loaded it.",
         (
             "Schedule changed is not dispatched as every 60 s: the last worker or reaper to start "
             "has every 3600 s."

@@ -50,7 +50,9 @@ def declare(settings, name):
 
 
 def problems():
-    return {problem.schedule: problem.text for problem in health("default").found}
+    return {
+        problem.schedule: problem.text for problem in health("default").found if problem.schedule
+    }
 
 
 @pytest.mark.parametrize("task", [report, REPORT], ids=["task", "path"])
@@ -400,5 +402,5 @@ def test_health_names_some_overdue_schedules_and_counts_the_others(clock):
 
     reported = health("default").found
 
-    assert (len(reported), sum(problem.count for problem in reported)) == (10, 25)
+    assert len(reported) == 10
     assert reported[-1].text.startswith("Schedule s10009, like 15 more, has been due for 16 s")

@@ -97,12 +97,12 @@ def test_overview_names_the_six_problems(operator):
     line = re.search(r'class="mqlite-status alarm">(.*?)</p>', operator.page)[1]
 
     assert re.sub(r"<[^>]*>", "", line).replace("\xa0", " ").split(" · ") == [
-        "the disk has only 11.4 MB left",
-        "1 queue is due and nobody serves it",
-        "1 queue is stuck behind a message",
+        "the disk is nearly full",
+        "no worker serves queue emails",
+        "queue orders is stuck behind a message",
         "1 dead letter in the last hour",
         "1 worker is gone",
-        "1 subscription seems to receive nothing",
+        "subscription german seems to receive nothing",
     ]
 
 
@@ -129,7 +129,7 @@ def test_health_names_the_six_problems(planted):
 
 
 def test_starving_queue_is_found_in_the_admin(operator, planted):
-    operator.click("1 queue is due and nobody serves it")
+    operator.click("no worker serves queue emails")
 
     row = operator.page.partition(">emails</a>")[2].partition("</tr>")[0]
     assert "no worker" in row

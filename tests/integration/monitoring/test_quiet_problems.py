@@ -36,7 +36,7 @@ def _queues(clock, make_queue):
     make_queue("jobs", lock_duration=3_600)
 
 
-def long_running(clock, seconds=600, runs=3):
+def long_running(clock, seconds=90, runs=3):
     task_runs.record("shop.tasks.resize", [(1, 2_000, False)] * runs)
     task_runs.enqueue_call("shop.tasks.resize", image=7)
     (message,) = Message.objects.claim("jobs", worker="w1")
@@ -58,8 +58,8 @@ def unused_event(clock):
 
 
 TEXTS = {
-    long_running: "has been running for 10 min, but usually takes 1.",
-    unknown_task: "was postponed, because worker w1 lacks the task",
+    long_running: "has been running for 1 min 30 s, but usually takes 1.",
+    unknown_task: "was postponed, because worker w1 lacks elsewhere.tasks.gone",
     unused_event: "has received the event “<pakced>”, but waits for “packed”",
 }
 

@@ -136,6 +136,7 @@ def test_file_above_a_threshold_is_a_warning_with_advice(db, monkeypatch, facts,
     storage = verb.storage("default")
     values = {name: getattr(storage, name) for name in storage.__slots__} | facts
     monkeypatch.setattr(doctor, "storage", lambda using: verb.DatabaseFile(**values))
+    monkeypatch.setattr(health, "wal_bytes", lambda using: values["wal_size"])
 
     findings = doctor.diagnose("default", thorough=False).findings
 
@@ -154,6 +155,7 @@ def test_large_wal_under_litestream_is_not_blamed_on_a_shell(
     (tmp_path / directory).mkdir()
     file = replace(verb.storage("default"), path=tmp_path / "db.sqlite3", wal_size=2**28)
     monkeypatch.setattr(doctor, "storage", lambda using: file)
+    monkeypatch.setattr(health, "wal_bytes", lambda using: file.wal_size)
 
     (finding,) = doctor.diagnose("default", thorough=False).findings
 

@@ -17,6 +17,7 @@ from .calls import answer, failed, mqlite
 
 RESTART = RESTART_MS / 1_000
 UNSERVED = "Queue jobs has due messages, but no live worker serves it."
+LATE = "Queue jobs has had a due message for 1 min 1 s: "
 
 
 def problems():
@@ -33,6 +34,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
     assert document == {
         "healthy": True,
         "problems": [],
+        "details": [],
         "oldest_due_age": None,
         "last_poll_age": None,
         "live_workers": 0,
@@ -58,7 +60,19 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
 
     assert (document["healthy"], document["problems"]) == (False, [UNSERVED])
     assert document["oldest_due_age"] == 16
-    assert text.startswith(f"PROBLEM: {UNSERVED}\noldest due message: 16 s ago\n")
+    advice = "The code has no handler or task for it: add one, or delete the messages."
+    assert document["details"] == [
+        {
+            "code": "unserved",
+            "text": UNSERVED,
+            "advice": advice,
+            "queue": "jobs",
+            "task": "",
+            "schedule": "",
+            "message": None,
+        }
+    ]
+    assert text.startswith(f"PROBLEM: {UNSERVED}\n    {advice}\noldest due message: 16 s ago\n")
 
 
 @pytest.mark.parametrize(
@@ -69,7 +83,7 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
         (RESTART + 1, [["more-jobs"]], UNSERVED),
         (RESTART + 1, [[]], UNSERVED),
         (60, [["jobs"]], None),
-        (61, [["jobs"]], "Queue jobs has had a due message for 61 s."),
+        (61, [["jobs"]], f"{LATE}its workers do not claim it, although 1 of 1 slots are free."),
     ],
 )
 def test_due_message_is_a_problem_after_a_while(queue, clock, start_worker, age, workers, problem):
@@ -184,9 +198,11 @@ def test_queue_whose_workers_are_all_busy_is_named(queue, clock, start_worker):
     start_worker("jobs")
     assert problems() == []
     clock.advance(1)
-    assert problems() == [
-        "Queue jobs has had a due message for 61 s; all 1 slots of its workers are busy."
-    ]
+    (problem,) = problems()
+    assert problem.startswith(
+        f"{LATE}the slots of its workers (1) are all busy. Queue jobs occupies 1 of them, and "
+        f"#{first_id()} has been running for 1 min 1 s."
+    )
     assert "queues whose workers are all busy: jobs\n" in failed("health")
 
 

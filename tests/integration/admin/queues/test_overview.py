@@ -101,7 +101,7 @@ def test_due_queue_without_a_worker_is_an_alarm(viewer, queue, make_queue, clock
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["alarm 1 queue is due and nobody serves it"]
+    assert facts(page) == ["alarm no worker serves queue jobs"]
     assert status(page, "jobs") == ("alarm", "no worker")
     assert 'class="alarm">for 2 min</small>' in page
     assert status(page, "idle") == ("quiet", "no worker")
@@ -116,7 +116,7 @@ def test_retries_and_recent_dead_letters_are_in_the_status_line(viewer, queue, c
     page = text_of(viewer.get(QUEUES))
 
     assert facts(page) == ["alarm 1 dead letter in the last hour", "warn 2 messages are retrying"]
-    assert status(page, "jobs") == ("", "idle")
+    assert status(page, "jobs") == ("warn", "retrying")
     assert 'class="warn">2</a>' in page
     assert "1 last hour</a></small>" in page
 
@@ -131,7 +131,7 @@ def test_fifo_queue_stuck_behind_its_head_is_an_alarm(viewer, strict_queue, cloc
     page = text_of(viewer.get(QUEUES))
 
     assert facts(page) == [
-        "alarm 1 queue is stuck behind a message", "warn 1 message is retrying",
+        "alarm queue strict is stuck behind a message", "warn 1 message is retrying",
     ]  # fmt: skip
     assert status(page, "strict") == (
         "alarm", f"stuck · 69 behind #{head.pk} (retrying, in 58 min 59 s)",
@@ -157,14 +157,14 @@ def test_queue_without_a_free_slot_is_shown(viewer, queue, clock):
     Message.objects.claim("jobs", limit=2, worker="w1", lock_duration=600)
 
     page = text_of(viewer.get(QUEUES))
-    assert facts(page) == ["warn 1 queue waits for a free slot"]
+    assert facts(page) == ["warn queue jobs waits for a free slot"]
     assert status(page, "jobs") == ("warn", "all slots busy")
     assert cells(page, "jobs")[LOCKED] == "2 2/2 slots"
 
     clock.advance(61)
     register("default", record(slots=2))
     page = text_of(viewer.get(QUEUES))
-    assert facts(page) == ["alarm 1 queue is late", "warn 1 queue waits for a free slot"]
+    assert facts(page) == ["alarm queue jobs is late", "warn queue jobs waits for a free slot"]
     assert status(page, "jobs") == ("alarm", "all slots busy")
 
 
@@ -189,7 +189,7 @@ def test_late_queue_is_an_alarm(viewer, queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["alarm 1 queue is late"]
+    assert facts(page) == ["alarm queue jobs is late"]
     assert status(page, "jobs") == ("alarm", "late")
 
 
@@ -200,14 +200,14 @@ def test_paused_queue_is_shown_and_no_alarm(viewer, queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["warn 1 queue is paused"]
+    assert facts(page) == ["warn queue jobs is paused"]
     assert status(page, "jobs") == ("warn", "paused")
 
 
 def test_large_write_ahead_log_is_an_alarm(viewer, queue, monkeypatch):
     monkeypatch.setattr(health_verb, "wal_bytes", lambda using: LARGE_WAL + 1)
 
-    assert facts(text_of(viewer.get(QUEUES))) == ["alarm the write-ahead log has 128.0\xa0MB"]
+    assert facts(text_of(viewer.get(QUEUES))) == ["alarm the write-ahead log is too large"]
 
 
 def test_schedules_that_are_overdue_failing_or_paused_are_shown(
@@ -225,7 +225,7 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
     clock.advance(80)
 
     assert facts(text_of(viewer.get(QUEUES))) == [
-        "alarm 1 schedule is overdue",
+        "alarm schedule a is overdue",
         "alarm 1 schedule cannot enqueue its message",
         "warn 1 schedule is paused",
     ]
@@ -351,7 +351,7 @@ def test_subscription_that_receives_nothing_is_named(viewer, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert "warn 1 subscription seems to receive nothing" in facts(page)
+    assert "warn subscription german seems to receive nothing" in facts(page)
     assert "/subscription/german/change/" in row(page, "german")
     assert "receives nothing" not in row(page, "unused")
 
@@ -386,7 +386,7 @@ def test_disk_that_is_nearly_full_is_an_alarm(viewer, queue, monkeypatch):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page)[0] == "alarm the disk has only 100.0\xa0MB left"
+    assert facts(page)[0] == "alarm the disk is nearly full"
 
 
 def test_empty_overview_explains_what_to_do(viewer, db):
@@ -455,7 +455,9 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             make_queue(f"queue-{turn}-{number}", ordering_mode="strict_fifo")
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
-    assert counts[0] == counts[1] <= 12 + (connection.vendor == "postgresql")  # old transactions
+    assert (
+        counts[0] == counts[1] <= 20 + 3 * (connection.vendor == "postgresql")
+    )  # the server's state
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):

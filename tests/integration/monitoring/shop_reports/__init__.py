@@ -1,0 +1,1 @@
+"""An app whose module of tasks can break."""
