@@ -92,7 +92,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.signals": without_members(
         """message_completed message_abandoned message_deferred message_dead_lettered
-        messages_redriven messages_purged"""
+        messages_redriven messages_purged problem_began problem_ended"""
     ),
     "django_mqlite.testing": {
         "drain": "",

@@ -72,8 +72,9 @@ def lasting_problems(using: str, *, loaded_at: int) -> list[Problem]:
 
 
 def _survey(using: str, max_age_ms: int | None) -> Survey:
-    default = get_settings().health_max_age_ms
-    return Survey(using, max_age_ms=default if max_age_ms is None else max_age_ms)
+    if max_age_ms is None:
+        max_age_ms = get_settings().health_max_age_ms
+    return Survey(using, max_age_ms=max_age_ms)
 
 
 def _problems(survey: Survey, schedules: ScheduleSurvey) -> list[Problem]:

@@ -28,11 +28,15 @@ from django_mqlite.verbs.upkeep.sweeps import expire
 from django_mqlite.worker.upkeep.alerts import Alerts
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
 from django_mqlite.worker.upkeep.registry import release_all
+from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
+from tests.integration.admin.pages import QUEUES, text_of
 from tests.integration.mqlite_command.calls import failed, mqlite
 from tests.support import postgresql, task_runs
 from tests.support.task_runs import enqueue_call
 from tests.support.verbs import activate, claim_one, overwrite, record, tallies
 from tests.workflows.test_admin import in_doubt
+
+# ruff: noqa: F811 - the fixtures above
 
 pytestmark = pytest.mark.rule("29.1")
 
@@ -40,7 +44,7 @@ TASK = "shop.tasks.charge"
 
 
 @pytest.fixture(autouse=True)
-def _queue(clock, make_queue):
+def _queue(db, clock, make_queue):
     make_queue("jobs", lock_duration=36_000, max_delivery_count=100)
 
 
@@ -130,7 +134,7 @@ def test_problem_of_dead_letters_ends_without_a_success(clock, end):
     assert codes() == ["task_fails"]
 
     if end == "purge":
-        mqlite("purge", "jobs", "--yes")
+        mqlite("purge", "jobs", "--all", "--yes")
     elif end == "pause":
         Queue.objects.get(name="jobs").pause()
     else:
@@ -231,7 +235,7 @@ def test_run_in_doubt_is_a_problem_until_an_operator_decides(clock, make_queue):
     (problem,) = problems()
     assert (problem.code, problem.message) == ("in_doubt", run.pk)
 
-    mqlite("resume-run", run.pk, "retry")
+    mqlite("resume-run", run.pk, "retry", "--yes")
     assert codes() == []
 
 
@@ -535,3 +539,19 @@ def test_transaction_in_another_database_is_no_problem():
             assert oldest_transaction("default") == 0
     finally:
         postgresql.drop_database(name)
+
+
+# The overview
+
+
+def test_overview_has_the_cause_only_for_those_who_may_view_messages(clock, viewer, make_staff):
+    fail()
+    clock.advance(61)
+    (problem,) = problems()
+
+    full, limited = (text_of(user.get(QUEUES)) for user in (viewer, make_staff("view_queue")))
+
+    assert all("work keeps failing in queue jobs" in page for page in (full, limited))
+    assert problem.text in full
+    assert '<small class="alarm">failing' in full
+    assert "charge" not in limited

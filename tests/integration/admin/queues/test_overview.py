@@ -164,7 +164,8 @@ def test_queue_without_a_free_slot_is_shown(viewer, queue, clock):
     clock.advance(61)
     register("default", record(slots=2))
     page = text_of(viewer.get(QUEUES))
-    assert facts(page) == ["alarm queue jobs is late", "warn queue jobs waits for a free slot"]
+    assert facts(page) == ["alarm queue jobs is late"]
+    assert "the slots of its workers (2) are all busy" in page
     assert status(page, "jobs") == ("alarm", "all slots busy")
 
 
@@ -226,7 +227,7 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
 
     assert facts(text_of(viewer.get(QUEUES))) == [
         "alarm schedule a is overdue",
-        "alarm 1 schedule cannot enqueue its message",
+        "alarm schedule c cannot enqueue its message",
         "warn 1 schedule is paused",
     ]
 
