@@ -64,6 +64,7 @@ ON_BOTH_DATABASES = (
     "guards/test_connection_state",
     "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
     "integration/monitoring/test_metrics",
+    "integration/monitoring/test_problems", "integration/monitoring/test_production",
     "integration/monitoring/test_quiet_problems",
     "integration/monitoring/test_sentry",
     "integration/monitoring/test_tracing",

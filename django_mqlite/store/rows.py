@@ -226,6 +226,7 @@ class DueQueue(NamedTuple):
     claimable_since: int | None
     unswept_since: int | None
     oldest_blocked: int | None
+    held_by_keys: int
     has_leases: bool
     limits: QueueLimits
 

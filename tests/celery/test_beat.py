@@ -79,6 +79,19 @@ def test_options_reach_the_message(app, declare):
     assert message.properties.keys() == {"schedule", "scheduled_for", "timeout_ms"}
 
 
+def test_expired_tick_is_revoked_as_expired_without_a_dead_letter(app, declare, clock, caplog):
+    declare(options={"expires": 30})
+    message = Schedule.objects.run_now("sum")
+    clock.advance(31)
+
+    drain()
+
+    result = app.AsyncResult(message.correlation_id)
+    assert (result.state, str(result.result)) == ("REVOKED", "expired")
+    assert not Message.objects.filter(state="dead_lettered").exists()
+    assert [line for line in caplog.records if line.levelname == "ERROR"] == []
+
+
 def test_task_sees_its_headers_and_lazy_arguments(task, declare, tick):
     seen, numbers = [], count()
 

@@ -102,7 +102,7 @@ def _warnings(situation: Situation, urls: Urls) -> Iterator[StatusItem]:
             len(silent),
         )
         yield _named(text, silent)
-    if paused := [row.stats.queue for row in situation.overviews if row.stats.paused]:
+    if paused := health.paused_queues:
         text = ngettext("queue %(names)s is paused", "queues %(names)s are paused", len(paused))
         yield _named(text, paused)
     if count := len(health.paused_schedules):

@@ -19,7 +19,7 @@ from .tasks import jump_document
 HEALTH = (
     "oldest_due_age", "last_poll_age", "live_workers", "wal_bytes",
     "oldest_transaction_age", "disk_free", "retrying", "recent_dead_letters", "busy_queues",
-    "paused_schedules", "lost_workers", "silent_subscriptions",
+    "paused_queues", "paused_schedules", "lost_workers", "silent_subscriptions",
 )  # fmt: skip
 
 
@@ -63,6 +63,7 @@ def _health(options: Options, output: Output) -> None:
         f"last poll of a worker: {_ago(result.last_poll_age)}",
         f"live workers: {result.live_workers}",
         f"queues whose workers are all busy: {', '.join(result.busy_queues) or 'none'}",
+        f"paused queues: {_some(result.paused_queues)}",
         f"paused schedules: {_some(result.paused_schedules)}",
         f"workers that are gone: {printable(', '.join(result.lost_workers)) or 'none'}",
         f"subscriptions without messages: {', '.join(result.silent_subscriptions) or 'none'}",

@@ -64,6 +64,10 @@ class Health(MetaRows, Protocol):
 
     FAILURES: Statement
 
+    @abstractmethod
+    def avoid_jit(self) -> None:
+        """Keep the server from compiling the statements of this transaction."""
+
     # The same times as in the statistics of a queue. Only the first two subqueries read more than
     # one entry of their index.
     DUE_QUEUES: Statement = Statement(f"""
@@ -94,12 +98,12 @@ class Health(MetaRows, Protocol):
     def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
         name, since, blocked, claimable, scheduled, first_expiry, level, taken_at, *columns = row
         limits = queue_limits(columns, now=now)
-        _held, since = due_behind_keys(self.key_usage, name, limits, claimable, since)
+        held, since = due_behind_keys(self.key_usage, name, limits, claimable, since)
         if since is not None:
             since = max(since, _first_token_at(limits, level, taken_at))
         unswept = [at for at in (scheduled, first_expiry) if at is not None and at <= now]
         return DueQueue(
-            name, since, min(unswept, default=None), blocked, first_expiry is not None, limits
+            name, since, min(unswept, default=None), blocked, held, first_expiry is not None, limits
         )
 
     def failures(

@@ -12,3 +12,6 @@ FAILURES_TEXT = common.failures_text(
 
 class Health(SQLite, common.Health):
     FAILURES = Statement(FAILURES_TEXT)
+
+    def avoid_jit(self) -> None:
+        """Do nothing: SQLite has no such compiler."""

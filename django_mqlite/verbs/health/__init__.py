@@ -134,7 +134,7 @@ class Health:
     `busy_queues` have due messages that wait for a slot. `lost_workers` have not been seen for a
     minute, or died in the last hour. `silent_subscriptions` have a filter that has matched none of
     the published messages, or they are at least an hour old and have had no message in the last
-    day, unlike another subscription of the same topic. Paused queues are included only in
+    day, unlike another subscription of the same topic. Paused queues count only for
     `retrying` and `recent_dead_letters`.
 
     `jumped_tasks` have become much slower or fail much more often, and `task_warnings` are about
@@ -151,6 +151,7 @@ class Health:
     retrying: int
     recent_dead_letters: int
     busy_queues: tuple[str, ...]
+    paused_queues: tuple[str, ...]
     paused_schedules: tuple[str, ...]
     lost_workers: tuple[str, ...]
     silent_subscriptions: tuple[str, ...]
@@ -211,6 +212,7 @@ def health_of(
         retrying=sum(overview.stats.retrying for overview in overviews),
         recent_dead_letters=sum(overview.stats.recent_dead_letters for overview in overviews),
         busy_queues=tuple(overview.stats.queue for overview in active if overview.is_busy),
+        paused_queues=tuple(row.stats.queue for row in overviews if row.stats.paused),
         paused_schedules=tuple(schedules.paused),
         lost_workers=tuple(worker.worker for worker in (*lost, *dead)),
         silent_subscriptions=tuple(_silent_subscriptions(overviews, using=using, now=now)),

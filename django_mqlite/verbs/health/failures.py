@@ -22,10 +22,6 @@ from .survey import Survey
 MIN_FAILED = 3
 """Fewer calls that fail may have bad arguments, while their task works."""
 
-DEAD_LETTERS_COUNT_MS = 86_400_000
-MAX_READ = 1_000
-"""About the most messages of each state that are read."""
-
 MAX_EXPLAINED = 10
 """The most dead runs of a workflow that are examined."""
 
@@ -39,13 +35,7 @@ FAULTS_OF_ONE_MAIL = (
 def failure_problems(survey: Survey) -> Iterator[Problem]:
     """Yield at most one problem for each task and queue."""
     calls: dict[tuple[str, str], list[FailedMessage]] = defaultdict(list)
-    for message in survey.store.health.failures(
-        now=survey.now,
-        long_ago=survey.now - survey.max_age_ms - 1,
-        died_after=survey.now - DEAD_LETTERS_COUNT_MS,
-        postponed=any(worker.unknown_tasks for worker in survey.live),
-        limit=MAX_READ,
-    ):
+    for message in survey.failures:
         if message.reason not in INTENDED_ENDS:
             calls[message.queue, message.task or ""].append(message)
     for _key, failed in sorted(calls.items()):

@@ -10,7 +10,8 @@ from ...formatting import format_duration, format_precise_duration
 from ...store.rows import DueQueue, RunningMessage
 from ...types import BlockingHead, State
 from ..inspection.explain.message import has_handler
-from ..inspection.task_warnings import LONGER_BY_MS, usual_run
+from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
+from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.slots import leases_in_slots, slots_for
 from ..statistics.workers import dead_workers
 from ..support.base import get_model
@@ -25,8 +26,8 @@ def queue_problems(survey: Survey) -> Iterator[Problem]:
     for queue in survey.queues:
         if problem := _due_problem(survey, queue):
             yield problem
-        if head := heads.get(queue.oldest_blocked or 0):
-            yield from _stuck(survey, queue.name, head)
+        if problem := _stuck(survey, queue, heads.get(queue.oldest_blocked or 0)):
+            yield problem
     yield from _hung(survey)
 
 
@@ -131,26 +132,58 @@ def _stack_advice(id: int) -> str:
     return text % {"id": id}
 
 
-def _stuck(survey: Survey, queue: str, head: BlockingHead) -> Iterator[Problem]:
-    """Yield a problem if messages wait for a head that no worker can take."""
-    if head.is_waiting_run or not survey.is_old(head.blocked_since_ms):
-        return
-    if head.state == State.DEFERRED:
-        reason = _("is waiting to be activated")
-    elif head.state == State.SCHEDULED and head.visible_at_ms > survey.now:
-        reason = _("is retried in %(time)s") if head.is_retry else _("is due in %(time)s")
-        reason %= {"time": format_duration(head.visible_at_ms - survey.now)}
-    else:
-        return
-    words = {"queue": queue, "id": head.id, "reason": reason}
-    yield Problem(
-        code=STUCK,
-        queue=queue,
-        message=head.id,
-        text=_("Queue %(queue)s has messages that wait for #%(id)d, which %(reason)s.") % words,
-        advice=_("Read `manage.py mqlite why %(id)d`; run it now, activate it or discard it.")
-        % words,
+def _stuck(survey: Survey, queue: DueQueue, head: BlockingHead | None) -> Problem | None:
+    """Return a problem if messages wait for one of their group or key that does not end."""
+    id, reason = (
+        (head and _idle_head(survey, head)) or _endless_call(survey, queue, head) or (0, "")
     )
+    if not id:
+        return None
+    words = {"queue": queue.name, "id": id, "reason": reason}
+    text = _("Queue %(queue)s has messages that wait for #%(id)d, which %(reason)s.")
+    advice = _("Read `manage.py mqlite why %(id)d`; run it now, activate it or discard it.")
+    if any(call.id == id for call in survey.running):
+        advice = _stack_advice(id)
+    return Problem(
+        code=STUCK, queue=queue.name, message=id, text=text % words, advice=advice % words
+    )
+
+
+def _idle_head(survey: Survey, head: BlockingHead) -> tuple[int, str] | None:
+    """Return the id and the condition of a head that no worker can take."""
+    if head.is_waiting_run or not survey.is_old(head.blocked_since_ms):
+        return None
+    if head.state == State.DEFERRED:
+        return head.id, _("is waiting to be activated")
+    if head.state == State.SCHEDULED and head.visible_at_ms > survey.now:
+        text = _("is retried in %(time)s") if head.is_retry else _("is due in %(time)s")
+        return head.id, text % {"time": format_duration(head.visible_at_ms - survey.now)}
+    return None
+
+
+def _endless_call(
+    survey: Survey, queue: DueQueue, head: BlockingHead | None
+) -> tuple[int, str] | None:
+    """Return the id and the condition of a call that holds its group or its key for too long."""
+    holds_key = queue.held_by_keys and queue.limits.keys and queue.limits.keys.max_in_flight
+    head_id = head.id if head and survey.is_old(head.blocked_since_ms) else None
+    calls = survey.running if holds_key or head_id else ()
+    call = next(
+        (c for c in calls if c.id == head_id or (holds_key and c.queue == queue.name)), None
+    )
+    if call and outlasts_its_queue(survey, call):
+        return call.id, _("has been running for %(time)s") % {"time": survey.age(call.locked_at)}
+    return None
+
+
+def outlasts_its_queue(survey: Survey, call: RunningMessage) -> bool:
+    """Return whether a call has been silent for far longer than any run of its queue has taken."""
+    if not survey.is_old(call.locked_at):
+        return False
+    classes = delivery_totals(survey.tallies, call.queue).run.classes
+    longest_ms = middle_of_class(max((label for label in classes if classes[label]), default=0))
+    since = max(call.locked_at, _progress_at(survey, call.id))
+    return survey.is_old(since + LONGER_BY_FACTOR * longest_ms + survey.max_age_ms // 2)
 
 
 def _hung(survey: Survey) -> Iterator[Problem]:
@@ -164,7 +197,7 @@ def _hung(survey: Survey) -> Iterator[Problem]:
         usual = usual_run(survey.counts(queue, task))
         if usual is None or not survey.is_old(call.locked_at + max(usual.limit_ms, usual.max_ms)):
             continue
-        if not survey.is_old(progress_at(survey, call.id) + usual.limit_ms):
+        if not survey.is_old(_progress_at(survey, call.id) + usual.limit_ms):
             continue
         words = {"id": call.id, "task": task, "time": survey.age(call.locked_at)}
         text = _(
@@ -180,7 +213,7 @@ def _hung(survey: Survey) -> Iterator[Problem]:
         )
 
 
-def progress_at(survey: Survey, id: int) -> int:
+def _progress_at(survey: Survey, id: int) -> int:
     """Return the time at which a running call last reported its progress, or 0."""
     rows = get_model("Message").objects.using(survey.using).filter(pk=id)
     match rows.values_list("progress", flat=True).first():

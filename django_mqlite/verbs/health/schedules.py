@@ -11,13 +11,11 @@ from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
 from ...schedules import Schedule
 from ...types import ScheduleRecord, State
-from ..inspection.task_warnings import LONGER_BY_FACTOR
 from ..schedules.dropped_ticks import dropped_ticks
 from ..schedules.records import StoredSchedules, stored_schedules
 from ..schedules.statuses import runtime_findings
-from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from .problems import BROKEN_CODE, FAILING, NOT_LOADED, OVERDUE, SKIPPING, Problem
-from .queues import progress_at
+from .queues import outlasts_its_queue
 from .survey import RESTART_MS, Survey
 
 MAX_LISTED = 10
@@ -188,12 +186,8 @@ def _skipping(survey: Survey, schedule: Schedule, record: ScheduleRecord) -> Pro
     last = survey.store.explain.message_status(record.last_id)
     if last is None or last.has_workflow_role or last.paused:
         return None
-    if last.state == State.LOCKED:
-        call = next((call for call in survey.running if call.id == last.id), None)
-        since = max(call.locked_at, progress_at(survey, last.id)) if call else survey.now
-        if not survey.is_old(since + LONGER_BY_FACTOR * _longest_run(survey, last.queue)):
-            return None
-    elif last.state != State.DEFERRED:
+    running = (call for call in survey.running if call.id == last.id)
+    if last.state != State.DEFERRED and not any(outlasts_its_queue(survey, c) for c in running):
         return None
     words = {"name": schedule.name, "time": survey.age(record.last_at), "id": last.id}
     text = _("Schedule %(name)s has skipped its ticks for %(time)s, because #%(id)d has not ended.")
@@ -206,8 +200,3 @@ def _skipping(survey: Survey, schedule: Schedule, record: ScheduleRecord) -> Pro
         text=text % words,
         advice=advice % words,
     )
-
-
-def _longest_run(survey: Survey, queue: str) -> int:
-    classes = delivery_totals(survey.tallies, queue).run.classes
-    return middle_of_class(max((label for label in classes if classes[label]), default=0))

@@ -1,18 +1,25 @@
-"""The facts that several rules need. Each is read once, and only if a rule asks for it."""
+"""The facts that several rules need. Each is read once, and most only if a rule asks for them."""
 
+from contextlib import nullcontext
 from functools import cached_property
 
-from django.db import connections
+from django.db import connections, transaction
 
 from ... import timing
 from ...formatting import format_duration
 from ...store import for_connection
-from ...store.rows import DueQueue, RunningMessage
+from ...store.rows import RunningMessage
 from ...types import Tallies, WorkerRecord
 from ..inspection.task_warnings import longest_running
 from ..statistics.delivery_stats import SERIES, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..statistics.workers import counted_deliveries, registered_workers, split_by_life
+
+DEAD_LETTERS_COUNT_MS = 86_400_000
+"""The time for which a dead letter is a sign that its task fails."""
+
+MAX_READ = 1_000
+"""About the most messages of each state that are read."""
 
 RESTART_MS = 15_000
 """The time for which due work may have no worker, unless one has just been stopped."""
@@ -28,7 +35,18 @@ class Survey:
         self.workers = registered_workers(using)
         self.live, self.silent = split_by_life(self.workers)
         self.now = timing.now_ms()
-        self.queues: list[DueQueue] = self.store.health.due_queues(now=self.now)
+        # On SQLite, a transaction would take the write lock.
+        is_server = connections[using].vendor == "postgresql"
+        with transaction.atomic(using) if is_server else nullcontext():
+            self.store.health.avoid_jit()
+            self.queues = self.store.health.due_queues(now=self.now)
+            self.failures = self.store.health.failures(
+                now=self.now,
+                long_ago=self.now - max_age_ms - 1,
+                died_after=self.now - DEAD_LETTERS_COUNT_MS,
+                postponed=any(worker.unknown_tasks for worker in self.live),
+                limit=MAX_READ,
+            )
         self.queue_names = {queue.name for queue in self.queues}
 
     def is_old(self, since: int) -> bool:

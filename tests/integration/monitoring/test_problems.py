@@ -300,6 +300,23 @@ def test_backlog_behind_max_in_flight_is_late_only_if_nothing_starts(clock, make
     assert "max_in_flight (1) are all busy" in problems(queues=("limited",))[0].text
 
 
+@pytest.mark.parametrize(
+    ("options", "key"),
+    [({"ordering_mode": "group_fifo"}, "group_id"), ({"max_in_flight_per_key": 1}, "limit_key")],
+)
+def test_first_call_ever_that_holds_up_its_group_or_key_is_named(clock, make_queue, options, key):
+    make_queue("shared", lock_duration=3_600, **options)
+    first, _second = (enqueue("shared", None, **{key: "customer-7"}) for _ in range(2))
+    claim_one("shared", worker="w1")
+    clock.advance(90)
+    assert codes(queues=("shared",)) == []
+
+    clock.advance(1)
+
+    (problem,) = problems(queues=("shared",))
+    assert problem.text.endswith(f"wait for #{first.pk}, which has been running for 1 min 31 s.")
+
+
 def test_missing_reaper_is_named(clock):
     enqueue("jobs", None, delay=1)
     clock.advance(62)
@@ -468,8 +485,8 @@ def test_only_the_newest_worker_checks_and_an_idle_check_only_reads():
             check(name)
         counts.append(len(queries))
 
-    assert counts == [1, 7 + (connection.vendor == "postgresql")]
-    assert {query["sql"].split()[0] for query in queries} == {"SELECT", "WITH"}
+    assert counts == [1, 7 + 4 * (connection.vendor == "postgresql")]
+    assert not {query["sql"].split()[0] for query in queries} & {"INSERT", "UPDATE", "DELETE"}
 
 
 @pytest.mark.rule("29.2")

@@ -41,6 +41,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
         "retrying": 0,
         "recent_dead_letters": 0,
         "busy_queues": [],
+        "paused_queues": [],
         "paused_schedules": [],
         "lost_workers": [],
         "silent_subscriptions": [],
@@ -111,6 +112,7 @@ def test_waiting_message_is_no_problem(queue, make_queue, clock):
     clock.advance(3_600)
 
     assert problems() == []
+    assert "paused queues: paused\n" in mqlite("health")
 
 
 @pytest.mark.parametrize(

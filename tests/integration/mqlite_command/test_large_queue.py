@@ -42,7 +42,7 @@ def test_inspection_of_a_large_queue_sends_few_queries(queue, clock, count):
         id = Message.objects.filter(state=state).order_by("pk").first().pk
         with CaptureQueriesContext(connection) as queries:
             assert answer("why", id)["code"] == code
-        assert len(queries) <= 6 + 12  # the explanation, and the problems of all queues
+        assert len(queries) <= 6 + 15  # the explanation, and the problems of all queues
         assert f"#{id}" in mqlite("show", id)
 
     for options in ([], ["--dead"]):

@@ -457,7 +457,7 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
     assert (
-        counts[0] == counts[1] <= 20 + 3 * (connection.vendor == "postgresql")
+        counts[0] == counts[1] <= 20 + 6 * (connection.vendor == "postgresql")
     )  # the server's state
 
 
