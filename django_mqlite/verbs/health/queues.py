@@ -177,8 +177,14 @@ def _endless_call(
 
 
 def outlasts_its_queue(survey: Survey, call: RunningMessage) -> bool:
-    """Return whether a call has been silent for far longer than any run of its queue has taken."""
+    """Return whether a call has been silent for far longer than any run of its queue.
+
+    Only workers count their runs, so the calls of other consumers are not judged.
+    """
     if not survey.is_old(call.locked_at):
+        return False
+    held = leases_in_slots(survey.using, call.queue, survey.serving(call.queue))
+    if not any(lease.lease.id == call.id for lease in held):
         return False
     classes = delivery_totals(survey.tallies, call.queue).run.classes
     longest_ms = middle_of_class(max((label for label in classes if classes[label]), default=0))
