@@ -272,6 +272,7 @@ class WorkerRecord:
 
     `process_started_at`: seconds, as the system counts them; with the pid, it identifies a process.
     `reaps`: it also runs the reaper. A worker without queues runs nothing else.
+    `memory`: the resident bytes of its largest process; 0 if they are not known.
     `supervisor_pid`: 0, except for a child of `--processes` in version 0.3 or earlier.
     `queue_slots`: how many of the `slots` belong to single queues; the other queues share the rest.
     `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
@@ -292,12 +293,41 @@ class WorkerRecord:
     started_at: int
     seen_at: int = 0
     reaps: bool = True
+    memory: int = 0
     supervisor_pid: int = 0
     queue_slots: Mapping[str, int] = field(default_factory=dict, hash=False)
     unknown_tasks: tuple[str, ...] = ()
     import_errors: tuple[str, ...] = ()
     alerts: bool = False
     succeeded_at: Mapping[str, int] = field(default_factory=dict, hash=False)
+
+
+class LostRun(NamedTuple):
+    """A message that a process held when it died. `task` is None for a plain message."""
+
+    queue: str
+    id: int
+    task: str | None
+
+    def __str__(self) -> str:
+        return f"#{self.id} {self.task or f'({self.queue})'}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Death:
+    """The end of a worker, or with `child_pid` of one of its children.
+
+    `at`: when the child died or the worker was last seen, in epoch milliseconds.
+    `memory`: the resident bytes when it was last seen; 0 if they are not known.
+    `exit_code`: negative for a signal. Only a parent learns it, so it is None for a worker.
+    """
+
+    worker: str
+    at: int
+    runs: tuple[LostRun, ...]
+    child_pid: int = 0
+    memory: int = 0
+    exit_code: int | None = None
 
 
 class TaskWarning(NamedTuple):

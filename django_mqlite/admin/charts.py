@@ -96,7 +96,7 @@ CHART = """
 <text class="unit" x="{left}" y="10">{unit}</text>
 {grid}
 {bars}
-{hours}
+{line}{hours}
 </svg>
 """
 GRID = """<path class="grid" d="M{left} {y}h{width}"/>\
@@ -104,6 +104,9 @@ GRID = """<path class="grid" d="M{left} {y}h{width}"/>\
 BAR = """<g class="bar"><title>{title}</title><rect class="hover" x="{x}" y="{top}" width="{step}"\
  height="{full}"/><rect class="done" x="{x}" y="{done_y}" width="{width}" height="{done}"/>\
 <rect class="failed" x="{x}" y="{failed_y}" width="{width}" height="{failed}"/></g>"""
+
+LINE = """<path d="M{left} {bottom}{path}" fill="none" stroke="currentColor" stroke-width="2.5"\
+ pointer-events="none"/>"""
 
 
 def hour_chart(overview: QueueOverview) -> str:
@@ -137,6 +140,16 @@ def chart(periods: Sequence[PeriodTally], *, unit: str, tick_minutes: int) -> Sa
     return _chart(bars, maximum, grouped, (unit, totals(periods)), tick_minutes)
 
 
+def count_chart(bars: Sequence[Bar], *, unit: str, line: Sequence[int] = ()) -> SafeString:
+    """Return a chart of the last minutes; `line` is a second series, drawn across the bars."""
+    maximum = round_up(max([*line, *(bar.lower for bar in bars)]))
+    step, bottom = PLOT_WIDTH / len(bars), TOP + PLOT_HEIGHT
+    heights = (bottom - _height(count, maximum, PLOT_HEIGHT) for count in line)
+    path = "".join(f"V{y}h{step:.2f}" for y in heights)
+    drawn = format_html(LINE, left=LEFT, bottom=bottom, path=path) if line else ""
+    return _chart(bars, maximum, grouped, (unit, bars[-1].text), 10, line=drawn)
+
+
 def duration_chart(bars: Sequence[Bar], *, unit: str, tick_minutes: int) -> SafeString:
     """Return a chart with axes, as chart() does, of values in milliseconds."""
     longest = max(bars, key=lambda bar: bar.lower + bar.upper)
@@ -153,6 +166,8 @@ def _chart(
     label: Callable[[int], str],
     title: tuple[str, str],
     tick_minutes: int,
+    *,
+    line: str = "",
 ) -> SafeString:
     """`title` is the unit, and a summary for screen readers."""
     step = PLOT_WIDTH / len(bars)
@@ -173,6 +188,7 @@ def _chart(
                 for index, bar in enumerate(bars)
             ],
         ),
+        line=line,
         hours=_ticks(bars, step, tick_minutes),
     )
 

@@ -85,8 +85,11 @@ MAX_UNCOUNTED_RETRIES = 1_000
 MAX_UNCOUNTED_INTERRUPTIONS = 10
 """Further interruptions of a message count as deliveries."""
 
-COUNT_AHEAD_TO = 1_000
+COUNT_AHEAD_TO = 10_000
 """Messages ahead are counted up to this number, so that the cost is bounded."""
+
+COUNT_KEY_AHEAD_TO = 1_000
+"""The same for the messages of a limit key, whose rows have to be read."""
 
 BATCH_BYTES = 512 * 1024
 """A batch of a sweep ends once its messages total this size: large rows are slow to change."""

@@ -166,7 +166,7 @@ class Site:
 
     def clear(self) -> None:
         """Delete all messages and what workers have left behind, and resume all queues."""
-        MetaEntry.objects.using(ALIAS).filter(key__in=["deaths", "settled"]).delete()
+        MetaEntry.objects.using(ALIAS).filter(key__in=["crashes", "deaths", "settled"]).delete()
         Message.objects.using(ALIAS).all().delete()
         for queue in Queue.objects.using(ALIAS):
             queue.resume()

@@ -74,6 +74,12 @@ EXPECTED = {
         ),
     },
     "calls.LONGEST_RUNNING": {LEASES},
+    "calls.BACKLOGS": {LEASES, "INDEX mqlite_messages_active (queue=?)"},
+    "calls.SAMPLE": {
+        BY_ID,
+        "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority>?)",
+        "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority=? AND id<?)",
+    },
     "health.DUE_QUEUES": {
         HEADS,
         LIVE_LEASES,
@@ -187,6 +193,7 @@ EXPECTED = {
     "leases.RELEASE_WORKER": {BY_ID, "INDEX mqlite_messages_locked (queue=?)"},
     "workers.BUSY_SLOTS": {LEASES},
     "workers.HELD_LEASES": {LEASES},
+    "workers.LAST_FAILURES": {BY_ID},
     "leases.LATE_LEASES": {"INDEX mqlite_messages_locked (queue=? AND locked_until<?)"},
     "claim.CLAIMED_ROW": {BY_ID},
     "dead_letters.COPY_DEAD_LETTERS": {BY_ID},

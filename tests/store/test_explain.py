@@ -363,9 +363,9 @@ def test_message_waits_for_a_slot_while_all_are_busy(queue, make_queue, clock):
 
 def test_place_in_a_long_queue_is_counted_to_a_limit(queue):
     start_worker("one", "jobs")
-    Message.objects.enqueue_many("jobs", range(1_001))
+    Message.objects.enqueue_many("jobs", range(10_001))
 
-    assert "after 1000+ other messages" in enqueue().explain().text
+    assert "after more than 10,000 other messages" in enqueue().explain().text
 
 
 @pytest.mark.parametrize(

@@ -7,13 +7,15 @@ from typing import Any
 from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
+from ...models import Queue
 from ...timing import EPOCH, moment
 from ...verbs.inspection.runs import has_runs
+from ...verbs.statistics.backlog import trends
 from ..charts import chart, combined, totals
+from .backlog import backlog_charts
 from .queue_table import QueueRow, queue_row
 from .situation import Situation, StatusItem, Urls
 from .status_line import status_line
-from .worker_table import worker_row
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,8 +38,8 @@ def overview_context(
     situation: Situation, urls: Urls, request_filter: OverviewFilter, of_tasks: Sequence[StatusItem]
 ) -> dict[str, Any]:
     """Return the context of the overview's tables; `of_tasks` go into the status line."""
-    rows = [queue_row(overview, situation, urls) for overview in situation.overviews]
-    workers = [*situation.workers, *reversed(situation.dead)]
+    known = trends(Queue.objects.database, [row.stats.queue for row in situation.overviews])
+    rows = [queue_row(o, situation, urls, known.get(o.stats.queue)) for o in situation.overviews]
     shown = {row.name: row for row in rows if request_filter.matches(row)}
     minutes = combined(row.minutes for row in situation.overviews if row.stats.queue in shown)
     has_deliveries = any(minute.completed or minute.failed for minute in minutes)
@@ -49,7 +51,7 @@ def overview_context(
         "facts": status_line(situation, urls, of_tasks),
         "rows": list(shown.values()),
         "queues": len(rows),
-        "workers": [worker_row(worker, situation, urls) for worker in workers],
+        "backlog": backlog_charts([known[name] for name in shown if name in known]),
         "has_workers": bool(situation.workers),
         "as_of": localtime(moment(situation.now) or EPOCH),
     }

@@ -29,7 +29,9 @@ from ...verbs.health.problems import (
 )
 from ...verbs.inspection.find import BLOCKED, RETRYING
 from ...verbs.inspection.plain_states import NOT_DUE, WAITING
+from ...verbs.statistics.backlog import Trend
 from ..charts import grouped, sparkline, totals
+from .backlog import rates_text
 from .situation import ALARM, PLAIN, QUIET, WARNING, Situation, StatusItem, Urls
 
 UNITS = (86_400_000, 3_600_000, 60_000, 1_000)
@@ -58,6 +60,8 @@ class QueueRow:
     figures: Sequence[Figure]
     chart: str
     deliveries: str
+    forecast: StatusItem
+    rates: str
 
     @property
     def listed_figures(self) -> list[Figure]:
@@ -68,12 +72,14 @@ class QueueRow:
     @property
     def has_problem(self) -> bool:
         """True if something in the row is colored."""
-        levels = {self.status.level}
+        levels = {self.status.level, self.forecast.level}
         levels.update(*((figure.level, figure.note_level) for figure in self.figures))
         return bool(levels & {ALARM, WARNING})
 
 
-def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> QueueRow:
+def queue_row(
+    overview: QueueOverview, situation: Situation, urls: Urls, trend: Trend | None = None
+) -> QueueRow:
     """Return the row of a queue."""
     name = overview.stats.queue
     has_deliveries = overview.completed or overview.failed
@@ -85,6 +91,10 @@ def queue_row(overview: QueueOverview, situation: Situation, urls: Urls) -> Queu
         figures=figures_of(overview, situation, urls),
         chart=sparkline(overview.minutes) if has_deliveries else "",
         deliveries=totals(overview.minutes) if has_deliveries else "",
+        forecast=StatusItem(
+            trend.forecast if trend else "", WARNING if trend and trend.growth else PLAIN
+        ),
+        rates=rates_text(trend),
     )
 
 

@@ -1,18 +1,63 @@
 """The table of workers."""
 
+from dataclasses import replace
 from typing import Any
 
+from django.http import HttpRequest
 from django.utils.translation import gettext
 
 from ...formatting import format_duration
 from ...formatting.workers import queue_labels
-from ...types import State, WorkerRecord
+from ...models import Queue
+from ...types import Death, State, WorkerRecord
+from ...verbs.statistics.deaths import format_memory, recent_deaths, signal_name
 from ..charts import grouped
 from ..formatting import printable
+from ..messages.page import MessagePage
 from .situation import Situation, Urls
 
 SHOWN_QUEUES = 4
 """The most queues that are named for a worker."""
+
+SHOWN_CHILDREN = 5
+"""The most dead children that are listed for a worker; a crash loop adds one every few seconds."""
+
+
+def worker_rows(
+    request: HttpRequest, message_admin: MessagePage | None, situation: Situation, urls: Urls
+) -> list[dict[str, Any]]:
+    """Return the rows of the workers, each with its own death and those of its children."""
+    workers = [*situation.workers, *reversed(situation.dead)]
+    deaths = recent_deaths(Queue.objects.database) if workers else []
+    if not (isinstance(message_admin, MessagePage) and message_admin.may_view_every_row(request)):
+        deaths = [replace(death, runs=()) for death in deaths]
+    rows = []
+    for worker in workers:
+        own = [death for death in deaths if death.worker == worker.worker]
+        children = [death for death in own if death.child_pid][:SHOWN_CHILDREN]
+        shown = [*(death for death in own if not death.child_pid), *children]
+        lines = [_death_line(death, situation.now, urls) for death in shown]
+        row = worker_row(worker, situation, urls)
+        rows.append(row | {"deaths": [line for line in lines if line["text"] or line["runs"]]})
+    return rows
+
+
+def _death_line(death: Death, now: int, urls: Urls) -> dict[str, Any]:
+    """Return how a child ended, and the runs that ended with a process."""
+    return {
+        "text": _child_text(death, now) if death.child_pid else "",
+        "runs": [(printable(str(run)), f"{urls.messages}{run.id}/change/") for run in death.runs],
+    }
+
+
+def _child_text(death: Death, now: int) -> str:
+    words = {"pid": death.child_pid, "time": format_duration(max(0, now - death.at))}
+    parts = [gettext("process %(pid)s died %(time)s ago") % words]
+    if death.exit_code is not None:
+        parts.append(
+            signal_name(death) or gettext("exit code %(code)s") % {"code": death.exit_code}
+        )
+    return " · ".join(filter(None, [*parts, format_memory(death.memory)]))
 
 
 def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[str, Any]:
@@ -33,5 +78,6 @@ def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[s
         "slots": grouped(worker.slots),
         "busy": "–" if is_dead else grouped(worker.in_flight),
         "is_busy": not is_dead and 0 < worker.slots <= worker.in_flight,
+        "memory": format_memory(worker.memory),
         "age": format_duration(max(0, situation.now - worker.seen_at)),
     }

@@ -28,11 +28,13 @@ from ..charts import day_chart, hour_chart
 from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
+from ..overview.backlog import backlog_context
 from ..overview.calls import calls_context, sees_all_messages
 from ..overview.context import OverviewFilter, overview_context
 from ..overview.queue_table import key_rows, queue_row, time_rows
 from ..overview.situation import Situation, Urls
 from ..overview.status_line import problem_details
+from ..overview.worker_table import worker_rows
 from ..tasks.model_admin import TaskAdmin
 from .form import QueueForm
 
@@ -125,6 +127,7 @@ class QueueAdmin(BaseAdmin):
         warnings, running = calls_context(request, self.admin_of(Message), situation)
         return {
             **overview_context(situation, self._urls(request), chosen, [*jumps, *warnings]),
+            "workers": worker_rows(request, self.admin_of(Message), situation, self._urls(request)),
             "running": running,
             "problems": problem_details(situation, self._urls(request))
             if sees_all_messages(request, self.admin_of(Message))
@@ -209,6 +212,7 @@ class QueueAdmin(BaseAdmin):
             "keys": key_rows(
                 overview, keys, self._urls(request), named=self._may_view_keys(request)
             ),
+            **backlog_context(queue.name),
             "is_day": is_day,
             "chart": day_chart(overview) if is_day else hour_chart(overview),
             "can_pause": self.has_pause_permission(request, queue),

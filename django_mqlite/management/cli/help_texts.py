@@ -34,6 +34,9 @@ DETAILS = {
         Workers record the last hour's figures every 15 s. The figures omit messages that were
         settled without a worker, and whatever a killed worker had not yet recorded.
 
+        A second table shows the backlog, which is the ready and running messages, of each queue
+        with recent traffic. `in/min` counts the messages that became due, including retries.
+
         With --json, `wait` and `run` give the median and the 95th percentile in seconds, and
         `blocked_by` is the id of the message that the oldest blocked message waits for.
     """,
@@ -132,7 +135,7 @@ DETAILS = {
     "tasks": """
         A run is one attempt, and `failed` is the share of the runs that were retried or became dead
         letters. `run` and `wait` are medians, accurate to about 9%; p95 is the 95th percentile.
-        Workers record their runs every 15 s. Attempts whose worker was killed are not counted.
+        Workers record their runs every 15 s. An attempt whose worker died counts as failed.
         `running` and `queued` are unfinished calls; a `+` means that not all were counted.
 
         A `jump` is a rise within the last day that chance does not explain: the median run time

@@ -1,7 +1,7 @@
 """The command for the queues at a glance: stats."""
 
 from argparse import ArgumentParser
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import asdict
@@ -16,6 +16,7 @@ from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
 from django_mqlite.verbs.health import find_problems
 from django_mqlite.verbs.health.problems import LATE, STUCK, UNSERVED
 from django_mqlite.verbs.inspection.plain_states import PlainCounts, plain_counts
+from django_mqlite.verbs.statistics.backlog import Trend, format_per_minute, trends
 
 from .arguments import Options, Subcommand, interval
 from .output import ERROR, NO_QUEUES, WARNING, Marked, Output, age, repeat
@@ -30,6 +31,7 @@ KEY_COLUMNS = (
     "queue", text_column("busiest keys"), text_column("busiest groups"),
     Column("waiting", is_kept=True), Column("in flight", is_kept=True), "limit",
 )  # fmt: skip
+TREND_COLUMNS = ("queue", "backlog", "5 min ago", "30 min ago", "in/min", "done/min", "trend")
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
 
 
@@ -44,12 +46,17 @@ def _stats(options: Options, output: Output) -> None:
     def show() -> None:
         queues = manager.overview()
         keys = [_busiest_keys(queue, manager.database) for queue in queues]
-        document = {"queues": list(map(_queue_document, queues, keys))}
+        names = [queue.stats.queue for queue in queues]
+        known = trends(manager.database, names)
+        document = {"queues": list(map(_queue_document, queues, keys, map(known.get, names)))}
         if output.as_json and options["watch"]:
             output.line(document, "")
         else:
             rows = list(_rows(queues, manager.database))
             output.answer_table(document, COLUMNS, rows, empty=NO_QUEUES, parts=4)
+            if (moving := list(_trend_rows(known))) and not output.as_json:
+                output.line(None, "")
+                output.answer_table(None, TREND_COLUMNS, moving, empty="")
             if any(keys) and not output.as_json:
                 output.line(None, "")
                 output.answer_table(None, KEY_COLUMNS, _key_rows(queues, keys), empty="")
@@ -89,7 +96,37 @@ def _key_rows(
             ]
 
 
-def _queue_document(queue: QueueOverview, keys: list[KeyStats]) -> dict[str, Any]:
+def _trend_rows(known: Mapping[str, Trend]) -> Iterator[list[object]]:
+    for queue, trend in sorted(known.items()):
+        if trend.rates and any(trend.rates):
+            sizes = dict(enumerate(minute.size for minute in reversed(trend.minutes)))
+            yield [
+                queue,
+                trend.size,
+                sizes.get(5),
+                sizes.get(30),
+                format_per_minute(trend.rates.arrived),
+                format_per_minute(trend.rates.completed),
+                _marked(trend.forecast or None, WARNING, bool(trend.growth)),
+            ]
+
+
+def _trend_document(trend: Trend) -> dict[str, Any]:
+    return {
+        "size": trend.size,
+        "per_minute": trend.rates and trend.rates._asdict(),
+        "growth_per_minute": trend.growth,
+        "drains_in": trend.drain_ms and trend.drain_ms / 1000,
+        "minutes": [
+            {"at": iso(began_ms), "arrived": arrived, "completed": completed, "size": size}
+            for began_ms, arrived, completed, size in trend.minutes
+        ],
+    }
+
+
+def _queue_document(
+    queue: QueueOverview, keys: list[KeyStats], trend: Trend | None
+) -> dict[str, Any]:
     return {
         "queue": queue.stats.queue,
         "paused": queue.stats.paused,
@@ -109,6 +146,7 @@ def _queue_document(queue: QueueOverview, keys: list[KeyStats]) -> dict[str, Any
         "run": _seconds(queue.run),
         "held_by_keys": queue.stats.held_by_keys,
         "busiest_keys": list(map(asdict, keys)),
+        "backlog": trend and _trend_document(trend),
     }
 
 

@@ -1,13 +1,15 @@
-"""The command that lists the registered workers: workers."""
+"""The command that lists the registered workers, and the processes that died: workers."""
 
 from argparse import ArgumentParser
+from typing import Any
 
 from django_mqlite import timing
 from django_mqlite.formatting.workers import queue_labels
 from django_mqlite.models import Queue
 from django_mqlite.timing import iso
-from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.workers import is_live, registered_workers
+from django_mqlite.types import Death, WorkerRecord
+from django_mqlite.verbs.statistics.deaths import format_memory, recent_deaths, signal_name
+from django_mqlite.verbs.statistics.workers import busy_slots, is_live, registered_workers
 
 from .arguments import Options, Subcommand
 from .output import (
@@ -20,57 +22,107 @@ from .output import (
 from .table import Column, text_column
 
 WORKER_COLUMNS: tuple[Column | str, ...] = (
-    "worker", "state", "seen", Column("busy", is_kept=True), text_column("queues"), "runs for",
+    "worker", "state", "seen", Column("busy", is_kept=True), "memory", text_column("queues"),
+    "runs for",
+)  # fmt: skip
+DEATH_COLUMNS: tuple[Column | str, ...] = (
+    "gone", "child", "seen", "memory", "ended by", Column("was running", is_kept=True),
 )  # fmt: skip
 
 
-def _worker_row(worker: WorkerRecord, *, now: int) -> list[object]:
-    live = is_live(worker, now=now)
+def _worker_row(worker: WorkerRecord, state: str, busy: int) -> list[object]:
     return [
         worker.worker,
-        Marked("live", "") if live else Marked("lost", ERROR),
+        Marked(state, "" if state == "live" else ERROR),
         ago(worker.seen_at),
-        f"{worker.in_flight}/{worker.slots}" if worker.queues else None,
+        f"{busy}/{worker.slots}" if worker.queues and state != "dead" else None,
+        format_memory(worker.memory) or None,
         ", ".join(queue_labels(worker.queues, worker.queue_slots)) or "none, reaps only",
-        age(worker.started_at),
+        None if state == "dead" else age(worker.started_at),
     ]
+
+
+def _worker_document(worker: WorkerRecord, state: str, busy: int) -> dict[str, Any]:
+    return {
+        "worker": worker.worker,
+        "live": state == "live",
+        "host": worker.host,
+        "pid": worker.pid,
+        "queues": list(worker.queues),
+        "slots": worker.slots,
+        "queue_slots": worker.queue_slots,
+        "in_flight": busy,
+        "memory": worker.memory or None,
+        "reaps": worker.reaps,
+        "started_at": iso(worker.started_at),
+        "seen_at": iso(worker.seen_at),
+    }
+
+
+def _death_row(death: Death) -> list[object]:
+    code = None if death.exit_code is None else f"exit code {death.exit_code}"
+    return [
+        death.worker,
+        str(death.child_pid) if death.child_pid else None,
+        ago(death.at),
+        format_memory(death.memory) or None,
+        signal_name(death) or code,
+        ", ".join(map(str, death.runs)) or None,
+    ]
+
+
+def _death_document(death: Death) -> dict[str, Any]:
+    return {
+        "worker": death.worker,
+        "child_pid": death.child_pid or None,
+        "seen_at": iso(death.at),
+        "memory": death.memory or None,
+        "exit_code": death.exit_code,
+        "signal": signal_name(death),
+        "running": [run._asdict() for run in death.runs],
+    }
 
 
 def _add_nothing(parser: ArgumentParser) -> None:
     """Add no arguments."""
 
 
+def _state(worker: WorkerRecord) -> str:
+    """Return "dead" if the process is known to have ended, and "lost" if it is only silent."""
+    from django_mqlite.worker.upkeep.registry import identity_of  # noqa: PLC0415
+
+    identity = identity_of(worker)
+    if identity.is_here and identity.is_dead(seen_at=worker.seen_at):
+        return "dead"
+    return "live" if is_live(worker, now=timing.now_ms()) else "lost"
+
+
 def _workers(options: Options, output: Output) -> None:
-    now = timing.now_ms()
-    workers = registered_workers(Queue.objects.db_manager(options["database"]).database)
+    using = Queue.objects.db_manager(options["database"]).database
+    workers = registered_workers(using)
+    states = {worker.worker: _state(worker) for worker in workers}
+    alive = [name for name, state in states.items() if state != "dead"]
+    leases = busy_slots(using, alive)
+    # The leases beyond the slots are those of prefetched messages.
+    rows = [(w, states[w.worker], min(leases.get(w.worker, 0), w.slots)) for w in workers]
+    deaths = recent_deaths(using, killed=states.keys() - alive)
     output.answer_table(
         {
-            "workers": [
-                {
-                    "worker": worker.worker,
-                    "live": is_live(worker, now=now),
-                    "host": worker.host,
-                    "pid": worker.pid,
-                    "queues": list(worker.queues),
-                    "slots": worker.slots,
-                    "queue_slots": worker.queue_slots,
-                    "in_flight": worker.in_flight,
-                    "reaps": worker.reaps,
-                    "started_at": iso(worker.started_at),
-                    "seen_at": iso(worker.seen_at),
-                }
-                for worker in workers
-            ]
+            "workers": [_worker_document(*row) for row in rows],
+            "deaths": list(map(_death_document, deaths)),
         },
         WORKER_COLUMNS,
-        [_worker_row(worker, now=now) for worker in workers],
+        [_worker_row(*row) for row in rows],
         empty="No worker is registered.",
     )
+    if deaths and not output.as_json:
+        output.line(None, "")
+        output.answer_table(None, DEATH_COLUMNS, list(map(_death_row, deaths)), empty="")
 
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("workers", "List the registered workers, their queues and how busy they are.",
+    Subcommand("workers", "List the workers, how busy they are, and the processes that died.",
         _workers, _add_nothing, "mqlite workers"),
 )
 # fmt: on

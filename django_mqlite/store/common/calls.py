@@ -1,12 +1,15 @@
-"""Find the running messages, and count the unfinished calls of tasks."""
+"""Find the running messages, and count the unfinished calls of tasks and the backlogs."""
 
+import json
+from collections import Counter
 from collections.abc import Collection
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ...message.mail import MAIL
 from ...message.task_properties import CELERY_OWN, WORKFLOW_ROLE
-from ..rows import CallGroup, RunningMessage
-from ..rules import IS_HELD, TASK_TYPES
+from ...utils.validation import MAX_INTEGER
+from ..rows import CallGroup, MessageStatus, RunningMessage
+from ..rules import COUNT_AHEAD_TO, IS_HELD, TASK_TYPES
 from ..statement import Statement
 from .subject import Subject
 
@@ -48,8 +51,91 @@ def groups_text(join: str) -> str:
     return f"WITH {','.join(shares)}{'UNION ALL'.join(parts)}"
 
 
+class Backlog(NamedTuple):
+    """A queue's active and locked messages. `arrivals` counts them by their due period."""
+
+    queue: str
+    paused: bool
+    ready: int
+    running: int
+    next_expires_at: int
+    arrivals: Counter[int]
+
+
+ACTIVE = "FROM mqlite_messages WHERE queue = q.name AND state = 'active'"
+LOCKED = "FROM mqlite_messages WHERE queue = q.name AND state = 'locked'"
+BY_PERIOD = "SELECT visible_at / %(period_ms)s AS period, count(*) AS messages"
+
+# The index of the active messages has visible_at, so only the rows of the locked ones are read.
+BACKLOGS = f"""
+        WITH counted AS MATERIALIZED (
+            SELECT name, paused,
+                   (SELECT count(*)
+                      FROM (SELECT 1 {ACTIVE} ORDER BY {ORDERS["active"]}
+                             LIMIT %(limit)s) AS bounded) AS ready
+              FROM mqlite_queues AS q
+             WHERE name BETWEEN %(first)s AND %(last)s)
+        SELECT name, paused, ready, (SELECT count(*) {LOCKED}),
+               coalesce((SELECT expires_at {ACTIVE} ORDER BY {ORDERS["active"]} LIMIT 1), 0),
+               (SELECT {{pairs}}
+                  FROM ({BY_PERIOD} {ACTIVE} AND visible_at >= %(since)s GROUP BY 1
+                         UNION ALL
+                        {BY_PERIOD} {LOCKED} AND visible_at >= %(since)s GROUP BY 1) AS periods)
+          FROM counted AS q
+         WHERE ready < %(limit)s
+    """
+"""The text of Calls.BACKLOGS; `pairs` aggregates `period` and `messages` as JSON text."""
+
+CLAIMABLE = """FROM mqlite_messages
+                WHERE queue = %(queue)s AND state = 'active' AND blocked = false"""
+
+
 class Calls(Subject, Protocol):
     GROUPS: Statement
+    BACKLOGS: Statement
+
+    def backlogs(
+        self, queues: Collection[str], *, since: int, period_ms: int, limit: int
+    ) -> list[Backlog]:
+        """Return the backlogs of those queues that have fewer than `limit` active messages."""
+        names = {"first": min(queues), "last": max(queues)}
+        rows = self.BACKLOGS.all(
+            self.connection, since=since, period_ms=period_ms, limit=limit, **names
+        )
+        backlogs = []
+        for *facts, pairs in rows:
+            arrivals: Counter[int] = Counter()
+            for period, messages in json.loads(pairs or "[]"):
+                arrivals[period] += messages
+            backlogs.append(Backlog._make([*facts, arrivals]))
+        return [backlog for backlog in backlogs if backlog.queue in queues]
+
+    # Reads the ids from the index, and the rows of 500 of them. The multiplication shuffles the
+    # ids: every n-th message could be of the same task, if a request enqueues several.
+    SAMPLE: Statement = Statement(f"""
+        WITH ahead AS MATERIALIZED (
+            SELECT id, priority FROM (SELECT id, priority {CLAIMABLE} AND priority > %(priority)s
+                                       ORDER BY priority DESC, id LIMIT %(limit)s) AS higher
+             UNION ALL
+            SELECT id, priority FROM (SELECT id, priority {CLAIMABLE} AND priority = %(priority)s
+                                         AND id < %(id)s
+                                       ORDER BY id LIMIT %(limit)s) AS earlier),
+             chosen AS MATERIALIZED (
+            SELECT id FROM (SELECT id FROM ahead ORDER BY priority DESC, id LIMIT %(limit)s) AS next
+             ORDER BY id %% 10007 * 6185 %% 10007 LIMIT 500)
+        SELECT (SELECT {TASK} FROM mqlite_messages AS m WHERE m.id = chosen.id),
+               (SELECT limit_key FROM mqlite_messages AS m WHERE m.id = chosen.id)
+          FROM chosen
+    """)
+
+    def sample(
+        self, queue: str, *, before: MessageStatus | None
+    ) -> list[tuple[str | None, str | None]]:
+        """Return the task and limit key of some of the next COUNT_AHEAD_TO claimable messages."""
+        priority, id = (before.priority, before.id) if before else (-MAX_INTEGER, MAX_INTEGER)
+        return self.SAMPLE.all(
+            self.connection, queue=queue, priority=priority, id=id, limit=COUNT_AHEAD_TO
+        )
 
     def groups(self, states: Collection[str], *, limit: int) -> list[CallGroup]:
         """Group about `limit` messages of each of these states by queue and task."""

@@ -24,15 +24,15 @@ class Explain(Subject, Protocol):
         return MessageStatus._make(row) if row else None
 
     def count_ahead(self, message: MessageStatus) -> int:
-        """Return the number of messages claimed before this one, at most COUNT_AHEAD_TO."""
+        """Return the number of messages claimed before this one, at most COUNT_AHEAD_TO + 1."""
         row = self.AHEAD.one(
             self.connection,
             queue=message.queue,
             priority=message.priority,
             id=message.id,
-            limit=COUNT_AHEAD_TO,
+            limit=COUNT_AHEAD_TO + 1,
         )
-        return min(row[0], COUNT_AHEAD_TO) if row else 0
+        return min(row[0], COUNT_AHEAD_TO + 1) if row else 0
 
     def newest_id(self) -> int:
         """Return the id of the message that was stored last, even if it is deleted; 0 for none."""

@@ -9,7 +9,7 @@ from typing import Protocol
 from ...limits import KeyLimits
 from ...types import KeyStats
 from ..rows import KeyStatus, MessageStatus
-from ..rules import COUNT_AHEAD_TO, IS_HELD
+from ..rules import COUNT_KEY_AHEAD_TO, IS_HELD
 from ..statement import Statement
 from .subject import Subject
 from .turns import IN_KEY_INDEX, KEY, Turns
@@ -66,7 +66,7 @@ class KeyUsage(Subject, Protocol):
     def key_status(self, message: MessageStatus) -> KeyStatus:
         """Return the leases of the message's limit key, and the key's messages that come first."""
         rows = self.FIRST_OF_KEY.all(
-            self.connection, queue=message.queue, key=message.limit_key, limit=COUNT_AHEAD_TO
+            self.connection, queue=message.queue, key=message.limit_key, limit=COUNT_KEY_AHEAD_TO
         )
         own = (-message.priority, not message.turn, message.turn or 0, message.id)
         ranks = sorted(
@@ -78,7 +78,7 @@ class KeyUsage(Subject, Protocol):
         return KeyStatus(
             leases={id: until for id, state, _, _, until in rows if state == "locked"},
             scheduled={id: at for id, state, _, _, at in rows if state == "scheduled"},
-            ahead=[rank[-1] for rank in ranks if rank < own][:COUNT_AHEAD_TO],
+            ahead=[rank[-1] for rank in ranks if rank < own][:COUNT_KEY_AHEAD_TO],
         )
 
     def busiest(self, queue: str, *, groups: bool, limit: int) -> list[KeyStats]:

@@ -5,7 +5,7 @@ on leases, so losing a row does no harm.
 """
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from ..statement import Statement
@@ -15,6 +15,7 @@ from .meta import MetaRows
 class Workers(MetaRows, Protocol):
     HELD_LEASES: Statement
     BUSY_SLOTS: Statement
+    LAST_FAILURES: Statement
 
     # ':' sorts directly before ';', so the range is the prefix 'worker:'.
     WORKER_RECORDS: Statement = Statement("""
@@ -55,6 +56,14 @@ class Workers(MetaRows, Protocol):
     def write_deaths(self, deaths: str, *, now: int) -> None:
         """Replace the records of workers that have died; read them after lock_totals()."""
         self._write("deaths", deaths, now=now)
+
+    def crashes(self) -> str | None:
+        """Return the children that have died, and the released runs of lost workers, as JSON."""
+        return self._read("crashes")
+
+    def write_crashes(self, crashes: str, *, now: int) -> None:
+        """Replace the crashes; read them after lock_totals()."""
+        self._write("crashes", crashes, now=now)
 
     DELIVERIES: Statement = Statement("""
         SELECT value FROM mqlite_meta
@@ -125,6 +134,10 @@ class Workers(MetaRows, Protocol):
     def busy_slots(self, workers: Sequence[str], *, now: int) -> list[tuple[str, int]]:
         """Return the number of live leases of these workers, for those that hold some."""
         return self.BUSY_SLOTS.all(self.connection, workers=self.array(workers), now=now)
+
+    def last_failures(self, ids: Iterable[int]) -> list[tuple[int, int, str | None]]:
+        """Return the start, the message and the worker of deliveries that were just released."""
+        return sorted(self.LAST_FAILURES.all(self.connection, ids=self.array(ids)))
 
     @abstractmethod
     def lock_totals(self) -> None:

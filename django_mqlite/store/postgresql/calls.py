@@ -13,7 +13,9 @@ GROUPS_TEXT = common.groups_text(
                       {common.IN_ORDER} LIMIT 1 + %(limit)s) AS bounded
              LIMIT {common.SHARE}) AS m"""
 )
+BACKLOGS_TEXT = common.BACKLOGS.format(pairs="json_agg(json_build_array(period, messages))::text")
 
 
 class Calls(PostgreSQL, common.Calls):
     GROUPS = Statement(GROUPS_TEXT)
+    BACKLOGS = Statement(BACKLOGS_TEXT)

@@ -39,3 +39,10 @@ class Workers(PostgreSQL, common.Workers):
            AND locked_by = ANY(%(workers)s::text[])
          GROUP BY locked_by
     """)
+
+    LAST_FAILURES = Statement("""
+        SELECT (m.errors -> -1 ->> 'started_at')::bigint, m.id, m.errors -> -1 ->> 'worker'
+          FROM unnest(%(ids)s::bigint[]) AS listed (id)
+         CROSS JOIN LATERAL (SELECT id, errors FROM mqlite_messages
+                              WHERE id = listed.id OFFSET 0) AS m
+    """)

@@ -26,6 +26,13 @@ class Workers(SQLite, common.Workers):
          GROUP BY m.locked_by
     """)
 
+    LAST_FAILURES = Statement("""
+        SELECT json_extract(m.errors, '$[#-1].started_at'), m.id,
+               json_extract(m.errors, '$[#-1].worker')
+          FROM json_each(%(ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
+    """)
+
     def lock_totals(self) -> None:
         """Do nothing: the transaction has the write lock."""
 

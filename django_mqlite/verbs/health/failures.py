@@ -15,6 +15,7 @@ from ...store.rows import FailedMessage
 from ...store.rules import MAX_ERRORS
 from ...types import State
 from ..inspection.explain.message import explain, has_handler
+from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..support.base import get_model
 from .problems import CRASHING, IN_DOUBT, TASK_FAILS, UNKNOWN, Problem
 from .survey import Survey
@@ -153,10 +154,19 @@ def _crashing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None
         "or stopped responding in the last one."
     )
     advice = _(
-        "`manage.py mqlite workers` shows the exit code and the memory. Correct the cause, and "
+        "`manage.py mqlite workers` lists the processes that died. Correct the cause, and "
         "redrive or discard #%(id)d."
     )
-    return _problem(CRASHING, call, text % words, advice % words)
+    return _problem(CRASHING, call, text % words + _last_death(survey, call.id), advice % words)
+
+
+def _last_death(survey: Survey, id: int) -> str:
+    deaths = (d for d in recent_deaths(survey.using) if any(run.id == id for run in d.runs))
+    if (death := next(deaths, None)) is None:
+        return ""
+    code = death.exit_code and _("exit code %(code)d") % {"code": death.exit_code}
+    facts = ", ".join(filter(None, [signal_name(death) or code, format_memory(death.memory)]))
+    return facts and _(" Its last process: %(facts)s.") % {"facts": facts}
 
 
 def _fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Problem:

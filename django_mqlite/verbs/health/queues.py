@@ -11,6 +11,7 @@ from ...store.rows import DueQueue, RunningMessage
 from ...types import BlockingHead, State
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
+from ..statistics.backlog import majority_of, trend_of
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.slots import leases_in_slots, slots_for
 from ..statistics.workers import dead_workers
@@ -102,7 +103,8 @@ def _late(survey: Survey, queue: DueQueue, since: int) -> Problem | None:
         advice = _("Read their log: they may be frozen, or wait for a lock or a connection.")
         return problem(text=text, advice=advice)
     details, advice = _occupants(survey, calls)
-    return problem(text=f"{text} {details}", advice=advice, message=calls[0].id)
+    text = " ".join([text, details, *_backlog_texts(survey, queue.name)])
+    return problem(text=text, advice=advice, message=calls[0].id)
 
 
 def _is_moving(survey: Survey, queue: str, calls: list[RunningMessage]) -> bool:
@@ -121,6 +123,13 @@ def _occupants(survey: Survey, calls: list[RunningMessage]) -> tuple[str, str]:
     else:
         advice = _("Add workers or slots, or give that work its own queue.")
     return text % (words | {"time": survey.age(longest.locked_at)}), advice
+
+
+def _backlog_texts(survey: Survey, queue: str) -> Iterator[str]:
+    trend = trend_of(survey.using, queue)
+    facts = [trend and trend.forecast, majority_of(survey.using, queue).text(quote_key=False)]
+    if any(facts):
+        yield _("Backlog: %(facts)s.") % {"facts": "; ".join(filter(None, facts))}
 
 
 def _name_of(call: RunningMessage) -> str:

@@ -15,6 +15,10 @@ from ...types import DeliveryTimes, PeriodTally, State, Tallies
 COMPLETED, FAILED = 0, 1
 """The labels of the counts by minute and by half-hour."""
 
+ARRIVED, TRACED = 2, 3
+"""Further labels: a delivery counts as ARRIVED in the period in which its message became due, and
+as TRACED in the minute of its end. Workers of earlier releases count neither."""
+
 
 class Series(NamedTuple):
     """The length of a period in milliseconds, and the number of periods that are kept."""
@@ -30,7 +34,11 @@ class Series(NamedTuple):
 ALWAYS = Series(2**62, 1)
 """A single period that does not end."""
 
+FLOW = Series(15_000, 44)
+"""The recent arrivals and ends, from which backlog.py computes rates."""
+
 SERIES = {
+    "flow": FLOW,
     "minutes": Series(60_000, 60),
     "half_hours": Series(1_800_000, 48),
     "waits": Series(600_000, 6),
@@ -57,7 +65,7 @@ class Tally:
 
     def __init__(self) -> None:
         self._counts: dict[str, Counter[tuple[str, int, int]]] = defaultdict(Counter)
-        self._added: dict[tuple[str, str, int, int, int], list[int]] = {}
+        self._added: dict[tuple[str, str, int, int, int, int], list[int]] = {}
         """The count and the sums of times of similar deliveries that are not in a series yet."""
 
     def add(self, queue: str, state: str, *, waited_ms: int, ran_ms: int, now: int) -> None:
@@ -66,28 +74,48 @@ class Tally:
         `waited_ms` is the time from when the message was due to its claim, `ran_ms` the time from
         its claim to its end.
         """
-        minute = now - now % SERIES["minutes"].period_ms
-        key = (queue, state, minute, duration_class(waited_ms), duration_class(ran_ms))
+        arrived, ended = (now - ran_ms - waited_ms) // FLOW.period_ms, now // FLOW.period_ms
+        key = (queue, state, arrived, ended, duration_class(waited_ms), duration_class(ran_ms))
         sums = self._added.setdefault(key, [0, 0, 0])
         sums[0] += 1
         sums[1] += max(0, waited_ms)
         sums[2] += max(0, ran_ms)
 
+    def add_lost(self, queue: str, state: str, *, arrived_ms: int, now: int) -> None:
+        """Count a delivery that ended with its worker. Its times are not known."""
+        self._add_ends(queue, state, 1, arrived_ms=arrived_ms, ended_ms=now)
+
+    def add_outcome(self, queue: str, state: str) -> None:
+        """Count a delivery that ran nothing, only in total."""
+        self._counts["outcomes"][queue, 0, OUTCOMES.index(state)] += 1
+
+    def _add_ends(
+        self, queue: str, state: str, count: int, *, arrived_ms: int, ended_ms: int
+    ) -> None:
+        labels = [("outcomes", 0, OUTCOMES.index(state if state in OUTCOMES else "retried"))]
+        if state != State.DEFERRED:
+            outcome = COMPLETED if state == State.COMPLETED else FAILED
+            labels += [(name, ended_ms, outcome) for name in ("flow", "minutes", "half_hours")]
+            labels += [(name, min(arrived_ms, ended_ms), ARRIVED) for name in ("flow", "minutes")]
+            labels.append(("minutes", ended_ms, TRACED))
+        for name, ms, label in labels:
+            self._counts[name][queue, ms // SERIES[name].period_ms, label] += count
+
     def _add_to_series(self) -> None:
-        for (queue, state, minute, wait, run), (count, wait_ms, run_ms) in self._added.items():
+        for key, (count, wait_ms, run_ms) in self._added.items():
+            queue, state, arrived, ended, wait, run = key
+            arrived_ms, ended_ms = arrived * FLOW.period_ms, ended * FLOW.period_ms
+            self._add_ends(queue, state, count, arrived_ms=arrived_ms, ended_ms=ended_ms)
             amounts = [
-                ("outcomes", OUTCOMES.index(state if state in OUTCOMES else "retried"), count),
                 ("wait_classes", wait, count),
                 ("wait_ms", 0, wait_ms),
                 ("run_classes", run, count),
                 ("run_ms", 0, run_ms),
             ]
             if state != State.DEFERRED:
-                outcome = COMPLETED if state == State.COMPLETED else FAILED
-                labels = {"minutes": outcome, "half_hours": outcome, "waits": wait, "runs": run}
-                amounts += [(name, label, count) for name, label in labels.items()]
+                amounts += [("waits", wait, count), ("runs", run, count)]
             for name, label, amount in amounts:
-                self._counts[name][queue, minute // SERIES[name].period_ms, label] += amount
+                self._counts[name][queue, ended_ms // SERIES[name].period_ms, label] += amount
         self._added.clear()
 
     def recent(self, *, now: int) -> Tallies:
@@ -165,9 +193,14 @@ def checked_tallies(tallies: Any) -> Tallies:
         return {}
 
 
+def counts_by_period(tallies: Tallies, name: str, queue: str) -> Counter[tuple[int, int]]:
+    """Return the queue's counts in a series, by period and label."""
+    return Counter({(period, label): n for period, label, n in _rows(tallies, name, queue)})
+
+
 def periods(tallies: Tallies, name: str, queue: str, *, now: int) -> tuple[PeriodTally, ...]:
     """Return the queue's counts in each period of a series, the current period last."""
-    counts = {(period, label): count for period, label, count in _rows(tallies, name, queue)}
+    counts = counts_by_period(tallies, name, queue)
     series = SERIES[name]
     oldest = series.oldest(now)
     return tuple(

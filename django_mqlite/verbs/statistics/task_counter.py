@@ -51,6 +51,9 @@ Ended = tuple[int, int, str, int, int]
 Similar = tuple[int, str, int, int]
 """The second, the state, and the classes of wait and run time that runs share."""
 
+UNTIMED = -1
+"""Replaces the classes of a run whose worker died, because nobody knows when it ended."""
+
 NOT_FAILED = frozenset({State.COMPLETED, State.DEFERRED})
 
 
@@ -94,13 +97,15 @@ def _period(began_ms: int, similar: dict[Similar, int]) -> Period:
     waits, runs = [0] * CLASSES, [0] * CLASSES
     for (_second, state, wait, run), count in similar.items():
         completed += count if state == State.COMPLETED else 0
-        waits[min(wait, CLASSES - 1)] += count
-        runs[min(run, CLASSES - 1)] += count
-    return Period(began_ms, completed, sum(runs) - completed, _trimmed(waits), _trimmed(runs))
+        if run != UNTIMED:
+            waits[min(wait, CLASSES - 1)] += count
+            runs[min(run, CLASSES - 1)] += count
+    failed = sum(similar.values()) - completed
+    return Period(began_ms, completed, failed, _trimmed(waits), _trimmed(runs))
 
 
 def _trimmed(classes: list[int]) -> list[int]:
-    while not classes[-1]:
+    while classes and not classes[-1]:
         classes.pop()
     return classes
 
@@ -135,6 +140,14 @@ class TaskCounter:
         runs.last_runs.append(ended)
         if state not in NOT_FAILED:
             runs.last_failure = ended
+
+    def add_lost(self, task: str, queue: str, ended: Ended) -> None:
+        """Count a run that ended with its worker as failed, and leave it out of the times."""
+        runs = self._unwritten.get((task, queue)) or self._begin((task, queue))
+        now, _id, state, *_times = ended
+        runs.similar[now // 1000, state, UNTIMED, UNTIMED] += 1
+        runs.last_runs.append(ended)
+        runs.last_failure = ended
 
     def _begin(self, key: Key) -> _Unwritten:
         if len(self._unwritten) >= MAX_TASKS or not 0 < len(key[0]) <= MAX_NAME_LENGTH:

@@ -59,6 +59,7 @@ def jumps(periods: Sequence[Period]) -> list[Jump]:
 
 
 def _run_time_jump(periods: Sequence[Period]) -> Jump | None:
+    periods = [period for period in periods if period.run_classes]  # lost runs have no times
     latest = _median(_latest(periods, MIN_BAD_RUNS))
     if latest < SLOWER_BY_MS:
         return None

@@ -68,7 +68,7 @@ def dead_workers(using: str, registered: Iterable[WorkerRecord]) -> list[WorkerR
 def _recent_deaths(text: str | None, *, now: int) -> dict[str, tuple[int, str, int]]:
     """Return by worker, the oldest first: the time of its removal, its record, and `seen_at`."""
     deaths = {}
-    for worker, death in _parse(text).items():
+    for worker, death in parse_object(text).items():
         match death:
             case [int(at), str(record), int(seen_at)] if abs(now - at) <= DEATH_SHOWN_MS:
                 deaths[worker] = (at, record, seen_at)
@@ -78,7 +78,7 @@ def _recent_deaths(text: str | None, *, now: int) -> dict[str, tuple[int, str, i
 FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("host", "boot_id"), str),
     **dict.fromkeys(("pid_namespace", "pid", "slots", "in_flight", "started_at", "reaps"), int),
-    "supervisor_pid": int,
+    **dict.fromkeys(("supervisor_pid", "memory"), int),
     "queue_slots": dict,
     "succeeded_at": dict,
     "process_started_at": int | float,
@@ -92,7 +92,7 @@ def _parse_record(worker: str, text: str, seen_at: int) -> WorkerRecord | None:
 
     Workers of two releases run side by side during a deployment.
     """
-    known = {name: value for name, value in _parse(text).items() if name in RECORD_FIELDS}
+    known = {name: value for name, value in parse_object(text).items() if name in RECORD_FIELDS}
     try:
         known["queues"] = tuple(known["queues"])
         known["unknown_tasks"] = tuple(known.get("unknown_tasks", ()))
@@ -112,7 +112,7 @@ def _has_valid_types(record: WorkerRecord) -> bool:
     )
 
 
-def _parse(text: str | None) -> dict[str, Any]:
+def parse_object(text: str | None) -> dict[str, Any]:
     """Return the JSON object, or an empty one if another program has written something else."""
     try:
         document = json.loads(text or "{}")
@@ -167,7 +167,7 @@ def stack_of(using: str, worker: str | None, lease_fingerprint: str | None) -> S
     """Return the last stack that the worker has stored for this lease, if any. Reads only."""
     if not (worker and lease_fingerprint):
         return None
-    match _parse(for_connection(connections[using]).workers.stacks(worker)):
+    match parse_object(for_connection(connections[using]).workers.stacks(worker)):
         case {"sampled_at": int(at), "stacks": dict(stacks)}:
             for text, leases in stacks.items():
                 if isinstance(leases, list) and lease_fingerprint in leases:
@@ -193,7 +193,7 @@ def unregister(using: str, worker: str, *, died: bool = False) -> None:
             deaths = _recent_deaths(store.workers.deaths(), now=now)
             newest = [*deaths.items(), (worker, (now, *row))][-MAX_DEATHS:]
             store.workers.write_deaths(json.dumps(dict(newest)), now=now)
-        if tallies := checked_tallies(_parse(text)):
+        if tallies := checked_tallies(parse_object(text)):
             keep_tallies(connection, tallies, now=now)
 
 
@@ -201,7 +201,7 @@ def keep_tallies(connection: BaseDatabaseWrapper, tallies: Tallies, *, now: int)
     """Add counts to those of unregistered workers, inside a write transaction."""
     store = for_connection(connection)
     store.workers.lock_totals()
-    earlier = checked_tallies(_parse(store.workers.unregistered_tallies()))
+    earlier = checked_tallies(parse_object(store.workers.unregistered_tallies()))
     tallies = merge_tallies([earlier, tallies], now=now)
     tallies = of_queues(tallies, store.queues.queue_names())
     store.workers.write_unregistered_tallies(json.dumps(tallies), now=now)
@@ -214,7 +214,7 @@ def counted_deliveries(using: str) -> Tallies:
     twice, and totals never decrease.
     """
     texts = for_connection(connections[using]).workers.all_tallies()
-    tallies = [checked_tallies(_parse(text)) for text in texts]
+    tallies = [checked_tallies(parse_object(text)) for text in texts]
     return merge_tallies(tallies, now=timing.now_ms())
 
 

@@ -18,6 +18,7 @@ from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ..delivery.holds import end_free_holds
 from ..schedules.dropped_ticks import Tick, record_drops, unstarted_ticks
+from ..statistics.deaths import record_lost_runs
 from ..support.base import get_model
 from ..support.batches import Change
 from ..support.decorator import verb
@@ -49,10 +50,13 @@ def release_expired_leases(
             for hold in store.holds.stored()
             if hold.until <= now
         }
-        kept = keep([*leases.late_leases(now=now, since=since), *holds]) if keep else []
+        of_workers = leases.late_leases(now=now, since=since) if keep else []
+        kept = keep([*of_workers, *holds]) if keep else []
         end_free_holds(connection, [holds[late] for late in holds.keys() - kept], now=now)
         ids = [late.lease.id for late in kept if late not in holds]
         released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
+        lost = {late.lease.id for late in of_workers}
+        record_lost_runs(using, [message for message in released if message.id in lost])
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 
@@ -64,6 +68,7 @@ def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
         holds = [hold for hold in store.holds.stored() if hold.worker == worker]
         end_free_holds(connection, holds, now=now)
         released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
+        record_lost_runs(using, released)
         _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")
     return len(released)
 

@@ -7,9 +7,7 @@ from ...models import Message
 from ...types import Abandonment
 from ...utils.error_text import ErrorDetails, is_interruption, stored_failures
 from ...verbs.delivery.settle import Settlement
-
-DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
-"""The errors of a delivery whose worker died. Another machine only sees the lease expire."""
+from ...verbs.statistics.deaths import DEATHS
 
 MAX_WAIT = 60.0
 """Seconds that a worker waits for its handlers; after that, a suspect runs beside them."""

@@ -9,15 +9,19 @@ import math
 import selectors
 import socket
 import time
+from collections import deque
 from contextlib import suppress
 from threading import RLock, Thread
 from typing import Any, Protocol
 
 from ... import timing
+from ...types import Death
 from ...utils.foreign_code import get_logger
+from ...verbs.statistics.deaths import lost_run
 from ..delivery.watcher import CANCEL_GRACE_MS
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
+from ..upkeep.registry import resident_memory
 from . import protocol
 from .child import Child
 from .child_process import EXIT_TIMEOUT
@@ -79,6 +83,8 @@ class Supervisor:
         self.children: list[Child] = []
         self.guard = RLock()
         self.has_crashes = False
+        self.deaths: deque[Death] = deque()
+        self._memory: dict[Child, int] = {}
         self._options, self._shutdown = options, shutdown
         self._deliveries, self._forks = deliveries, forks
         self._places = set(range(options.children))
@@ -95,6 +101,11 @@ class Supervisor:
     def is_ending(self) -> bool:
         """True if no further child will start."""
         return self._shutdown.requested or self._is_closing or not self._places
+
+    @property
+    def memory(self) -> int:
+        """The resident bytes of the largest child. Any thread may read this."""
+        return max(self._memory.copy().values(), default=0)
 
     def start(self) -> None:
         self._shutdown.on_request(self.wake)
@@ -174,6 +185,7 @@ class Supervisor:
                 child.stacks = stacks
             case protocol.Ready():
                 child.is_ready = True
+                self._measure(child)
                 self._count_start()
                 self._deliveries.on_change()
             case protocol.Retiring(is_stuck):
@@ -199,6 +211,8 @@ class Supervisor:
             child.read_forks()
             if code is not None:
                 self._remove(child, code)
+            elif child.messages:
+                self._measure(child)
         with self.guard:
             self._stop_children()
             for child in self.children:
@@ -211,6 +225,21 @@ class Supervisor:
             return EXIT_CHECK_INTERVAL
         until_start = self._start_at - time.monotonic()
         return min(CHECK_INTERVAL, until_start if until_start > 0 else math.inf)
+
+    def _measure(self, child: Child) -> None:
+        if memory := resident_memory(child.process.pid or 0):
+            self._memory[child] = memory
+
+    def _death_of(self, child: Child, code: int) -> Death:
+        started = (m for m in child.unfinished if m.claimed_token not in child.unstarted)
+        return Death(
+            worker=self._options.name,
+            at=timing.now_ms(),
+            runs=tuple(map(lost_run, started)),
+            child_pid=child.process.pid or 0,
+            memory=self._memory.get(child, 0),
+            exit_code=None if code == UNKNOWN_CODE else code,
+        )
 
     def _remove(self, child: Child, code: int) -> None:
         while child not in self._disconnected and self._receive(child):
@@ -231,6 +260,10 @@ class Supervisor:
             self.has_crashes |= has_failed and not self._shutdown.requested
             if not (child.is_ready or is_expected):
                 self._count_failed_start(child.place)
+            is_crash = has_failed or child.unfinished
+            if is_crash and child.is_ready and not (child.killed or child.is_leaving):
+                self.deaths.append(self._death_of(child, code))
+            self._memory.pop(child, None)
             self._deliveries.on_exit(child, end)
             self._deliveries.on_change()
         child.close()

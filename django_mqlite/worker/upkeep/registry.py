@@ -4,10 +4,14 @@ Registrations are for monitoring and faster recovery; correctness depends on lea
 """
 
 import time
+from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache
+from typing import Protocol
+
+import psutil
 
 from ... import timing
 from ...doorbell import database_path
@@ -17,8 +21,10 @@ from ...handlers.periodic import import_errors
 from ...handlers.retries import LONGEST_POSTPONEMENT_MS
 from ...models import Message
 from ...timing import epoch_ms
-from ...types import State, Tallies, WorkerRecord
+from ...types import Death, Outcome, Rejection, State, Tallies, WorkerRecord
+from ...utils.error_text import stored_failures
 from ...verbs.inspection.shown_calls import is_call
+from ...verbs.statistics.deaths import DEATHS, record_deaths
 from ...verbs.statistics.delivery_stats import Tally
 from ...verbs.statistics.task_counter import TaskCounter
 from ...verbs.statistics.workers import is_live, register, registered_workers, unregister
@@ -31,6 +37,12 @@ from .identity import ProcessIdentity, this_process
 
 WRITE_INTERVAL = 15.0
 """Seconds between two writes of a worker's registration."""
+
+MEMORY_INTERVAL = 1.0
+"""Seconds between two checks of a busy worker's memory."""
+
+MEMORY_GROWTH = 1.5
+"""The factor by which the memory must grow to be written early, in case a kill follows."""
 
 MAX_UNKNOWN_TASKS = 50
 
@@ -45,16 +57,45 @@ Stacks = Callable[[], dict[str, list[str]]]
 _epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their times
 
 
+def resident_memory(pid: int) -> int:
+    """Return the resident bytes of a process; 0 if it has ended."""
+    try:
+        return int(psutil.Process(pid).memory_info().rss)
+    except (psutil.Error, OSError):
+        return 0
+
+
+def _only_reports_death(message: Message, outcome: Outcome | None) -> bool:
+    """Return True if a Celery task was refused after a lost run, which has been counted."""
+    if not (isinstance(outcome, Rejection) and outcome.reason == "WorkerLost"):
+        return False
+    return any(failure.get("class") in DEATHS for failure in stored_failures(message.errors))
+
+
+class Children(Protocol):
+    """The facts about a worker's children that their supervisor collects in its own thread."""
+
+    deaths: deque[Death]
+    """The deaths that the registration has not taken yet."""
+
+    @property
+    def memory(self) -> int:
+        """The resident bytes of the largest child."""
+
+
 class WorkerEntry:
     """The registration of this worker."""
 
-    def __init__(self, options: WorkerOptions) -> None:
+    def __init__(self, options: WorkerOptions, children: Children | None = None) -> None:
         self._options = options
         self._import_errors = _import_errors()
         self.alerts = None if options.burst else Alerts(options.using, options.name)
         self._process = this_process()
         self._started_at = timing.now_ms()
-        self._next_write = 0.0
+        self._children = children
+        self._deaths: list[Death] = []
+        self._next_write = self._next_check = 0.0
+        self._written_memory = 0
         self._unknown_tasks: dict[str, int] = {}
         """The time of the last postponement of each task."""
         self._succeeded_at: dict[str, int] = {}
@@ -68,12 +109,17 @@ class WorkerEntry:
         self._options = replace(self._options, queues=queues)
         self._next_write = 0.0
 
-    def count(self, message: Message, ended_ms: int | None = None) -> None:
+    def count(
+        self, message: Message, ended_ms: int | None = None, outcome: Outcome | None = None
+    ) -> None:
         """Count a finished delivery by the state of its message, and the times that it took.
 
         The run ends with the handler, so that a wait for the database does not make it look slow.
         """
         if message.delivery.is_suspended:
+            return
+        if message.state == State.DEAD_LETTERED and _only_reports_death(message, outcome):
+            self._tally.add_outcome(message.queue, message.state)
             return
         task = (message.subject, message.id) if extension_for(message.content_type) else None
         now = ended_ms or timing.now_ms()
@@ -109,18 +155,37 @@ class WorkerEntry:
 
     def refresh(self, *, in_flight: int, stacks: Stacks = dict) -> None:
         """Write the registration after each WRITE_INTERVAL, and check for problems when due."""
+        has_deaths = self._children and self._children.deaths
+        if has_deaths or (in_flight and time.monotonic() >= self._next_check):
+            self._check_processes()
         if time.monotonic() >= self._next_write:
             self._next_write = time.monotonic() + within_max_age(WRITE_INTERVAL)
             self._write(in_flight, stacks)
         if self.alerts:
             self.alerts.poll()
 
+    def _check_processes(self) -> None:
+        """Make a write due if a child has died, or if the memory has grown much."""
+        self._next_check = time.monotonic() + MEMORY_INTERVAL
+        if self._take_deaths() or self._memory() > self._written_memory * MEMORY_GROWTH:
+            self._next_write = 0.0
+
+    def _take_deaths(self) -> bool:
+        known = len(self._deaths)
+        while self._children and self._children.deaths:
+            self._deaths.append(self._children.deaths.popleft())
+        return len(self._deaths) > known
+
+    def _memory(self) -> int:
+        own = resident_memory(self._process.pid)
+        return max(own, self._children.memory) if self._children else own
+
     def _write(self, in_flight: int, stacks: Stacks = dict, *, is_last: bool = False) -> None:
         options = self._options
         slots = options.threads * options.processes
         since = timing.now_ms() - 2 * LONGEST_POSTPONEMENT_MS  # a call would have returned by now
         self._unknown_tasks = {task: at for task, at in self._unknown_tasks.items() if at > since}
-        deliveries = self._recent()
+        deliveries, self._written_memory = self._recent(), self._memory()
         register(
             self._options.using,
             WorkerRecord(
@@ -134,6 +199,7 @@ class WorkerEntry:
                 slots=slots,
                 queue_slots={q: n * options.processes for q, n in options.queue_threads.items()},
                 in_flight=min(in_flight, slots),  # a slot may just have passed to another message
+                memory=self._written_memory,
                 started_at=self._started_at,
                 reaps=self._options.reaper,
                 unknown_tasks=tuple(self._unknown_tasks),
@@ -148,10 +214,14 @@ class WorkerEntry:
             is_last=is_last,
         )
         self._written = deliveries
+        if self._deaths:
+            record_deaths(options.using, self._deaths)
+            self._deaths = []
 
     def remove(self) -> None:
         """Write the final counts, then delete the registration."""
-        if self._recent():
+        self._take_deaths()
+        if self._recent() or self._deaths:
             self._write(in_flight=0, is_last=True)
         unregister(self._options.using, self._options.name)
         if self.alerts:

@@ -7,8 +7,11 @@ import psutil
 import pytest
 from celery.exceptions import WorkerLostError
 
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
+from django_mqlite.verbs.statistics.deaths import recent_deaths
+from django_mqlite.verbs.statistics.task_stats import task_stats
 from tests.support.waiting import PATIENCE, wait_until
+from tests.support.workers import ALIAS
 
 from .project import add, file, notes, wait
 
@@ -94,6 +97,23 @@ def test_cold_shutdown_fails_the_running_task(start, pool):
     assert isinstance(result.get(PATIENCE, propagate=False), WorkerLostError)
     assert notes() == ["wait"]
     assert not file("pid").exists()
+
+
+def test_killed_child_is_recorded_with_one_failed_run(start):
+    worker, result = start(), wait.delay()
+    wait_until(notes, "the task")
+    (child,) = worker.children
+
+    child.kill()
+    wait_until(result.ready, "the result")
+    worker.stop()
+
+    (death,) = recent_deaths(ALIAS)
+    failed = {task.name: sum(task.counts.outcomes) for task in task_stats(ALIAS)}
+    (queue,) = Queue.objects.overview(queue="celery")
+    assert (death.child_pid, death.exit_code) == (child.pid, -signal.SIGKILL)
+    assert [run.task for run in death.runs] == [wait.name]
+    assert (failed[wait.name], queue.failed) == (1, 1)
 
 
 def test_children_outlive_the_fork_server_and_the_worker_restarts_for_a_new_one(database, start):

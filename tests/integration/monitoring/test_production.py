@@ -129,7 +129,7 @@ FAULTS = [
           "mqlite show", lambda shop: shop.call("charge", count=3)),
     Fault("hooks", "task hooks ", "task_fails", "handler of queue hooks .* ConnectionError",
           "mqlite show", lambda shop: shop.database.enqueue_many("hooks", 3)),
-    Fault("resize", f"task crashes {TASKS}.resize", "crashing", "resize kills its worker",
+    Fault("resize", f"task crashes {TASKS}.resize", "crashing", "kills its worker.*exit code 9",
           "mqlite workers", lambda shop: shop.call("resize", queue="crashes")),
     Fault("old code", f"task default {TASKS}.invoice", "unknown_task", "invoice .* lacks it",
           "Restart the workers", lambda shop: shop.call("invoice")),

@@ -1,6 +1,7 @@
 """mqlite stats, pause and resume."""
 
 import json
+from unittest.mock import ANY
 
 import pytest
 
@@ -41,7 +42,7 @@ def test_stats_have_stable_keys_in_json(queue, start_worker):
             "limits": dict.fromkeys(
                 ("max_in_flight", "in_flight", "rate", "tokens", "next_token_at", *NO_KEY_OPTIONS)
             ),
-            "wait": None, "run": None, "held_by_keys": 0, "busiest_keys": [],
+            "wait": None, "run": None, "held_by_keys": 0, "busiest_keys": [], "backlog": ANY,
         }
     ]  # fmt: skip
 

@@ -157,8 +157,10 @@ def test_publish_without_a_match_says_that_nothing_was_enqueued(queue):
 
 
 def test_workers_lists_live_workers(queue):
-    entry = WorkerEntry(WorkerOptions(using="default", queues=("jobs",), threads=3))
-    entry.refresh(in_flight=2)
+    entry = WorkerEntry(WorkerOptions(using="default", queues=("jobs",), threads=3, name="w1"))
+    entry.refresh(in_flight=0)
+    Message.objects.enqueue_many("jobs", range(2))
+    Message.objects.claim("jobs", limit=2, worker="w1")
 
     (worker,) = answer("workers")["workers"]
 

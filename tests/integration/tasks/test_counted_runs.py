@@ -1,9 +1,12 @@
 """Real workers count the runs of tasks."""
 
+import signal
+
 import pytest
 from django.test import override_settings
 
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
+from django_mqlite.verbs.statistics.deaths import recent_deaths
 from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from django_mqlite.verbs.statistics.task_stats import task_stats
 from tests.releases.releases import check_out, manage
@@ -26,6 +29,26 @@ def test_processes_add_up_their_runs(database):
         (double.module_path, 30),
         (double_async.module_path, 10),
     ]
+
+
+@pytest.mark.parametrize(
+    ("option", "starts", "exit_code"),
+    [("--threads=1", 3, None), ("--processes=2", 1, -signal.SIGKILL)],
+)
+def test_task_that_kills_its_process_has_failed_runs(database, option, starts, exit_code):
+    database.queue("default", max_delivery_count=2, backoff_base=0)
+    with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
+        double.enqueue(1, kill_attempts=2)
+
+    for _ in range(starts):
+        database.start(option, "--burst").exit_code()
+
+    (letter,), (task,) = database.dead_letters(), task_stats(ALIAS)
+    (queue,) = Queue.objects.db_manager(ALIAS).overview(queue="default")
+    assert (task.counts.outcomes, queue.failed) == ([0, 1, 1, 0], 2)
+    assert [(d.runs, d.exit_code, d.memory > 2**20) for d in recent_deaths(ALIAS)] == [
+        ((("default", letter.pk, double.module_path),), exit_code, True)
+    ] * 2
 
 
 @pytest.mark.postgresql_only("SQLite has one lock for all writers")

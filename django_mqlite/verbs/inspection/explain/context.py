@@ -1,6 +1,6 @@
 """The facts that explanations are made from."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -9,6 +9,7 @@ from ....formatting import short_error
 from ....limits import UNLIMITED, QueueLimits
 from ....store.rows import Hold, MessageStatus
 from ....types import Explanation, WorkerRecord
+from ...statistics.backlog import Majority
 from ...statistics.workers import HeldLease, is_live
 from .limit_keys import Reason
 
@@ -23,6 +24,8 @@ class ExplainContext:
     has_handler: bool = True
     ahead: int | None = 0
     """The number of messages that come first; None if keys take turns, so that it is not known."""
+    majority: Majority = field(default_factory=Majority)
+    """The task and the key that most of the queue's earlier messages have."""
     key: Reason | None = None
     """The reason why the message waits for its limit key, if it does."""
     hold: Hold | None = None

@@ -12,7 +12,7 @@ from ....limits import Bucket, KeyLimits
 from ....message import LAST_VISIBLE_AT
 from ....store import for_connection
 from ....store.rows import MessageStatus
-from ....store.rules import COUNT_AHEAD_TO
+from ....store.rules import COUNT_KEY_AHEAD_TO
 from ....timing import iso
 
 MAX_NAMED = 10
@@ -64,7 +64,8 @@ def key_reason(
             len(ahead),
         )
     shown = f"“{printable(key)}”" if quote_key else f"({_('hidden')})"
-    words = {"key": shown, "before": format_ahead(len(ahead))}
+    before = f"{len(ahead)}{'+' if len(ahead) >= COUNT_KEY_AHEAD_TO else ''}"
+    words = {"key": shown, "before": before}
     facts = {"limit_key": key if quote_key else None, "key_ahead": len(ahead)}
     return Reason(reason.code, text, reason.words | words, reason.facts | facts)
 
@@ -109,11 +110,6 @@ def _without_token(bucket: Bucket, scheduled: dict[int, int], now: int) -> Reaso
     }
     words = {"limit": format_rate(bucket, now=now), "due_ids": _listed(due)}
     return Reason("rate_per_key", text, words, facts)
-
-
-def format_ahead(count: int) -> str:
-    """Return the number of messages that come first, with a plus sign if there may be more."""
-    return f"{count}{'+' if count >= COUNT_AHEAD_TO else ''}"
 
 
 def _listed(ids: Iterable[int]) -> str:

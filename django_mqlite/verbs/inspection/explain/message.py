@@ -18,6 +18,7 @@ from ....store import for_connection
 from ....store.rows import Hold, MessageStatus
 from ....types import Explanation, State
 from ....utils.validation import checked_id
+from ...statistics.backlog import majority_of
 from ...statistics.slots import leases_in_slots
 from ...statistics.workers import registered_workers
 from ...support.base import get_model
@@ -97,6 +98,9 @@ def _read_context(
     ahead = None if limits.keys else store.explain.count_ahead(message)
     hold = _hold_in_slot(connection, message, limits)
     context = replace(context, ahead=ahead, limits=limits, hold=hold)
+    if ahead != 0:
+        majority = majority_of(connection.alias, message.queue, before=message)
+        context = replace(context, majority=majority)
     if limits.keys and message.limit_key is not None:
         key = key_reason(connection, message, limits.keys, now=context.now, quote_key=quote_errors)
         context = replace(context, key=key)

@@ -1,5 +1,8 @@
 """Explain why an active or scheduled message has not run yet."""
 
+from dataclasses import replace
+
+from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
@@ -14,11 +17,12 @@ from ....formatting import (
 from ....message import CELERY, CELERY_RETRY
 from ....message.task_properties import CELERY_OWN
 from ....store.rows import Hold, MessageStatus
+from ....store.rules import COUNT_AHEAD_TO
 from ....timing import iso
 from ....types import Explanation
 from ...statistics.slots import slots_for
 from .context import ExplainContext, explanation_of, reaper_text
-from .limit_keys import Reason, debounce_reason, format_ahead
+from .limit_keys import Reason, debounce_reason
 
 
 def explain_active(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -31,12 +35,42 @@ def explain_active(message: MessageStatus, context: ExplainContext) -> Explanati
     if context.hold:
         return _behind_discarded(message, context.hold)
     if context.limits.room == 0:
-        return _at_limit(message, context)
+        return _with_majority(_at_limit(message, context), context)
     if context.key and context.key.code != "key_turn":
         return _held_by_key(message, context, context.key)
     if not context.serving(message.queue):
-        return _unserved(message, context)
-    return _claimable(message, context)
+        return _with_majority(_unserved(message, context), context)
+    return _with_majority(_claimable(message, context), context)
+
+
+def _with_majority(explanation: Explanation, context: ExplainContext) -> Explanation:
+    """Add what most of the earlier messages have in common.
+
+    Their key is not named: it may identify another customer to someone who sees only this message.
+    """
+    task, key = context.majority
+    facts = {"ahead_task": task, "ahead_same_key": key is not None}
+    text = explanation.text
+    if clause := context.majority.text(quote_key=False):
+        text += _("; of the earlier messages, %(majority)s") % {"majority": clause}
+    return replace(explanation, text=text, facts={**explanation.facts, **facts})
+
+
+def _format_ahead(context: ExplainContext) -> str:
+    count = number_format(min(context.ahead or 0, COUNT_AHEAD_TO), force_grouping=True)
+    is_more = (context.ahead or 0) > COUNT_AHEAD_TO
+    return _("more than %(count)s") % {"count": count} if is_more else count
+
+
+def _ahead_text(context: ExplainContext) -> str:
+    if not context.ahead:
+        return ""
+    text = ngettext(
+        "; %(before)s other message comes first",
+        "; %(before)s other messages come first",
+        context.ahead,
+    )
+    return text % {"before": _format_ahead(context)}
 
 
 def _behind_discarded(message: MessageStatus, hold: Hold) -> Explanation:
@@ -55,20 +89,14 @@ def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
     else:
         code = "rate"
         limit = format_rate(bucket, now=context.now)
-    text = _("waits for the limit of queue %(queue)s: %(limit)s")
-    if context.ahead:
-        text += ngettext(
-            "; %(before)s other message comes first",
-            "; %(before)s other messages come first",
-            context.ahead,
-        )
+    text = _("waits for the limit of queue %(queue)s: %(limit)s") + _ahead_text(context)
     if not workers:
         text += _("; no live worker serves the queue")
     return explanation_of(
         message,
         code,
         text,
-        {"limit": limit, "before": format_ahead(context.ahead or 0)},
+        {"limit": limit},
         **limits.facts,
         ahead=context.ahead,
         workers=workers,
@@ -138,10 +166,12 @@ def _state_of(head: Explanation) -> str:
 
 def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
     if context.has_handler:
+        code = "no_worker"
         text = _("no live worker serves queue %(queue)s: start `manage.py runworker`")
-        return explanation_of(message, "no_worker", text)
-    text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
-    return explanation_of(message, "no_handler", text)
+    else:
+        code = "no_handler"
+        text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
+    return explanation_of(message, code, text + _ahead_text(context), ahead=context.ahead)
 
 
 def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -164,7 +194,7 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
         message,
         "claimable",
         text,
-        {"before": format_ahead(context.ahead or 0)},
+        {"before": _format_ahead(context)},
         ahead=context.ahead,
         workers=len(serving),
         slots=slots,
@@ -184,7 +214,7 @@ def _waiting_for_slot(message: MessageStatus, context: ExplainContext, slots: in
     return explanation_of(
         message,
         "no_free_slot",
-        text,
+        text + _ahead_text(context),
         {"duration": format_duration(longest.ran_ms)},
         ahead=context.ahead,
         workers=workers,

@@ -12,8 +12,10 @@ from django.urls import reverse
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
+from django_mqlite.types import Death, LostRun
 from django_mqlite.verbs import health as health_verb
 from django_mqlite.verbs.health import LARGE_WAL, LOW_DISK
+from django_mqlite.verbs.statistics.deaths import record_deaths
 from django_mqlite.verbs.statistics.delivery_stats import Tally
 from django_mqlite.verbs.statistics.workers import register, unregister
 from django_mqlite.worker.upkeep.dispatcher import Dispatcher
@@ -25,7 +27,16 @@ from tests.integration.admin.pages import (
     text_after,
     text_of,
 )
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, record, tallies
+from tests.support.backlogs import Traffic, arrive
+from tests.support.task_runs import enqueue_call
+from tests.support.verbs import (
+    claim_as_worker,
+    claim_one,
+    dead_letter,
+    enqueue_and_claim,
+    record,
+    tallies,
+)
 
 PART = reverse("admin:django_mqlite_queue_overview")
 JOBS = reverse("admin:django_mqlite_queue_change", args=["jobs"])
@@ -308,7 +319,7 @@ def test_workers_are_shown_and_those_that_are_gone_marked(viewer, queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert cells(page, "host-a:4711") == ["host", "jobs, a, b, c, 2 more", "4", "2", "5 s ago"]
+    assert cells(page, "host-a:4711") == ["host", "jobs, a, b, c, 2 more", "4", "2", "–", "5 s ago"]
     assert "gone: not seen for a minute" in row(page, "host-b:1")
     assert "gone" not in row(page, "host-a:4711")
     assert "warn 1 worker is gone" in facts(page)
@@ -323,10 +334,46 @@ def test_worker_that_died_is_shown_for_an_hour(viewer, queue, clock):
     clock.advance(3_600)
 
     assert "gone: died or stopped responding" in row(page, "host-a:1")
-    assert cells(page, "host-a:1") == ["host", "jobs", "4", "–", "5 s ago"]
+    assert cells(page, "host-a:1") == ["host", "jobs", "4", "–", "–", "5 s ago"]
     assert "warn 1 worker is gone" in facts(page)
     assert "No worker is running" in page
     assert "host-a:1" not in text_of(viewer.get(QUEUES))
+
+
+def test_dead_processes_show_their_runs_memory_and_signal(viewer, make_staff, queue, clock):
+    register("default", record("w1", memory=900 * 2**20))
+    call = enqueue_call("shop.resize", "secret")
+    claim_as_worker("jobs")
+    runs = (LostRun("jobs", 77, EVIL),)
+    child = Death(worker="w1", at=clock.ms, runs=runs, child_pid=9, memory=2**30, exit_code=-11)
+    record_deaths("default", [child])
+    clock.advance(61)
+
+    page = text_of(viewer.get(QUEUES))
+    without_messages = text_of(make_staff("view_queue").get(QUEUES))
+
+    assert "900 MB" in cells(page, "w1")
+    assert f"was running #{call.pk} shop.resize" in texts(page)
+    assert "process 9 died 1 min 1 s ago · SIGSEGV · 1024 MB · was running #77" in texts(page)
+    assert EVIL not in page
+    assert "secret" not in page.partition("mqlite-workers-box")[2]
+    assert "SIGSEGV" in without_messages
+    assert "shop.resize" not in without_messages
+
+
+@pytest.mark.parametrize(
+    ("arrivals", "forecast"), [(20, "growing by 8/min"), (4, "drains in about 10 min")]
+)
+def test_backlog_is_shown_with_its_trend(viewer, queue, clock, arrivals, forecast):
+    traffic = Traffic(clock)
+    arrive(104)
+    traffic.run(minutes=3, arrivals=arrivals, completions=12)
+
+    for page in (text_of(viewer.get(QUEUES)), text_of(viewer.get(JOBS))):
+        assert forecast in page
+        assert f"{arrivals}/min arrive, 12/min complete" in page
+        assert f"{arrivals} arrived, 12 completed" in page
+        assert "Ready and running messages" in page
 
 
 def test_figures_lead_to_the_messages_that_they_count(viewer, make_queue):
@@ -456,9 +503,8 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             make_queue(f"queue-{turn}-{number}", ordering_mode="strict_fifo")
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
-    assert (
-        counts[0] == counts[1] <= 20 + 6 * (connection.vendor == "postgresql")
-    )  # the server's state
+    on_server = 6 * (connection.vendor == "postgresql")  # its state, and a transaction
+    assert counts[0] == counts[1] <= 22 + on_server
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):

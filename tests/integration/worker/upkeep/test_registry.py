@@ -93,7 +93,8 @@ def test_entry_describes_the_worker(entry, clock):
 
     expected = record(worker="w1", queues=("jobs", "more"), slots=3, in_flight=2, pid=os.getpid())
     (entry,) = registered_workers("default")
-    assert entry == replace(expected, started_at=clock.ms, seen_at=clock.ms)
+    assert entry == replace(expected, started_at=clock.ms, seen_at=clock.ms, memory=entry.memory)
+    assert entry.memory > 2**20
 
 
 def test_entry_is_written_every_15_seconds_at_most(entry, time):
