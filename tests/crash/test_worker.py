@@ -74,12 +74,12 @@ def test_worker_stopped_beyond_its_lease_cannot_settle(database, busy):
     assert (completed["state"], completed["delivery_count"]) == ("completed", 2)
 
     stopped.signal(signal.SIGCONT)
-    stopped.wait_said("was lost before its settle")
+    stopped.wait_said(f"the lease of message #{message.pk}")
 
-    assert database.row(message) == completed
     after = database.enqueue("jobs")
     wait_until(lambda: database.handled() == [after.pk], "the worker to go on")
     stopped.stop()
+    assert database.row(message) == completed
 
 
 def test_resumed_worker_leaves_a_message_that_another_handles(database, busy):

@@ -113,7 +113,7 @@ class Watcher:
             measures.lease_error = None
             if is_settled(message):
                 return
-            delivery.is_lost = True
+            delivery.is_lost = delivery.is_loss_logged = True
             _log_lost(message, "it was discarded" if is_discarded else "it expired or was released")
             if delivery.cancel is not None:
                 delivery.cancel(error)

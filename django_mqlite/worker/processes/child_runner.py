@@ -52,7 +52,10 @@ HEARTBEAT_INTERVAL = 1.0
 EXIT_INTERVAL = 0.02
 """Seconds between two checks of whether a retiring child may exit."""
 
-REPORTED = ("has_retry", "is_suspended", "postponed_ms", "newest_progress", "written_progress")
+REPORTED = (
+    "has_retry", "is_loss_logged", "is_suspended", "postponed_ms", "newest_progress",
+    "written_progress",
+)  # fmt: skip
 """The attributes of a delivery that its settle and the worker's counts depend on."""
 
 DEADLINE_TOLERANCE_MS = 100

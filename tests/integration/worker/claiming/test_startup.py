@@ -300,7 +300,7 @@ def test_reloading_worker_restarts_when_a_broken_module_changes(run_broken, tmp_
 @pytest.mark.parametrize(
     ("modules", "code", "expected"),
     [
-        ('["tests.support.worker_app.handlers"]', 0, "stopped after 1 messages"),
+        ('["tests.support.worker_app.handlers"]', 0, "stopped after 1 message\n"),
         ("[]", 1, "Queue 'jobs' has no handler"),
     ],
 )
