@@ -26,11 +26,11 @@ from .schema import (
     start_migrating,
     upgrade_if_migrating,
 )
-from .signals import connect_logging
 from .sqlite3.introspection import skip_collations
 from .store import VENDORS
 from .transactions.ids import advance_ids
 from .transactions.pools import track_cursors
+from .verbs.delivery.failure_logs import connect_logging
 from .verbs.upkeep.copies import note_loaded_row, record_first_home
 from .verbs.upkeep.loaddata import keep_ids, reserve_original_id
 

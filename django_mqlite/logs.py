@@ -4,6 +4,7 @@ import logging
 import os
 import sys
 from codecs import lookup
+from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from io import TextIOWrapper
@@ -78,7 +79,7 @@ TASK_LOGGERS = ("django.tasks", "django_tasks", "django_mqlite.tasks")
 
 def escape_tracebacks() -> None:
     """Escape control characters in the tracebacks that the package or the tasks framework logs."""
-    for name in ("", ".admin", ".client", ".http", ".worker"):
+    for name in ("", ".admin", ".client", ".health", ".http", ".worker"):
         logging.getLogger(f"django_mqlite{name}").addFilter(_escape_traceback)
     for name in TASK_LOGGERS:
         logging.getLogger(name).addFilter(_escape_traceback)
@@ -99,8 +100,13 @@ def _escape_arguments(record: logging.LogRecord) -> bool:
 
 
 def _escape_traceback(record: logging.LogRecord) -> bool:
-    """Format the traceback in advance if the text of an error needs escaping."""
-    if record.exc_info:
+    """Format the traceback in advance if the text of an error needs escaping.
+
+    `extra={"mqlite_traceback": …}` passes one as text, for an exception of another process.
+    """
+    if text := vars(record).pop("mqlite_traceback", None):
+        record.exc_text = text
+    elif record.exc_info:
         with suppress(Exception):  # errors are foreign code; the log handler reports it
             parts = format_exception(*record.exc_info)
             if (escaped := escaped_traceback(parts)) != "".join(parts).rstrip():
@@ -158,21 +164,59 @@ def _is_logging_patched() -> bool:
     return logging.getLogRecordFactory() is not logging.LogRecord
 
 
-def configure_default_logging() -> None:
-    """Log to standard error, unless the project has configured a handler or a level.
+def framework_prints_traceback() -> bool:
+    """Return whether the tasks framework logs a failed task wherever this package's errors go.
 
-    A worker that prints nothing looks dead. Calling this again changes nothing.
+    Django discards that record unless DEBUG is on, or only mails it to ADMINS.
+    """
+    loaded = (name for name in ("django.tasks", "django_tasks") if f"{name}.signals" in sys.modules)
+    outputs = {output for name in loaded for output in _outputs_of_errors(name)}
+    return outputs.issuperset(_outputs_of_errors("django_mqlite"))
+
+
+def _outputs_of_errors(name: str) -> Iterator[object]:
+    """Yield the handlers that write the logger's errors, and "console" for those that print."""
+    logger = logging.getLogger(name)
+    if logger.isEnabledFor(logging.ERROR):
+        for handler in _handlers_of(logger) or filter(None, [logging.lastResort]):
+            if handler.level <= logging.ERROR and not _is_silent_console(handler):
+                is_console = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
+                yield "console" if is_console else handler
+
+
+def _handlers_of(logger: logging.Logger) -> list[logging.Handler]:
+    inherited = _handlers_of(logger.parent) if logger.propagate and logger.parent else []
+    return [*logger.handlers, *inherited]
+
+
+FORMATTER = logging.Formatter("%(asctime)s %(levelname)s %(message)s")
+
+
+def configure_default_logging() -> None:
+    """Log to standard error, unless the project has configured a handler.
+
+    A worker that prints nothing looks dead. The lines that Python and Django print by default get
+    the same format. Calling this again changes nothing.
     """
     logger = logging.getLogger("django_mqlite")
-    if logger.level == logging.NOTSET and not logger.hasHandlers():
-        logger.addHandler(stderr_handler())
-        logger.setLevel(logging.INFO)
+    if logger.hasHandlers():
+        return
+    logger.addHandler(stderr_handler())
+    logger.setLevel(logger.level or logging.INFO)
+    consoles = filter(_is_debug_console, logging.getLogger("django").handlers)
+    for handler in (logging.lastResort, *consoles):
+        if handler is not None and handler.formatter is None:
+            handler.setFormatter(FORMATTER)
+
+
+def _is_debug_console(handler: logging.Handler) -> bool:
+    return any(type(condition) is RequireDebugTrue for condition in handler.filters)
 
 
 def stderr_handler() -> logging.Handler:
     """Return the handler for a logger that the project has not configured."""
     handler = logging.StreamHandler()
-    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+    handler.setFormatter(FORMATTER)
     handler.addFilter(_escape_traceback)
     return handler
 

@@ -16,9 +16,10 @@ from celery.worker import strategy
 from celery.worker.request import Request
 
 from ..formatting import printable
+from ..logs import queue_and_task
 from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..types import Abandonment, Completion, Rejection
-from ..utils.error_text import text_of
+from ..utils.error_text import describe_error, is_error, text_of
 from ..utils.foreign_code import get_logger
 from .exceptions import NotSupported
 from .foreign import is_external, record
@@ -128,9 +129,19 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
     """The ends of a run for which the tracer stores no state. They too commit before any hook."""
 
     def handle_retry(self, task: Any, req: Any, store_errors: bool = True, **options: Any) -> Any:
-        if not store_errors and (run := _ending(req.id)):
+        if (run := _ending(req.id)) and not store_errors:
             run.commit()
-        return super().handle_retry(task, req, store_errors, **options)
+        error = self.retval.exc
+        info = super().handle_retry(task, req, store_errors, **options)
+        if run and is_error(error):  # Celery logs a retry as INFO, and never with its traceback
+            logger.warning(
+                "message #%s of %s will be retried: %s",
+                run.message.pk,
+                queue_and_task(run.message),
+                printable(describe_error(error).short),
+                exc_info=None if req.retries else error,
+            )
+        return info
 
     def handle_ignore(self, task: Any, req: Any, **options: Any) -> None:
         if run := _ending(req.id):

@@ -14,6 +14,8 @@ MAX_TEXT = 1_000
 MAX_TRACEBACK = 8_000
 MAX_FRAMELESS = 2_000
 """Characters of a traceback between two frames: messages, notes and chained causes."""
+MAX_PARTS = 200
+"""Frames and messages of a traceback in a log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,6 +26,8 @@ class ErrorDetails:
     message: str
     traceback: str
     short: str
+    parts: tuple[str, ...] = ()
+    """The frames and messages of the traceback, which a log has to escape separately."""
 
 
 class RedactedError(Exception):
@@ -46,15 +50,19 @@ def describe_error(error: BaseException | str) -> ErrorDetails:
     message from being settled.
     """
     kind = name = trace = ""
+    parts: list[str] = []
     if is_error(error):
         original = error.__cause__ if type(error) is RedactedError else error
         kind = storable(call_guarded(lambda: _class_path(type(original)), _broken("class")))
         name = kind.rpartition(".")[2]
-        trace = call_guarded(lambda: _traceback_of(error), _broken("traceback"))
+        parts = call_guarded(lambda: _parts_of(error), lambda e: [_broken("traceback")(e)])
+        trace = _joined(parts)
     text = storable(error)
     short = f"{name}: {text}" if kind else text
     tail = _clean(_end(trace, MAX_TRACEBACK))
-    return ErrorDetails(kind=kind, message=text, traceback=tail, short=short)
+    is_raised = any(map(is_frame, parts))  # most timeouts are not
+    kept = tuple(parts[-MAX_PARTS:] if is_raised else ())
+    return ErrorDetails(kind=kind, message=text, traceback=tail, short=short, parts=kept)
 
 
 def is_error(error: object) -> TypeGuard[BaseException]:
@@ -122,16 +130,20 @@ def _plain_str(text: str) -> str:
     return str.__str__(text)
 
 
-def _traceback_of(error: BaseException) -> str:
+def _parts_of(error: BaseException) -> list[str]:
     """Format the traceback with each message truncated, so that the frames remain."""
-    lines = [_truncate_line(_plain_str(line)) for line in traceback.format_exception(error)]
+    return [_truncate_line(_plain_str(line)) for line in traceback.format_exception(error)]
+
+
+def _joined(parts: list[str]) -> str:
     return "".join(
         "".join(part) if are_frames else _truncate_line("".join(part), MAX_FRAMELESS)
-        for are_frames, part in groupby(lines, key=_is_frame)
+        for are_frames, part in groupby(parts, key=is_frame)
     )
 
 
-def _is_frame(line: str) -> bool:
+def is_frame(line: str) -> bool:
+    """Return whether this part of a traceback is a frame, and not the text of an error."""
     return line.lstrip(" |").startswith('File "')
 
 

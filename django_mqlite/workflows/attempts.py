@@ -75,7 +75,11 @@ class Attempts:
             raise error
         if step.name in self._earlier:
             raise InDoubt(step.name) from error
-        return self._journal.record_end(step, "failed", error_as_json(error))
+        failed = self._journal.record_end(step, "failed", error_as_json(error))
+        # The workflow may catch StepFailed, whose traceback lacks the frames of the step anyway.
+        text, run = "run #%s of %s: step %r has failed and is not retried", self._journal.run
+        logger.warning(text, run, queue_and_task(self._message), step.name, exc_info=error)
+        return failed
 
     def _despite_callback(self, step: Row) -> Row:
         """Return an atomic step that has committed, although an on_commit() callback has raised."""

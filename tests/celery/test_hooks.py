@@ -253,6 +253,38 @@ def test_failure_is_one_error_and_no_value_is_logged(add, fail, caplog):
     assert "secret" not in caplog.text
 
 
+def test_first_retry_and_the_failure_are_logged_with_a_traceback(task, caplog):
+    def look_up():
+        return {}["total"]
+
+    task(look_up, autoretry_for=(KeyError,), max_retries=2).delay()
+
+    drain()
+
+    assert [
+        (r.levelname, bool(r.exc_info)) for r in caplog.records if r.levelno > logging.INFO
+    ] == [
+        ("WARNING", True),
+        ("WARNING", False),
+        ("WARNING", False),
+        ("ERROR", True),
+    ]
+
+
+def test_task_that_may_not_run_again_is_not_promised_a_delivery(
+    add, caplog, django_capture_on_commit_callbacks
+):
+    add.delay(1, 2)
+    (message,) = Message.objects.claim("celery")
+
+    with django_capture_on_commit_callbacks(execute=True):
+        message.abandon(delay=0, error="its worker process died")
+    drain()
+
+    assert DeadLetter.objects.get().dead_letter_reason == "WorkerLost"
+    assert "to be retried or dead-lettered: its worker process died" in caplog.text
+
+
 def test_check_lists_a_receiver_of_a_signal_that_is_never_sent(app, connect):
     def configure_logs(**_):
         pass

@@ -48,6 +48,19 @@ def test_5xx_makes_a_dead_letter_and_logs_no_personal_data(server, caplog, step)
     assert SECRET not in logged
 
 
+def test_error_of_the_backend_is_logged_with_frames_but_no_text(server, caplog, monkeypatch):
+    def broken(*args, **kwargs):
+        raise KeyError(ANN)
+
+    monkeypatch.setattr("smtplib.SMTP.connect", broken)
+    send()
+
+    drain(retries=False)
+
+    assert "in broken" in caplog.text
+    assert ANN not in caplog.text
+
+
 @pytest.mark.sample
 def test_partly_refused_mail_reaches_each_recipient_once(server):
     server.replies = {BOB: ["450 Later"] * 2, EVE: ["550 Unknown"] * 9}

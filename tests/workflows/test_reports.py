@@ -10,7 +10,7 @@ from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.types import Completion
 from django_mqlite.verbs.upkeep.sweeps import prune_completed
-from django_mqlite.workflows import WaitTimeout, batch, send
+from django_mqlite.workflows import StepFailed, WaitTimeout, batch, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.sweep import sweep
 from tests.support.runs import (
@@ -263,3 +263,19 @@ def test_upgrade_does_not_strand_a_waiting_run():
     drain()
 
     assert (value_of(run), done) == ("parcel", ["charge", "audit", "parcel"])
+
+
+def test_step_whose_failure_the_workflow_catches_is_logged(caplog):
+    def flow_of(flow):
+        with pytest.raises(StepFailed):
+            flow.step("charge", fail)
+
+    run = start(flow_of, max_attempts=1)
+
+    drain()
+
+    assert value_of(run) is None
+    (record,) = [
+        record for record in caplog.records if "step 'charge' has failed" in record.message
+    ]
+    assert (record.levelname, record.exc_info[0]) == ("WARNING", OSError)

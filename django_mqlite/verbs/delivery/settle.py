@@ -26,6 +26,7 @@ from ...utils.error_text import ErrorDetails, describe_error, details_json, is_e
 from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, verb
 from .arguments import check_outcome, checked_leases
+from .failure_logs import traceback_if_new, traceback_of_dead_letter
 from .hand_overs import store_hand_overs
 from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
@@ -265,11 +266,15 @@ def _settle_one(
         report = settlement.on_dead_lettered or partial(send_dead_lettered, using, settlement)
         after_commit(using, partial(report, result.dead_letter_reason, _description(settlement)))
     else:
+        requested, details = is_requested(settlement.error), settlement.details
+        trace = "" if requested else traceback_if_new(message, details, counts=settlement.counts)
         send(
             signal=signals.message_abandoned,
+            content_type=message.content_type,
             visible_at=moment(result.visible_at),
             error=_description(settlement),
-            requested=is_requested(settlement.error),
+            requested=requested,
+            logged_traceback=trace,
         )
         ring_after_commit(connection)
     return True
@@ -297,6 +302,7 @@ def send_dead_lettered(
         reason=reason,
         description=description,
         exception=settlement.error if is_error(settlement.error) else None,
+        logged_traceback=traceback_of_dead_letter(message, settlement.details, reason),
     )
 
 

@@ -178,3 +178,27 @@ def test_text_of_an_error_is_escaped_in_its_traceback(caplog, name):
     logging.getLogger(name).error("failed", exc_info=error)
 
     assert r"ValueError: a\nERROR forged\x1b[2J\u202e" in caplog.text.splitlines()
+
+
+@pytest.mark.django_db(transaction=True)
+def test_traceback_is_logged_for_each_new_error_and_the_dead_letter(make_queue, caplog):
+    make_queue("jobs", max_delivery_count=6, backoff_base=0)
+    enqueue("jobs", 1)
+    errors = iter([Retry(), *map(KeyError, "ab"), ValueError(HOSTILE), *map(KeyError, "cd")])
+    caplog.set_level(logging.INFO)
+
+    def fail(message):
+        raise next(errors)
+
+    assert run_handler(fail) == ProcessResult()
+
+    settled = [record for record in caplog.records if record.name == "django_mqlite"]
+    assert [(r.levelname, (r.exc_text or "").rpartition("\n")[2]) for r in settled] == [
+        ("INFO", ""),
+        ("WARNING", "KeyError: 'a'"),
+        ("WARNING", ""),
+        ("WARNING", f"ValueError: {ESCAPED}"),
+        ("WARNING", ""),
+        ("ERROR", "KeyError: 'd'"),
+    ]
+    assert "raise next(errors)" in settled[1].exc_text

@@ -6,6 +6,7 @@ import pytest
 
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
+from django_mqlite.task_backend.compat import signals
 
 from . import calls
 
@@ -42,3 +43,31 @@ def test_id_of_a_task_is_escaped(tasks_queue, run_all, caplog):
     run_all()
 
     assert_escaped("\n".join(caplog.messages), "Task id=")
+
+
+@pytest.mark.parametrize("framework", ["same handler", "other handler", "silenced"])
+def test_log_has_the_traceback_of_a_dead_letter_once(
+    tasks_queue, perform, caplog, monkeypatch, framework
+):
+    for name in ("django.tasks", "django_tasks"):
+        logger = logging.getLogger(name)
+        is_used = logger is signals.logger and framework != "silenced"
+        monkeypatch.setattr(logger, "disabled", not is_used)
+        if framework == "other handler":
+            monkeypatch.setattr(logger, "propagate", False)
+            monkeypatch.setattr(logger, "handlers", [logging.NullHandler()])
+
+    perform(lambda: {}["total"], max_attempts=1)
+
+    assert caplog.text.splitlines().count("KeyError: 'total'") == 1
+
+
+def test_dead_letter_of_an_unknown_task_has_one_traceback(tasks_queue, run_all, caplog):
+    Message.objects.enqueue("default", {"args": [], "kwargs": {}}, content_type=TASK, subject="a.b")
+
+    run_all()
+
+    retries, dead_letter = caplog.text.split("is a dead letter")
+    cause = "ModuleNotFoundError: No module named 'a'"
+    assert dead_letter.splitlines().count(cause) == 1
+    assert retries.splitlines().count(cause) == 2  # the first postponement, and the first attempt

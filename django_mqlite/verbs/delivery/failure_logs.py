@@ -1,0 +1,114 @@
+"""The log records of failed deliveries and dead letters."""
+
+import logging
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from ...extensions.tasks import extension_for
+from ...formatting import printable
+from ...logs import escaped_traceback, framework_prints_traceback, task_suffix
+from ...message import CELERY, TASK
+from ...message.mail import is_mail_queue
+from ...signals import message_abandoned, message_dead_lettered
+from ...utils.error_text import ErrorDetails, is_frame, stored_failures
+from ...utils.foreign_code import get_logger
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+logger = get_logger("django_mqlite")
+
+
+def _traceback(message: "Message", error: ErrorDetails | None) -> str:
+    """Return the traceback as a log may show it, or "".
+
+    That of a mail has only its frames, because the texts of its errors often quote an address.
+    """
+    if error is None or not error.parts:
+        return ""
+    if not is_mail_queue(message.queue):
+        return escaped_traceback(list(error.parts))
+    if error.kind.startswith("smtplib."):  # the server's reply is the cause, and not the code
+        return ""
+    frames = filter(is_frame, error.parts)
+    return escaped_traceback(["Traceback (most recent call last):\n", *frames, f"{error.short}\n"])
+
+
+def traceback_if_new(message: "Message", error: ErrorDetails | None, *, counts: bool) -> str:
+    """Return the traceback for a first attempt, or for the first error of its class.
+
+    A redrive and each step of a workflow start again with the first attempt.
+    """
+    if error is None or not error.parts:
+        return ""
+    if not counts:  # such a retry stores no error, but sets `errors` to an empty list
+        return _traceback(message, error) if message.errors is None else ""
+    is_first = message.delivery_count == 1
+    classes = (failure.get("class") for failure in stored_failures(message.errors))
+    return _traceback(message, error) if is_first or error.kind not in classes else ""
+
+
+def traceback_of_dead_letter(message: "Message", error: ErrorDetails | None, reason: object) -> str:
+    """Return the traceback, unless Celery or the tasks framework logs it."""
+    extension = extension_for(message.content_type)
+    if extension is not None and reason in extension.logged_reasons:
+        return ""
+    # The framework logs only a task that could be imported.
+    is_task = message.content_type == TASK and not isinstance(message.delivery.task, BaseException)
+    if extension is not None and is_task and framework_prints_traceback():
+        return ""
+    return _traceback(message, error)
+
+
+def _log_extra(facts: Mapping[str, Any]) -> dict[str, Any]:
+    """Return attributes for the log record. `message` is reserved by logging."""
+    return {
+        "queue": facts["queue"],
+        "id": facts["id"],
+        "message_id": _printable(facts["message_id"]),
+        "delivery": facts["delivery_count"],
+        "subject": _printable(facts["subject"]),
+        "worker": facts["worker"],
+        "mqlite_traceback": facts.get("logged_traceback"),
+    }
+
+
+def _printable(text: str | None) -> str | None:
+    return None if text is None else printable(text)
+
+
+def _log_abandoned(**facts: Any) -> None:
+    # While a mail server is down, all waiting mail is postponed, and the worker logs that once.
+    if_requested = logging.DEBUG if is_mail_queue(facts["queue"]) else logging.INFO
+    text = "message #%s of %s will be delivered again%s: %s"
+    if facts.get("content_type") == CELERY:  # the next delivery decides, for example by acks_late
+        text = "message #%s of %s is back in its queue, to be retried or dead-lettered%s: %s"
+    logger.log(
+        if_requested if facts["requested"] else logging.WARNING,
+        text,
+        facts["id"],
+        facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
+        " as its handler requested" if facts["requested"] else "",
+        printable(facts["error"]),
+        extra=_log_extra(facts),
+    )
+
+
+def _log_dead_lettered(**facts: Any) -> None:
+    extension = extension_for(facts["content_type"])
+    is_logged = extension is not None and facts["reason"] in extension.logged_reasons
+    logger.log(
+        logging.WARNING if is_logged else logging.ERROR,
+        "message #%s of %s is a dead letter: %s %s",
+        facts["id"],
+        facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
+        printable(facts["reason"]),
+        printable(facts["description"]),
+        extra={**_log_extra(facts), "reason": printable(facts["reason"])},
+    )
+
+
+def connect_logging() -> None:
+    """Connect the receivers that write log records, once the apps are ready."""
+    message_abandoned.connect(_log_abandoned, dispatch_uid="django_mqlite.log")
+    message_dead_lettered.connect(_log_dead_lettered, dispatch_uid="django_mqlite.log")
