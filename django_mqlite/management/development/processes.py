@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 from subprocess import PIPE, Popen
 
+from django.conf import settings
 from django.db import Error, connections
 
 from django_mqlite.exceptions import MqliteError
@@ -32,6 +33,7 @@ class RestartingProcess:
 
     Both reloaders exit on some errors, such as a syntax error in the settings. `state` returns what
     the developer can fix; the process starts when that differs from the state at its last start.
+    It returns None while a start would only repeat the last error.
     """
 
     def __init__(self, start: Callable[[], Popen[bytes]], state: Callable[[], object]) -> None:
@@ -48,9 +50,10 @@ class RestartingProcess:
         if self.process.poll() is None:
             return False
         was_stopped, state = self.is_stopped, self._state()
-        self.is_stopped = state == self._started_with
+        self.is_stopped = state is None or state == self._started_with
+        self._started_with = state
         if not self.is_stopped:
-            self._started_with, self.has_restarted = state, True
+            self.has_restarted = True
             self.process = self._start()
         return self.is_stopped and not was_stopped
 
@@ -71,7 +74,7 @@ def run_together(
     with shutdown_on_signals(shutdown), _guarded() as environment:
         server = RestartingProcess(lambda: Popen(server_command, env=environment), code)  # noqa: S603 - manage.py
         start_worker = partial(_start_worker, worker_command, environment)
-        worker = RestartingProcess(start_worker, lambda: (code(), _queues(using)))
+        worker = RestartingProcess(start_worker, partial(_worker_state, using, code, code()))
         while not shutdown.wait(POLL_INTERVAL):
             if server.poll():
                 if not server.has_restarted:  # no edit caused it: the port may be in use
@@ -93,15 +96,23 @@ def _start_worker(command: Sequence[str], environment: dict[str, str]) -> Popen[
         return Popen(command, env=environment)  # noqa: S603 - manage.py
 
 
-def _queues(using: str) -> set[str] | None:
-    """Return the names of the queues, or None if the database is not ready for a worker."""
+def _worker_state(
+    using: str, code: Callable[[], dict[str, int]], first_files: dict[str, int]
+) -> object:
+    """Return the project's files and, if the database is ready for a worker, its queues.
+
+    On a copy, no edit helps except one of the settings, which this process does not read again.
+    """
+    files = code()
     try:
         check_migrated(connections[using])
         if refusal(using):
-            return None
-        return set(Queue.objects.using(using).values_list("name", flat=True))
+            module = sys.modules.get(settings.SETTINGS_MODULE)
+            path = os.path.realpath(getattr(module, "__file__", ""))
+            return None if files.get(path) == first_files.get(path) else (files, None)
+        return files, set(Queue.objects.using(using).values_list("name", flat=True))
     except (Error, MqliteError):
-        return None
+        return files, None
     finally:
         connections.close_all()  # developers replace their database
 

@@ -11,12 +11,15 @@ import sys
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
+from unittest.mock import Mock
 
 import psutil
 import pytest
 from django.core.management import CommandError, call_command
 
 from django_mqlite.management.commands.rundev import Command
+from django_mqlite.management.development import processes
 from django_mqlite.worker.processes.project_files import project_files, project_roots
 from tests.support.shop import free_port
 from tests.support.source import ROOT
@@ -195,7 +198,7 @@ def test_killed_parent_leaves_no_process(project):
     project.popen.kill()
 
     wait_until(lambda: not project.processes(), "all processes to end")
-    assert "stopped after 1 messages" in project.output
+    assert "stopped after 1 message\n" in project.output
 
 
 @pytest.mark.exhaustive
@@ -336,5 +339,28 @@ def test_site_on_a_copy_runs_without_a_worker_until_clear_copy(project):
     manage("clear-copy", "--yes")
     project.wait_for(" serves ")
 
+    assert "does not reload" not in project.output
     assert "handling" not in project.output
     project.wait_for_version("first")
+
+
+def test_worker_is_not_restarted_on_a_copy_until_it_may_start(db, settings, monkeypatch):
+    settings.SETTINGS_MODULE = __name__
+    monkeypatch.setattr(processes, "refusal", Mock(return_value=None))
+    monkeypatch.setattr(processes.connections, "close_all", Mock())
+    own_settings, start = os.path.realpath(__file__), Mock()  # its processes have always exited
+    files = {own_settings: 1, "tasks.py": 1}
+    state = partial(processes._worker_state, "default", files.copy, files.copy())
+    worker = processes.RestartingProcess(start, state)
+
+    def starts_after(changes, *, is_copy):
+        files.update(changes)
+        processes.refusal.return_value = is_copy
+        start.reset_mock()
+        worker.poll()
+        return start.called
+
+    assert not starts_after({}, is_copy=True)
+    assert not starts_after({"tasks.py": 2}, is_copy=True)
+    assert starts_after({}, is_copy=False)
+    assert starts_after({own_settings: 2}, is_copy=True)
