@@ -1,4 +1,4 @@
-"""A system check for tasks, handlers and schedules that discovery does not reach.
+"""A system check for tasks, handlers and schedules that workers do not reach.
 
 It reads the project's source, because a module that nothing has imported has registered nothing,
 and because the result must not depend on what other checks have imported.
@@ -10,14 +10,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from importlib.util import resolve_name
+from itertools import chain, starmap
 from pathlib import Path
 from sys import modules
 from typing import Any, NamedTuple
 
 from django.apps import apps
+from django.conf import settings
 from django.core.checks import CheckMessage, Info, Warning
 
-from ..extensions.tasks import get_known_tasks, queues_of_backends
+from ..extensions.tasks import SET_TASKS, get_known_tasks, queues_of_backends
 from ..handlers import get_handlers
 from ..handlers.discovery import broken_modules, is_excluded, module_names
 from ..handlers.periodic import declared_schedules
@@ -29,6 +31,7 @@ DECORATORS = {
     "django_mqlite.periodic": "schedule of",
     "django_mqlite.handlers.periodic.periodic": "schedule of",
     "django_mqlite.task": "task",
+    "django_mqlite.workflows.workflow": "task",
     "django.tasks.task": "task",
     "django_tasks.task": "task",
 }
@@ -62,7 +65,26 @@ def check_declarations(**_: Any) -> list[CheckMessage]:
         if module not in listed
         for declaration in _declarations(module, file)
     ]
-    return [*_missed_by_workers(declarations, files), *_missed_by_name(declarations)]
+    return [
+        *_missing_backend(files),
+        *_missed_by_workers(declarations, files),
+        *_missed_by_name(declarations),
+    ]
+
+
+def _missing_backend(files: Mapping[str, Path]) -> Iterator[CheckMessage]:
+    """Warn if the project defines tasks, and has left their backend to the framework's default."""
+    if settings.is_overridden("TASKS"):  # type: ignore[misc]  # the stubs take it for a setting
+        return
+    declarations = chain.from_iterable(starmap(_declarations, files.items()))
+    if task := next((found.path for found in declarations if found.kind == "task"), None):
+        yield Warning(
+            f"TASKS is not set, so enqueue() runs {task} and your other tasks immediately, in the "
+            "calling process, without a worker or retries.",
+            hint=f"To queue them, {SET_TASKS}. To keep running them immediately, name the "
+            "framework's ImmediateBackend in TASKS.",
+            id="mqlite.W046",
+        )
 
 
 def _missed_by_workers(

@@ -1,14 +1,19 @@
 """The tasks of all extensions: their names, their queues and their handlers."""
 
 from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
 
 from ..conf import get_settings
-from ..exceptions import NoHandler
+from ..exceptions import HandlersNotImported, NoHandler
 from ..handlers import Handler
 from ..handlers.known_tasks import Enqueue, KnownTask
+from ..handlers.periodic import all_schedules
 from ..handlers.retries import postpone
 from ..message import CELERY, TASK
 from ..schedules import Schedule
@@ -16,6 +21,12 @@ from . import Extension, extensions
 
 if TYPE_CHECKING:
     from ..models import Message
+
+SET_TASKS = (
+    'add TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}} to your '
+    "settings, and run `manage.py migrate`"
+)
+"""The advice for a project without the tasks backend."""
 
 
 def task_content_types() -> list[str]:
@@ -109,7 +120,30 @@ def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
     extension = extension_for(message.content_type)
     if extension is not None:
         return extension.handler_of(message)
+    if message.queue in _scheduled_queues():
+        add_scheduled_for(message)
     return handlers.get(message.queue) or Handler(queue=message.queue, function=_raise_no_handler)
+
+
+def add_scheduled_for(message: "Message", run_after: datetime | None = None) -> None:
+    """Give a message that is not a tick the property that the code of a schedule reads.
+
+    It is not stored: the sender does not know whether a schedule has the same target.
+    """
+    if (due := run_after or message.enqueued_at) and isinstance(message.properties, dict | None):
+        default = {"scheduled_for": due.astimezone(UTC).isoformat()}
+        message.properties = default | (message.properties or {})
+
+
+@cache
+def _scheduled_queues() -> set[str | None]:
+    """Return the queues to which the declared schedules send plain messages."""
+    with suppress(HandlersNotImported, ImproperlyConfigured):  # the checks report them
+        return {schedule.queue for schedule in all_schedules().values() if schedule.task is None}
+    return set()
+
+
+setting_changed.connect(lambda **_: _scheduled_queues.cache_clear(), weak=False)
 
 
 def _raise_no_handler(message: "Message") -> None:

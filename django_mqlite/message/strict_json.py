@@ -8,6 +8,8 @@ from ..utils.json_walk import path_text, walk
 
 Encoder = type[json.JSONEncoder]
 
+SAVE_FILE = "save it with default_storage.save() or in a model, and pass its name or primary key"
+
 HINTS = {
     "tuple": "pass a list",
     "set": "pass a list",
@@ -21,20 +23,31 @@ HINTS = {
     "bytes": "pass text, for example base64",
     "__proxy__": "a lazy string: pass str(…) in the intended language",
     "QuerySet": "pass the primary keys",
+    "BaseManager": "pass the primary keys",
     "QueryDict": "pass .dict() or dict(….lists())",
+    "FieldFile": "pass its .name, or the primary key of its row",
+    "File": SAVE_FILE,
+    "_IOBase": SAVE_FILE,
+    "_TemporaryFileWrapper": SAVE_FILE,
+    "PurePath": "pass str(…)",
+    "HttpRequest": "pass the values that you need, such as request.user.pk",
+    "BaseForm": "pass values of .cleaned_data, or save it and pass the primary key",
+    "AnonymousUser": "pass .pk, which is None for an anonymous user",
+    "EmailMessage": "send it with django_mqlite.mail.EmailBackend, which queues it",
+    **dict.fromkeys(("generator", "map", "filter", "dict_keys", "dict_values"), "pass list(…)"),
 }
-"""Advice for unsupported values, by the name of their type."""
+"""Advice for unsupported values, by the name of their class or of one of its bases."""
 
 
 def hint_for(value: object) -> str:
     """Return what to pass instead of a value that JSON cannot represent, or ""."""
-    kind = type(value)
+    kind = value.__class__  # of a lazy object such as request.user, the class that it wraps
     if hasattr(kind, "__members__"):
         return "; pass .value"
     if hasattr(kind, "_meta") and hasattr(value, "pk"):
         return "; pass .pk and load the object later"
-    hint = HINTS.get(kind.__name__)
-    return f"; {hint}" if hint else ""
+    names = (base.__name__ for base in kind.__mro__)
+    return next((f"; {HINTS[name]}" for name in names if name in HINTS), "")
 
 
 def _strict(encoder: Encoder) -> json.JSONEncoder:

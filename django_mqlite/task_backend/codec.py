@@ -19,11 +19,15 @@ from ..message.strict_json import encode_json
 from ..message.task_properties import key_with_models
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.foreign_code import safe_repr, signature_of
+from .calls import CallOptions
 from .compat import AnyTask, InvalidTask
 from .value_types import MODEL
 from .values import Conversion, Encoder
 
 SCALARS = frozenset((type(None), bool, int, float, str))
+
+OPTION_NAMES = frozenset((*CallOptions.__annotations__, "countdown", "delay", "eta", "queue"))
+"""The options of a call, here and in other task queues."""
 
 
 def encoded_call(
@@ -115,9 +119,10 @@ def _bind(
     try:
         return _signature(function).bind(*(["context"] if takes_context else []), *args, **kwargs)
     except TypeError as error:
-        raise TypeError(
-            f"{function.__qualname__}() does not take these arguments: {error}"
-        ) from None
+        text = f"{function.__qualname__}() does not take these arguments: {error}"
+        if OPTION_NAMES.intersection(kwargs).difference(_signature(function).parameters):
+            text += "; pass options to using(), as in .using(run_after=60).enqueue(…)"
+        raise TypeError(text) from None
 
 
 def call_key(

@@ -93,7 +93,7 @@ def task(function: Any = None, **options: Any) -> Any:
         raise TypeError(f"@task has no option {name!r}{advice}")
     if function is None:
         return partial(task, **options)
-    if not callable(function):
+    if isinstance(function, compat.Task) or not callable(function):
         raise TypeError(f"@task takes a function and keyword options, not {safe_repr(function)}")
     of_framework = {name: options.pop(name) for name in FRAMEWORK_OPTIONS if name in options}
     if options:

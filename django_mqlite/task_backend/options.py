@@ -61,6 +61,8 @@ DURATIONS = ("backoff", "ttl", "timeout", "debounce", "debounce_max")
 NO_DEBOUNCE = {"debounce": None, "debounce_max": None}
 FIRST_TIMESTAMP = 1_000_000_000
 """Seconds: as a timestamp the year 2001, as a delay 31 years."""
+FOREIGN_METHODS = ("delay", "delay_on_commit", "apply_async", "send", "defer")
+"""The methods that enqueue a call in Celery, Dramatiq and Procrastinate."""
 _ATTRIBUTE = "_mqlite_task_options"
 
 
@@ -225,6 +227,23 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
 
         def call(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
         async def acall(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+
+    else:  # type checkers keep reporting these mistakes
+        do_not_call_in_templates = True
+
+        def __call__(self, /, *args, **kwargs):
+            raise TypeError(
+                f"{self.name} is a task, not a function: use {self.name}.enqueue(…) to run it in a "
+                f"worker, or {self.name}.call(…) to run it here."
+            )
+
+        def __getattr__(self, name):
+            if name in FOREIGN_METHODS:
+                raise AttributeError(
+                    f"A Django task has no {name}(): use {self.name}.enqueue(…), or with options "
+                    f"{self.name}.using(run_after=60).enqueue(…)."
+                )
+            return object.__getattribute__(self, name)  # raises the usual error
 
     def get_result(self, result_id: str) -> MqliteTaskResult[R_co]:
         """Return the TaskResult of a call. Raises TaskResultDoesNotExist or TaskResultMismatch."""

@@ -20,6 +20,7 @@ from django.dispatch import receiver
 from ..conf import get_settings
 from ..exceptions import DeadLettered, Discarded
 from ..extensions import extensions, workflow_extensions
+from ..extensions.tasks import add_scheduled_for
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, encode_json, timeout_ms_of
@@ -272,6 +273,7 @@ class Attempt:
             call = self._decoded_call()
             args, kwargs = call["args"], call["kwargs"]
         if self.task.takes_context:
+            add_scheduled_for(self.message, self.call.run_after)
             args = [MqliteTaskContext(task_result=self.result, message=self.message), *args]
         return args, kwargs
 

@@ -12,6 +12,7 @@ from typing import Any, ParamSpec, TypeVar
 from .. import timing
 from ..task_backend import Call
 from ..task_backend.bulk import checked_calls
+from ..task_backend.compat import Task
 from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
 from ..utils.validation import checked_integer
@@ -139,7 +140,7 @@ class Flow:
             return STAND_IN
         with self._replay.reach(name, "step") as step:
             if step.state == "open":
-                if not callable(function):
+                if isinstance(function, Task) or not callable(function):
                     raise WorkflowError(
                         f"Step {name!r} needs a function, not a value of type "
                         f"{type(function).__name__}: pass the function and then its arguments. "

@@ -117,7 +117,7 @@ def test_direct_call_returns_the_value_and_stores_nothing(make_queue, monkeypatc
 
     assert names["greeting"] == "welcomed 7"
     assert not Message.objects.exists()
-    with pytest.raises(TypeError, match="not callable"):
+    with pytest.raises(TypeError, match=r"use welcome\.enqueue"):
         tasks.welcome(7)
 
 

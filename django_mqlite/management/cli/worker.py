@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from functools import cache, partial
 
+from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 
@@ -17,8 +18,10 @@ from django_mqlite.handlers import Handler, get_handlers
 from django_mqlite.handlers.discovery import log_broken_modules
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
+from django_mqlite.management.development.processes import MARK
 from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.django_internals import check_before_next_query
+from django_mqlite.utils.foreign_code import get_logger
 from django_mqlite.worker.claiming.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.claiming.startup import check_writable, dormant_queues, served_queues
 from django_mqlite.worker.options import (
@@ -36,6 +39,13 @@ from django_mqlite.worker.subprocesses import fork_below_init
 from .arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
 from .metrics import add_metrics, check_metrics_extra, serve_metrics
 from .output import Output, as_command_error
+
+logger = get_logger("django_mqlite.worker")
+
+NO_RELOAD = (
+    "this worker does not reload when the code changes; in development, use `manage.py rundev`, "
+    "or add --reload"
+)
 
 HELP = (
     "Claim messages and run their handlers. TERM or INT stops claiming and lets running "
@@ -155,6 +165,8 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         all_schedules()  # raises what is wrong with a schedule before a process is started
         check_before_next_query(connections[using])
         worker = resolve()
+        if settings.DEBUG and not (options["reload"] or options["burst"] or MARK in os.environ):
+            logger.info(NO_RELOAD)
         if not options["ignore_other_machines"]:
             launch.wait_for_other_machine(using, shutdown)
         with launch.fork_server_for(worker) as forks:  # before there are threads and sockets

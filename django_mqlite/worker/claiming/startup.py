@@ -8,7 +8,13 @@ from contextlib import ExitStack
 from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
-from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
+from ...extensions.tasks import (
+    SET_TASKS,
+    created_queues,
+    open_queues,
+    queues_of_backends,
+    queues_of_tasks,
+)
 from ...handlers import Handler
 from ...libsql import is_libsql
 from ...models import Queue
@@ -94,18 +100,30 @@ def served_queues(
             and next_is_task(using, queue) is not False
         )
         if not can_be_served:
+            for_tasks = "declare it in MQLITE['QUEUES']" if queues_of_backends() else SET_TASKS
             raise NotReady(
                 f"Queue {queue!r} has no handler. Write one with @handler({queue!r}) in the "
                 "`handlers` module of an installed app or one of MQLITE['HANDLERS'], or exclude "
-                "it. To use it for tasks, declare it in MQLITE['QUEUES']."
+                f"it. To use it for tasks, {for_tasks}."
             )
     if not queues:
-        raise NotReady(
-            "There is no queue to serve: each queue is excluded, missing or without a handler. "
-            "Write one with @handler('queue') in the `handlers` module of an installed app or one "
-            "of MQLITE['HANDLERS']."
-        )
+        raise NotReady(f"There is no queue to serve: {_why_no_queue(handled, known)}.")
     return queues
+
+
+def _why_no_queue(handled: AbstractSet[str], known: AbstractSet[str]) -> str:
+    if not handled:
+        return (
+            "TASKS does not name MqliteBackend, and there is no handler. To run tasks, "
+            f"{SET_TASKS}. For plain messages, write a function with @handler('queue') in the "
+            "`handlers` module of an installed app or one of MQLITE['HANDLERS']"
+        )
+    if missing := ", ".join(map(repr, sorted(handled - known))):
+        return (
+            f"the database lacks {missing}. Run `manage.py migrate`, which creates the queues of "
+            "TASKS and MQLITE['QUEUES']"
+        )
+    return "each queue is excluded"
 
 
 def dormant_queues(
