@@ -38,6 +38,12 @@ IS_POSTGRESQL = ENGINE == "postgresql"
 SERVER = {"postgresql": postgresql, "libsql": sqld}.get(ENGINE)
 """The module that creates and drops databases, or None for files."""
 
+TRACEBACK_OF_HANDLER = re.compile(
+    r"(?:will be delivered again|will be retried|to be retried or|is a dead letter|is not retried)"
+    r".*\n(?:(?:Traceback.*\n(?: .*\n)*)?.+\n\n(?:The above|During handling).*\n\n)*Traceback"
+)
+"""The start of the traceback in the record of a failed delivery, with those of its causes."""
+
 
 class WorkerRouter:
     """Route everything to the workers' database."""
@@ -119,9 +125,9 @@ class Worker:
             ) from None
 
     def ended_well(self) -> bool:
-        """Return True if it exits with 0 and without a traceback; fail with its output if not."""
+        """Return True if it exits with 0 and only handlers have raised; fail if not."""
         assert self.exit_code() == 0, self.output
-        assert "Traceback" not in self.output, self.output
+        assert "Traceback" not in TRACEBACK_OF_HANDLER.sub("", self.output), self.output
         return True
 
     def _ended(self) -> bool:
