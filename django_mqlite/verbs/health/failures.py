@@ -164,7 +164,7 @@ def _last_death(survey: Survey, id: int) -> str:
     deaths = (d for d in recent_deaths(survey.using) if any(run.id == id for run in d.runs))
     if (death := next(deaths, None)) is None:
         return ""
-    code = death.exit_code and _("exit code %(code)d") % {"code": death.exit_code}
+    code = _("exit code %(code)s") % {"code": death.exit_code} if death.exit_code else ""
     facts = ", ".join(filter(None, [signal_name(death) or code, format_memory(death.memory)]))
     return facts and _(" Its last process: %(facts)s.") % {"facts": facts}
 

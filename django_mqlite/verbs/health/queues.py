@@ -127,7 +127,10 @@ def _occupants(survey: Survey, calls: list[RunningMessage]) -> tuple[str, str]:
 
 def _backlog_texts(survey: Survey, queue: str) -> Iterator[str]:
     trend = trend_of(survey.using, queue)
-    facts = [trend and trend.forecast, majority_of(survey.using, queue).text(quote_key=False)]
+    facts = [
+        trend.forecast if trend else "",
+        majority_of(survey.using, queue).text(quote_key=False),
+    ]
     if any(facts):
         yield _("Backlog: %(facts)s.") % {"facts": "; ".join(filter(None, facts))}
 
