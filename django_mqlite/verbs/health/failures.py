@@ -180,7 +180,8 @@ def _fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Probl
         "queue": call.queue,
     }
     text = ngettext(
-        "%(subject)s has not succeeded for %(time)s: #%(id)d has failed with %(error)s.",
+        "%(subject)s has not succeeded for %(time)s: at least %(count)d message has failed, "
+        "#%(id)d with %(error)s.",
         "%(subject)s has not succeeded for %(time)s: at least %(count)d messages have failed, "
         "#%(id)d with %(error)s.",
         count,
