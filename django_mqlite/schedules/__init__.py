@@ -217,6 +217,14 @@ def _check_queue(name: object, where: str) -> None:
         raise ValueError(f"{where}['queue']: {error}") from error
 
 
+def schedule_of(properties: object) -> str:
+    """Return the name of the schedule that has enqueued a message with these properties, or ""."""
+    match properties:
+        case {"schedule": str(name), "scheduled_for": str()}:
+            return name
+    return ""
+
+
 def properties_of(name: str, tick: int) -> dict[str, str]:
     """Return the properties of a message that a schedule enqueues: its name, and the tick."""
     at = moment(tick)

@@ -245,11 +245,13 @@ class FailedMessage(NamedTuple):
     visible_at: int
     finished_at: int
     first_failure: object
-    """The time of the oldest stored error, unless another program has written something else."""
+    last_failure: object
+    """The times of the stored errors, unless another program has written something else."""
     error_class: str | None
     reason: str | None
     has_failed: int | None
-    is_tick: int | None
+    tick_properties: str | None
+    """The properties as JSON, if they may be those of a schedule's tick."""
     has_workflow_role: int | None
 
 

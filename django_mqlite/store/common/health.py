@@ -19,7 +19,7 @@ from .queues import due_behind_keys
 
 HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
                   OR m.reply_to = '{CELERY_RETRY}')"""
-MAY_FAIL = f"({HAS_FAILED} OR (%(postponed)s AND m.uncounted_retries > 0))"
+MAY_FAIL = f"({HAS_FAILED} OR m.uncounted_retries > 0)"
 
 OF_QUEUE = "FROM mqlite_messages WHERE queue = q.name AND state = '{}'"
 DEAD_LETTERS = f"""{OF_QUEUE.format("dead_lettered")}
@@ -28,7 +28,7 @@ DEAD_LETTERS = f"""{OF_QUEUE.format("dead_lettered")}
 FAILING_STATES = ("active", "locked", "scheduled")
 
 
-def failures_text(join: str, *, first_failure: str) -> str:
+def failures_text(join: str, *, failure_times: str) -> str:
     """Return the text of FAILURES. `join` adds the first `limit` of the `rows` of `q` as `m`.
 
     Dead letters are read twice: the newest could all be too young to prove a lasting failure.
@@ -44,9 +44,10 @@ def failures_text(join: str, *, first_failure: str) -> str:
     parts = (
         f"""
         SELECT m.id, q.name, {TASK}, m.content_type, m.state, m.delivery_count, m.uncounted_retries,
-               m.enqueued_at, m.visible_at, m.finished_at, {first_failure}, m.error_class,
+               m.enqueued_at, m.visible_at, m.finished_at, {failure_times}, m.error_class,
                m.dead_letter_reason, {HAS_FAILED} OR m.finished_at > 0,
-               CAST(m.properties AS TEXT) LIKE '%%"schedule":%%',
+               CASE WHEN CAST(m.properties AS TEXT) LIKE '%%"scheduled_for":%%'
+                    THEN CAST(m.properties AS TEXT) END,
                CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%'
           FROM mqlite_queues AS q {join.format(rows=rows, limit=limit)}
          WHERE NOT q.paused AND {condition}
@@ -107,19 +108,17 @@ class Health(MetaRows, Protocol):
         )
 
     def failures(
-        self, *, now: int, long_ago: int, died_after: int, postponed: bool, limit: int
+        self, *, now: int, long_ago: int, died_after: int, limit: int
     ) -> list[FailedMessage]:
-        """Return the failed ones among about `limit` messages of each state, and dead letters.
+        """Return the failed or postponed ones among about `limit` messages of each state.
 
         Each queue adds its newest dead letters, and the newest of those that died `long_ago`.
-        `postponed` includes the messages with uncounted retries.
         """
         rows = self.FAILURES.all(
             self.connection,
             now=now,
             long_ago=long_ago,
             died_after=died_after,
-            postponed=postponed,
             limit=limit,
             dead_letters=limit // 20,
         )

@@ -10,7 +10,7 @@ FAILURES_TEXT = common.failures_text(
                   uncounted_retries, enqueued_at, visible_at, finished_at, errors, error_class,
                   dead_letter_reason
              {rows} LIMIT {limit}) AS m""",
-    first_failure="m.errors -> 0 ->> 'failed_at'",
+    failure_times="m.errors -> 0 ->> 'failed_at', m.errors -> -1 ->> 'failed_at'",
 )
 
 

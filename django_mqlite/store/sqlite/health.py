@@ -6,7 +6,9 @@ from .base import SQLite
 
 FAILURES_TEXT = common.failures_text(
     "CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id IN (SELECT id {rows} LIMIT {limit})",
-    first_failure="CASE WHEN json_valid(errors) THEN json_extract(errors, '$[0].failed_at') END",
+    failure_times="""
+        CASE WHEN json_valid(errors) THEN json_extract(errors, '$[0].failed_at') END,
+        CASE WHEN json_valid(errors) THEN json_extract(errors, '$[#-1].failed_at') END""",
 )
 
 

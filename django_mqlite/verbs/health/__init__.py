@@ -78,10 +78,12 @@ def _survey(using: str, max_age_ms: int | None) -> Survey:
 
 
 def _problems(survey: Survey, schedules: ScheduleSurvey) -> list[Problem]:
+    failures = list(failure_problems(survey))
     return [
         *_storage_problems(survey.using),
         *queue_problems(survey),
-        *failure_problems(survey),
+        *failures,
+        *schedules.of_failed_ticks(failures),
         *schedules.problems(),
     ]
 

@@ -9,14 +9,16 @@ from django.db import connections
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from ...extensions.tasks import extension_for
 from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
 from ...message.mail import MAIL
+from ...schedules import schedule_of
 from ...store.rows import FailedMessage
 from ...store.rules import MAX_ERRORS
 from ...types import State
-from ..inspection.explain.message import explain, has_handler
+from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
-from ..support.base import get_model
+from ..statistics.workers import parse_object
 from .problems import CRASHING, IN_DOUBT, TASK_FAILS, UNKNOWN, Problem
 from .survey import Survey
 
@@ -49,6 +51,9 @@ def _unknown(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
     """Return a problem if workers keep postponing a call because their code cannot run it."""
     workers = [worker for worker in survey.live if failed[0].task in worker.unknown_tasks]
     postponed = [call for call in failed if call.uncounted_retries and not call.finished_at]
+    extension = extension_for(failed[0].content_type)
+    if postponed and extension and extension.lacks_task(failed[0].task or ""):
+        workers = workers or survey.serving(failed[0].queue)  # a new one has not tried it yet
     if not (workers and postponed):
         return None
     module = (failed[0].task or "").rpartition(".")[0]
@@ -101,31 +106,48 @@ def _failing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
     """Return a problem if enough calls have kept failing since the last success."""
     queue, task = failed[0].queue, failed[0].task
     failed = [call for call in failed if call.has_failed]
-    if not failed or not (task or survey.serving(queue) or has_handler(survey.using, queue)):
-        return None  # only workers count their successes
+    if not failed or not survey.is_counted(queue, task):
+        return None
     if crash := _crashing(survey, [call for call in failed if not call.finished_at]):
         return crash
     if len(failed) < MIN_FAILED and not any(map(_is_proof, failed)):
         return None
     succeeded_at = survey.last_success(queue, task)
     streak_at = survey.counts(queue, task).failing_since_ms
-    dated = [(_failing_since(call, streak_at), call) for call in failed]
-    dated = sorted((pair for pair in dated if pair[0] > succeeded_at), key=itemgetter(0))
+    dated = sorted(_after_success(failed, succeeded_at, streak_at), key=itemgetter(0))
     proofs = [
-        pair for number, pair in enumerate(dated, 1) if number >= MIN_FAILED or _is_proof(pair[1])
+        (since, call)
+        for number, (since, call) in enumerate(dated, 1)
+        if number >= MIN_FAILED or (_is_proof(call) and failing_since(call) > succeeded_at)
     ]
-    if not (
-        proofs and survey.is_old(proofs[0][0]) and survey.has_counts_after(queue, proofs[0][0])
-    ):
+    if not proofs:
+        return None
+    since, proof = proofs[0]
+    if not (survey.is_old(since) and survey.has_counts_after(queue, since)):
         return None
     calls = [call for _since, call in dated]
-    return _crashing(survey, calls) or _fails(survey, proofs[0][1], len(calls), dated[0][0])
+    return _crashing(survey, calls) or task_fails(survey, proof, len(calls), dated[0][0])
+
+
+def _after_success(
+    failed: Sequence[FailedMessage], succeeded_at: int, streak_at: int
+) -> Iterator[tuple[int, FailedMessage]]:
+    """Yield the calls that have failed after the last success, each with the time since when."""
+    for call in failed:
+        if (since := failing_since(call, streak_at)) > succeeded_at:
+            yield since, call
+        elif _time(call.last_failure) > succeeded_at:
+            yield max(succeeded_at, streak_at), call
 
 
 def _is_proof(call: FailedMessage) -> bool:
     """Return whether this one failure says more than that a call has bad arguments."""
     is_outage = call.content_type == MAIL and call.error_class not in FAULTS_OF_ONE_MAIL
-    return bool(call.is_tick or _keeps_crashing(call) or (is_outage and not call.finished_at))
+    return bool(
+        schedule_of(parse_object(call.tick_properties))
+        or _keeps_crashing(call)
+        or (is_outage and not call.finished_at)
+    )
 
 
 def _keeps_crashing(call: FailedMessage) -> bool:
@@ -134,21 +156,25 @@ def _keeps_crashing(call: FailedMessage) -> bool:
     return call.error_class in CRASHES and ended >= (2 if call.finished_at else 3)
 
 
-def _failing_since(call: FailedMessage, streak_at: int = 0) -> int:
-    if str(call.first_failure).isdecimal():
-        is_first = call.delivery_count <= MAX_ERRORS
-        return int(str(call.first_failure)) if is_first else call.enqueued_at
+def _time(stored: object) -> int:
+    return int(str(stored)) if str(stored).isdecimal() else 0
+
+
+def failing_since(call: FailedMessage, streak_at: int = 0) -> int:
+    """Return the time of the call's first failure. `streak_at` is that of its task."""
+    if first := _time(call.first_failure):
+        return first if call.delivery_count <= MAX_ERRORS else call.enqueued_at
     if call.finished_at:
         return call.finished_at
     return min(call.enqueued_at, streak_at or call.enqueued_at)  # Celery retries as a new message
 
 
 def _crashing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
-    crashing = [c for c in failed if _keeps_crashing(c) and survey.is_old(_failing_since(c))]
+    crashing = [c for c in failed if _keeps_crashing(c) and survey.is_old(failing_since(c))]
     if not crashing:
         return None
     call = max(crashing, key=lambda call: call.delivery_count)
-    words = {"subject": _subject(survey, call), "id": call.id, "attempts": call.delivery_count}
+    words = {"subject": _subject(call), "id": call.id, "attempts": call.delivery_count}
     text = _(
         "%(subject)s kills its worker: #%(id)d has had %(attempts)d attempts, and the process died "
         "or stopped responding in the last one."
@@ -169,10 +195,11 @@ def _last_death(survey: Survey, id: int) -> str:
     return facts and _(" Its last process: %(facts)s.") % {"facts": facts}
 
 
-def _fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Problem:
+def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Problem:
+    """Return the problem of `count` messages that fail, of which `call` is an example."""
     error = call.reason if call.reason == "TTLExpired" else call.error_class or call.reason
     words = {
-        "subject": _subject(survey, call),
+        "subject": _subject(call),
         "time": survey.age(since),
         "count": count,
         "id": call.id,
@@ -198,22 +225,14 @@ def _fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Probl
     return _problem(TASK_FAILS, call, text % words, advice % words)
 
 
-def _subject(survey: Survey, call: FailedMessage) -> str:
+def _subject(call: FailedMessage) -> str:
     names = {"queue": call.queue, "task": call.task}
     if call.content_type == MAIL:
         return _("Sending mail from queue %(queue)s") % names
-    if call.is_tick and (schedule := _schedule_of(survey, call)):
+    if schedule := schedule_of(parse_object(call.tick_properties)):
         text = _("Schedule %(schedule)s (%(target)s)")
         return text % {"schedule": schedule, "target": call.task or call.queue}
     return (_("Task %(task)s") if call.task else _("The handler of queue %(queue)s")) % names
-
-
-def _schedule_of(survey: Survey, call: FailedMessage) -> str:
-    rows = get_model("Message").objects.using(survey.using).filter(pk=call.id)
-    match rows.values_list("properties", flat=True).first():
-        case {"schedule": str(name)}:
-            return name
-    return ""
 
 
 def _problem(code: str, call: FailedMessage, text: str, advice: str) -> Problem:

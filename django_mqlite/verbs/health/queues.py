@@ -14,6 +14,7 @@ from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.backlog import majority_of, trend_of
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.slots import leases_in_slots, slots_for
+from ..statistics.task_counts import CLASSES, TaskCounts
 from ..statistics.workers import dead_workers
 from ..support.base import get_model
 from .problems import HUNG, LATE, STUCK, UNSERVED, Problem
@@ -205,30 +206,36 @@ def outlasts_its_queue(survey: Survey, call: RunningMessage) -> bool:
 
 
 def _hung(survey: Survey) -> Iterator[Problem]:
-    """Yield the first call of each task that has far outlasted all earlier ones, in silence."""
+    """Yield the first call of each task or handler that silently outlasts all earlier ones."""
     first_calls = {}
     for call in reversed(survey.running):
         is_long = survey.is_old(call.locked_at + LONGER_BY_MS)
-        if is_long and call.task and not call.is_run and call.queue in survey.queue_names:
+        if is_long and not call.is_run and call.queue in survey.queue_names:
             first_calls[call.queue, call.task] = call
     for (queue, task), call in first_calls.items():
-        usual = usual_run(survey.counts(queue, task))
+        usual = usual_run(survey.counts(queue, task) if task else _counts_of_queue(survey, queue))
         if usual is None or not survey.is_old(call.locked_at + max(usual.limit_ms, usual.max_ms)):
             continue
         if not survey.is_old(_progress_at(survey, call.id) + usual.limit_ms):
             continue
-        words = {"id": call.id, "task": task, "time": survey.age(call.locked_at)}
+        words = {"id": call.id, "task": task or queue, "time": survey.age(call.locked_at)}
         text = _(
             "Call #%(id)d of %(task)s has been running for %(time)s, but usually takes %(usual)s."
         )
         yield Problem(
             code=HUNG,
             queue=queue,
-            task=task,
+            task=task or "",
             message=call.id,
             text=text % (words | {"usual": format_precise_duration(usual.median_ms)}),
             advice=_stack_advice(call.id),
         )
+
+
+def _counts_of_queue(survey: Survey, queue: str) -> TaskCounts:
+    totals = delivery_totals(survey.tallies, queue)
+    classes = [totals.run.classes.get(label, 0) for label in range(CLASSES)]
+    return TaskCounts(outcomes=list(totals.outcomes.values()), run_classes=classes)
 
 
 def _progress_at(survey: Survey, id: int) -> int:

@@ -1,6 +1,10 @@
 """The problems of recurring schedules, and of the modules that declare them."""
 
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
 from functools import cached_property
 from itertools import islice
 
@@ -9,17 +13,25 @@ from django.utils.translation import gettext as _
 
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
-from ...schedules import Schedule
+from ...schedules import Schedule, schedule_of
+from ...store.rows import FailedMessage
+from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
-from ..schedules.dropped_ticks import dropped_ticks
+from ..schedules.dropped_ticks import Drops, dropped_ticks, key_of_queue
 from ..schedules.records import StoredSchedules, stored_schedules
+from ..schedules.runtime import read_entry
 from ..schedules.statuses import runtime_findings
-from .problems import BROKEN_CODE, FAILING, NOT_LOADED, OVERDUE, SKIPPING, Problem
+from ..statistics.workers import parse_object
+from .failures import INTENDED_ENDS, failing_since, task_fails
+from .problems import BROKEN_CODE, FAILING, LATE, NOT_LOADED, OVERDUE, SKIPPING, Problem
 from .queues import outlasts_its_queue
-from .survey import RESTART_MS, Survey
+from .survey import DEAD_LETTERS_COUNT_MS, RESTART_MS, Survey
 
 MAX_LISTED = 10
 """The most schedules that are named for one kind of problem, if there can be thousands."""
+
+MAX_EXAMINED = 50
+"""The most schedules whose failed ticks are examined."""
 
 MIN_SKIPPED = 10
 """A slow run may make a schedule skip fewer ticks in a row."""
@@ -76,6 +88,32 @@ class ScheduleSurvey:
         yield from self._of_created()
         yield from islice(self._of_dropped_ticks(), MAX_LISTED)
 
+    def of_failed_ticks(self, known: Iterable[Problem]) -> Iterator[Problem]:
+        """Yield the schedules whose last ticks fail although their task succeeds for others."""
+        failing = {(problem.queue, problem.task) for problem in known}
+        ticks: dict[str, dict[str, FailedMessage]] = defaultdict(dict)
+        for call in self._survey.failures:
+            properties = parse_object(call.tick_properties)
+            is_new = call.has_failed and (call.queue, call.task or "") not in failing
+            if is_new and call.reason not in INTENDED_ENDS and (name := schedule_of(properties)):
+                ticks[name][properties["scheduled_for"]] = call
+        problems = (self._of_last_ticks(name, ticks[name]) for name in sorted(ticks)[:MAX_EXAMINED])
+        yield from islice(filter(None, problems), MAX_LISTED)
+
+    def _of_last_ticks(self, name: str, failed: Mapping[str, FailedMessage]) -> Problem | None:
+        survey = self._survey
+        schedule, record = self._declared.get(name), self._stored.records.get(name)
+        if schedule is None and (text := survey.store.schedules.runtime_entry(name)):
+            with suppress(TypeError, ValueError):  # another rule reports a damaged schedule
+                if entry := read_entry(name, text):
+                    schedule, record = entry.schedule(), entry.record
+        if schedule is None or record is None or record.paused:
+            return None
+        streak = _last_failed(survey, schedule, record, failed)
+        if not (streak and survey.is_old(since := failing_since(streak[0]))):
+            return None
+        return replace(task_fails(survey, streak[-1], len(streak), since), schedule=name)
+
     def _missing(self) -> list[str]:
         """Return the stored schedules that a module which cannot be imported may declare."""
         names = self._stored.records.keys() - self._declared.keys() if self._may_lack else ()
@@ -95,8 +133,13 @@ class ScheduleSurvey:
             since = drops.streak_since(survey.last_success(drops.queue, drops.task))
             if not (since and survey.is_old(since) and survey.has_counts_after(drops.queue, since)):
                 continue
+            if drops.queue not in survey.queue_names or not survey.is_counted(*drops[:2]):
+                continue
+            if name == key_of_queue(drops.queue):
+                yield from _expiring(survey, drops, since)
+                continue
             exists = name in self._declared or survey.store.schedules.runtime_entry(name)
-            if not exists or name in self.paused or drops.queue not in survey.queue_names:
+            if not exists or name in self.paused:
                 continue
             words = {"name": name, "time": survey.age(since), "queue": drops.queue}
             text = _(
@@ -108,6 +151,36 @@ class ScheduleSurvey:
             yield Problem(
                 code=SKIPPING, schedule=name, queue=drops.queue, text=text % words, advice=advice
             )
+
+
+def _expiring(survey: Survey, drops: Drops, since: int) -> Iterator[Problem]:
+    """Yield the problem of a queue that deletes its expired messages, and completes none."""
+    if survey.now - drops.last[-1] < DEAD_LETTERS_COUNT_MS:
+        text = _("Queue %(queue)s has completed nothing for %(time)s: its messages expire.")
+        advice = _(
+            "Start a worker for that queue, or more of them, or let its messages live longer."
+        )
+        text %= {"queue": drops.queue, "time": survey.age(since)}
+        yield Problem(code=LATE, queue=drops.queue, text=text, advice=advice)
+
+
+def _last_failed(
+    survey: Survey, schedule: Schedule, record: ScheduleRecord, failed: Mapping[str, FailedMessage]
+) -> list[FailedMessage]:
+    """Return the failed ticks that follow each other up to the last one that has been tried."""
+    streak: list[FailedMessage] = []
+    expected = None
+    for text, call in sorted(failed.items()):
+        try:
+            tick = epoch_ms(datetime.fromisoformat(text))
+        except (TypeError, ValueError):
+            continue
+        streak = [*streak, call] if tick == expected else [call]
+        expected = schedule.ticks.after(tick)
+    if streak and streak[-1].id == record.last_id:
+        return streak
+    is_next = expected == record.last_tick
+    return streak if is_next and survey.store.schedules.unfinished_state(record.last_id) else []
 
 
 def _listed(names: Mapping[str, object]) -> Iterator[tuple[str, str]]:

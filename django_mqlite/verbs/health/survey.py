@@ -10,6 +10,7 @@ from ...formatting import format_duration
 from ...store import for_connection
 from ...store.rows import RunningMessage
 from ...types import Tallies, WorkerRecord
+from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import longest_running
 from ..statistics.delivery_stats import SERIES, periods
 from ..statistics.task_counts import TaskCounts, from_json
@@ -44,7 +45,6 @@ class Survey:
                 now=self.now,
                 long_ago=self.now - max_age_ms - 1,
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
-                postponed=any(worker.unknown_tasks for worker in self.live),
                 limit=MAX_READ,
             )
         self.queue_names = {queue.name for queue in self.queues}
@@ -78,6 +78,10 @@ class Survey:
     @cached_property
     def tallies(self) -> Tallies:
         return counted_deliveries(self.using)
+
+    def is_counted(self, queue: str, task: str | None) -> bool:
+        """Return whether workers run this work. Other consumers do not count their successes."""
+        return bool(task or self.serving(queue) or has_handler(self.using, queue))
 
     def counts(self, queue: str, task: str | None) -> TaskCounts:
         """Return the counted runs of a task; none for a handler."""

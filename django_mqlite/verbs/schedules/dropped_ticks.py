@@ -2,6 +2,7 @@
 
 Dropping a late tick is the purpose of its time to live, so it leaves no dead letter. One row keeps
 the last such times of each schedule, so that `health` notices one that no longer runs at all.
+It does the same for the other messages of a queue that deletes them when they expire.
 """
 
 import json
@@ -13,6 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...extensions.tasks import extension_for
+from ...schedules import schedule_of
 from ...store import for_connection
 from ..support.base import get_model
 
@@ -40,7 +42,7 @@ class Drops(NamedTuple):
 
 
 class Tick(NamedTuple):
-    """The message of a schedule's tick."""
+    """A message that has expired, with the name under which it is recorded."""
 
     id: int
     schedule: str
@@ -63,15 +65,22 @@ def dropped_ticks(using: str) -> dict[str, Drops]:
         return {}
 
 
-def unstarted_ticks(using: str, ids: Sequence[int]) -> list[Tick]:
-    """Return the ticks among these messages that no worker has tried."""
+def key_of_queue(queue: str) -> str:
+    """Return the name under which messages are recorded that no schedule has enqueued."""
+    return f"queue:{queue}"
+
+
+def unstarted(using: str, ids: Sequence[int]) -> tuple[list[Tick], list[Tick]]:
+    """Return those of the messages that no worker has tried: the ticks, and the others."""
     rows = get_model("Message").objects.using(using).filter(pk__in=ids, errors__isnull=True)
     columns = ("pk", "properties", "queue", "content_type", "subject")
-    return [
-        Tick(id, name, queue, subject if extension_for(content_type) else None)
-        for id, properties, queue, content_type, subject in rows.order_by().values_list(*columns)
-        if isinstance(properties, dict) and isinstance(name := properties.get("schedule"), str)
-    ]
+    ticks, others = [], []
+    for id, properties, queue, content_type, subject in rows.order_by().values_list(*columns):
+        if name := schedule_of(properties):
+            ticks.append(Tick(id, name, queue, subject if extension_for(content_type) else None))
+        else:
+            others.append(Tick(id, key_of_queue(queue), queue, None))
+    return ticks, others
 
 
 def record_drops(connection: BaseDatabaseWrapper, ticks: Sequence[Tick], *, now: int) -> None:

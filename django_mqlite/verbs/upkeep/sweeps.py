@@ -17,7 +17,7 @@ from ...transactions import after_commit, write_transaction
 from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ..delivery.holds import end_free_holds
-from ..schedules.dropped_ticks import Tick, record_drops, unstarted_ticks
+from ..schedules.dropped_ticks import Tick, record_drops, unstarted
 from ..statistics.deaths import record_lost_runs
 from ..support.base import get_model
 from ..support.batches import Change
@@ -144,28 +144,31 @@ def end_expired(using: str, queue: str, ids: Sequence[int]) -> None:
 
 def _end_expired(using: str, dead_letters: Sequence[int], deletions: Sequence[int]) -> int:
     """End the messages. A tick that has not started is dropped, whatever its queue keeps."""
-    with write_transaction(using):
-        ticks = unstarted_ticks(using, [*dead_letters, *deletions])
+    with write_transaction(using) as (connection, now):
+        ticks, others = unstarted(using, [*dead_letters, *deletions])
         dropped = {tick.id for tick in ticks}
         kept = [id for id in dead_letters if id not in dropped]
         count = _dead_letter_ttl_expired(using, kept) if kept else 0
         count += _delete_ttl_expired(using, [id for id in deletions if id not in dropped])
-        return count + (_drop_ticks(using, ticks) if ticks else 0)
+        ticks = _drop_ticks(using, ticks) if ticks else []
+        # Last, so that no message is locked after the row of the drops.
+        if drops := [*ticks, *(other for other in others if other.id in deletions)]:
+            record_drops(connection, drops, now=now)
+    return count + len(ticks)
 
 
-def _drop_ticks(using: str, ticks: Sequence[Tick]) -> int:
+def _drop_ticks(using: str, ticks: Sequence[Tick]) -> list[Tick]:
     """Delete the ticks by way of a dead letter, from which Celery's trigger learns the reason."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
         expired = store.sweeps.dead_letter_ttl_expired([tick.id for tick in ticks], now=now)
         ids = [message.id for message in expired]
         _delete_skipping_referenced(using, ids, store.dead_letters.purge, len)
-        ticks = [tick for tick in ticks if tick.id in ids]
-        record_drops(connection, ticks, now=now)
+    ticks = [tick for tick in ticks if tick.id in ids]
     for tick in ticks:
         after_commit(using, partial(logger.info, DROPPED, printable(tick.schedule), tick.id))
     ring_after_commit(connection)
-    return len(ticks)
+    return ticks
 
 
 def _dead_letter_ttl_expired(using: str, ids: Sequence[int]) -> int:

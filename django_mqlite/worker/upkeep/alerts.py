@@ -22,6 +22,9 @@ logger = get_logger("django_mqlite.health")
 CHECK_INTERVAL = 15.0
 """Seconds between two checks."""
 
+FIRST_CHECK = 2.0
+"""Seconds until the first check, which a worker that is restarted often has to reach."""
+
 CHECKS_APART = 100
 """The least time between two checks as a multiple of their duration, which a backlog prolongs."""
 
@@ -47,10 +50,9 @@ class Alerts:
         self._worker = worker
         self._max_age_ms = get_settings().health_max_age_ms
         self._interval = within_max_age(CHECK_INTERVAL)
-        self._due_at = time.monotonic() + self._interval / 2  # between two heartbeats
+        self._due_at = time.monotonic() + min(FIRST_CHECK, self._interval / 2)
         self._announcer: threading.Thread | None = None
         self._is_failing = False
-        _reach_admins()
 
     def poll(self) -> None:
         """Check if that is due. Only reads, unless a problem begins or ends."""
@@ -70,7 +72,13 @@ class Alerts:
 
     def _check(self) -> None:
         watching = (worker for worker in live_workers(self._using) if worker.alerts)
-        newest = max(watching, key=lambda w: (w.started_at, w.worker), default=None)
+        # One that keeps crashing would always be the newest, and might never check.
+        lasting_ms = self._interval * 900
+        newest = max(
+            watching,
+            key=lambda w: (w.seen_at - w.started_at >= lasting_ms, w.started_at, w.worker),
+            default=None,
+        )
         if newest is None or newest.worker != self._worker:
             return
         with translation.override(None):
@@ -101,6 +109,9 @@ def _announce(using: str, changes: Changes, previous: threading.Thread | None) -
             lasted = format_duration(max(1, (alert.gone_at - alert.began_at) // 1000) * 1000)
             _log(logging.INFO, alert.problem, "has ended after %s: %s", lasted, alert.problem.text)
             problem_ended.send_robust(Problem, using=using, problem=alert.problem)
+        if logger.isEnabledFor(logging.ERROR):  # last, because a mail server may never answer
+            for alert in changes.began[:MAX_ERRORS]:
+                _mail_admins(alert.problem)
     finally:
         connections.close_all()
 
@@ -111,13 +122,18 @@ def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
     logger.log(level, template, *map(printable, texts), extra={"problem": problem.code, **names})
 
 
-def _reach_admins() -> None:
-    """Borrow the handler with which Django mails its own errors, unless the project has set one."""
+def _mail_admins(problem: Problem) -> None:
+    """Use the handler with which Django mails its own errors, unless the project has set one."""
     own: logging.Logger | None = logger.logger
     while own is not None:
         if any(isinstance(handler, AdminEmailHandler) for handler in own.handlers):
             return
         own = own.parent if own.propagate else None
+    text = f"problem {problem.code} has begun: {printable(str(problem))}"
+    record = logging.LogRecord(logger.name, logging.ERROR, __file__, 0, text, None, None)
     for handler in logging.getLogger("django").handlers:
-        if isinstance(handler, AdminEmailHandler):
-            logger.logger.addHandler(handler)
+        if isinstance(handler, AdminEmailHandler) and handler.filter(record):
+            try:
+                handler.emit(record)  # handle() would hold a lock that the process needs to exit
+            except Exception as error:  # noqa: BLE001 - the project's mail backend
+                logger.warning("an alert was not mailed: %s", type(error).__name__)

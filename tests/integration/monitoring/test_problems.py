@@ -9,9 +9,10 @@ from django.core.management import CommandError
 from django.db import OperationalError, connection
 from django.test import RequestFactory
 from django.test.utils import CaptureQueriesContext
-from django.utils.log import log_response
+from django.utils.log import AdminEmailHandler, log_response
 
-from django_mqlite import ScheduleNotFound, enqueue
+from django_mqlite import ScheduleNotFound, enqueue, timing
+from django_mqlite.extensions.tasks import extension_for
 from django_mqlite.http import health as view
 from django_mqlite.http.metrics import render
 from django_mqlite.message import CELERY, CELERY_RETRY
@@ -98,6 +99,20 @@ def test_task_without_a_success_is_a_problem_until_one_call_succeeds(clock, is_f
     assert problem.advice in mqlite("doctor", "--quick")
     succeed()
     assert codes() == []
+
+
+def test_calls_that_fail_again_after_a_single_success_are_a_problem(clock):
+    fail()
+    clock.advance(1)
+    succeed()
+    clock.advance(7_200)
+    activate()
+    assert codes() == []
+
+    for message in Message.objects.claim("jobs", limit=3):
+        message.abandon(delay=7_200, error=ConnectionError())
+
+    assert codes() == ["task_fails"]
 
 
 def test_two_failing_calls_may_have_bad_arguments(clock):
@@ -212,7 +227,7 @@ def test_call_that_kills_its_worker_is_a_problem_while_others_succeed(clock, dea
     assert codes() == expected
 
 
-def test_unknown_task_is_a_problem_once_a_deployment_would_be_over(clock):
+def test_unknown_task_is_a_problem_once_a_deployment_would_be_over(clock, monkeypatch):
     message = enqueue_call(TASK)
     for delay in (1, 2, 4, 8, 16, 32):
         drain("jobs", retries=False, raise_errors=False)
@@ -224,6 +239,9 @@ def test_unknown_task_is_a_problem_once_a_deployment_would_be_over(clock):
     assert codes(unknown_tasks=(TASK,)) == ["unknown_task"]
     assert f"Task {TASK} has been postponed for 1 min 3 s" in mqlite("why", message.pk)
     assert codes() == []
+    extension = extension_for(message.content_type)
+    monkeypatch.setattr(type(extension), "lacks_task", staticmethod(lambda name: True))
+    assert codes() == ["unknown_task"], "a restart with the same code mends nothing"
 
 
 def test_run_in_doubt_is_a_problem_until_an_operator_decides(clock, make_queue):
@@ -253,6 +271,19 @@ def test_call_hangs_if_it_far_outlasts_every_earlier_one(clock, longest, seconds
     clock.advance(seconds)
 
     assert codes() == expected
+
+
+def test_handler_that_hangs_is_judged_by_its_queue(clock):
+    entry = task_runs.new_entry()
+    for _ in range(3):
+        enqueue("jobs", None)
+        task_runs.deliver(entry, clock)
+    entry.remove()
+    enqueue("jobs", None)
+    claim_one("jobs", worker="w1")
+    clock.advance(91)
+
+    assert codes() == ["hung"]
 
 
 def test_call_that_reports_progress_does_not_hang(clock):
@@ -390,6 +421,46 @@ def test_tick_that_expires_after_a_failure_is_a_dead_letter(tick, clock):
     assert DeadLetter.objects.get().dead_letter_reason == "TTLExpired"
 
 
+def test_message_that_only_names_a_schedule_is_not_a_tick(clock):
+    enqueue("jobs", None, ttl=5, properties={"schedule": "weekly"})
+    clock.advance(6)
+
+    expire("default", limit=10)
+
+    assert DeadLetter.objects.count() == 1
+
+
+def test_queue_whose_messages_are_all_deleted_as_expired_is_late(clock, make_queue):
+    make_queue("brief", default_ttl=10, dead_letter_on_expire=False)
+    for _ in range(7):
+        enqueue("brief", None)
+        clock.advance(11)
+        expire("default", limit=10)
+    assert find_problems("default") == [], "another program may consume it"
+
+    (problem,) = problems(queues=("brief",))
+
+    assert problem.text == "Queue brief has completed nothing for 1 min 6 s: its messages expire."
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "expected"), [("FF", ["ping"]), ("F-F", []), ("FF-", []), ("FF?", ["ping"])]
+)
+def test_schedule_is_judged_by_its_own_ticks_if_its_handler_works(tick, clock, outcomes, expected):
+    for outcome in outcomes:
+        tick()
+        message = claim_one("jobs")
+        if outcome == "F":
+            message.reject("NotRetried", error=KeyError())
+        elif outcome == "-":
+            message.complete()
+    clock.advance(5)
+
+    found = problems(succeeded_at={"jobs": clock.now_ms()})
+
+    assert [problem.schedule for problem in found] == expected
+
+
 def test_single_failed_tick_is_a_problem_of_its_schedule(tick, clock):
     tick()
     claim_one("jobs").reject("NotRetried", error=KeyError())
@@ -479,6 +550,7 @@ def test_only_the_newest_worker_checks_and_an_idle_check_only_reads():
     for started_at, name in enumerate(("old", "new")):
         register("default", record(name, started_at=started_at, alerts=True))
     register("default", record("earlier release", started_at=9))
+    register("default", record("restarting", started_at=timing.now_ms(), alerts=True))
     counts = []
     for name in ("old", "new"):
         with CaptureQueriesContext(connection) as queries:
@@ -507,6 +579,25 @@ def test_many_problems_at_once_are_few_errors(clock, make_queue, caplog):
 
     levels = [line.levelname for line in caplog.records if line.name == "django_mqlite.health"]
     assert (levels, len(received)) == (["ERROR"] * 10 + ["WARNING"] * 2, 12)
+
+
+@pytest.mark.rule("29.2")
+def test_silent_mail_server_delays_neither_the_log_nor_the_signal(clock, monkeypatch, caplog):
+    seen = []
+
+    def send_mail(handler, *arguments, **options):
+        seen.append((len(caplog.records), handler.lock._is_owned()))
+
+    handler = type("Handler", (AdminEmailHandler,), {"send_mail": send_mail})()
+    monkeypatch.setattr(logging.getLogger("django"), "handlers", [handler])
+    enqueue("jobs", None)
+    clock.advance(61)
+    register("default", record(alerts=True))
+    caplog.clear()
+
+    check("w1")
+
+    assert seen == [(1, False)]
 
 
 # The view for uptime monitors

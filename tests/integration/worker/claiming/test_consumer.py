@@ -488,7 +488,7 @@ class FakeEntry:
     def __init__(self):
         self.states = []
 
-    def count(self, message, ended_ms):
+    def count(self, message, ended_ms, outcome):
         self.states.append((message.pk, message.state))
 
     def refresh(self, *, in_flight, stacks):

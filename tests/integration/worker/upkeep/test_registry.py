@@ -93,6 +93,7 @@ def test_entry_describes_the_worker(entry, clock):
 
     expected = record(worker="w1", queues=("jobs", "more"), slots=3, in_flight=2, pid=os.getpid())
     (entry,) = registered_workers("default")
+    expected = replace(expected, alerts=True)
     assert entry == replace(expected, started_at=clock.ms, seen_at=clock.ms, memory=entry.memory)
     assert entry.memory > 2**20
 
