@@ -1,21 +1,25 @@
 """Admin of access keys: the list, a form that creates one and shows its secret, and revoking."""
 
+import os
 import re
 from collections.abc import Callable
 from datetime import timedelta
+from functools import cache
 from typing import Any
 
 from django import forms
 from django.contrib import admin, messages
 from django.contrib.admin.models import CHANGE
 from django.core.exceptions import ValidationError
-from django.db import OperationalError
+from django.db import DatabaseError, OperationalError
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
+from django.urls import URLPattern, URLResolver, get_resolver, get_urlconf
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
 
+from ..conf import get_settings
 from ..exceptions import MqliteError
 from ..models import AccessKey
 from ..transactions import write_transaction
@@ -27,6 +31,9 @@ from .formatting import LazyText
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
 MAX_DAYS = 36_500
+
+VIEWS_WITH_KEYS = ("django_mqlite.http.views.", "django_mqlite.http.metrics.")
+"""The modules of the views that accept access keys: the broker and the metrics."""
 
 
 class PatternsField(forms.CharField):
@@ -101,6 +108,28 @@ def _patterns(right: Right, label: LazyText) -> Callable[..., str]:
     return display
 
 
+@cache
+def _accepts_keys(route: URLResolver | URLPattern) -> bool:
+    """Return whether a view that accepts access keys is at or below this route."""
+    if isinstance(route, URLResolver):
+        return any(map(_accepts_keys, route.url_patterns))
+    return route.lookup_str.startswith(VIEWS_WITH_KEYS)
+
+
+def _are_keys_in_use(request: HttpRequest) -> bool:
+    """Return whether anything accepts access keys. `runbroker` needs a token or a key to start."""
+    has_tokens = get_settings().tokens or os.environ.get("MQLITE_TOKENS")
+    if has_tokens or _accepts_keys(get_resolver(get_urlconf())):
+        return True
+    page = (request.resolver_match and request.resolver_match.url_name) or ""
+    if not page.startswith(("index", "app_list", "django_mqlite_")):
+        return False  # the pages of other apps must not depend on the queue's database
+    try:
+        return AccessKey.objects.exists()
+    except DatabaseError:  # the index has to work before the first migrate
+        return False
+
+
 class AccessKeyAdmin(BaseAdmin):
     """Access keys are created and revoked here; what they may do cannot be changed."""
 
@@ -124,6 +153,11 @@ class AccessKeyAdmin(BaseAdmin):
     @admin.display(description=_("status"))
     def status_shown(self, key: AccessKey) -> str:
         return str(STATUSES[key.status])
+
+    def get_model_perms(self, request: HttpRequest) -> dict[str, bool]:
+        """Leave the page out of the sidebar and the index if nothing uses access keys."""
+        permissions = super().get_model_perms(request)
+        return permissions if any(permissions.values()) and _are_keys_in_use(request) else {}
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return self.has_view_permission(request) and self.holds(request, "add_accesskey")

@@ -20,6 +20,7 @@ from django.utils.translation import gettext
 from ..libsql import OutcomeUnknown
 from ..types import Page
 from ..utils.validation import clamped
+from .navigation import order_entries
 from .permissions import RestrictedAdmin
 
 P = ParamSpec("P")
@@ -95,6 +96,11 @@ class BaseAdmin(RestrictedAdmin):
     show_facets = admin.ShowFacets.NEVER
     reported_errors: tuple[type[Exception], ...] = ()
     """Errors from saving a form that are reported to the user instead of being raised."""
+
+    def __init__(self, model: type[Model], admin_site: admin.AdminSite) -> None:
+        super().__init__(model, admin_site)
+        if isinstance(admin_site, admin.AdminSite):  # a project's unit tests may pass None
+            order_entries(admin_site)
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[ChangeList]:
         return UncountedChangeList
