@@ -20,6 +20,7 @@ from django.utils.translation import gettext
 from ..libsql import OutcomeUnknown
 from ..types import Page
 from ..utils.validation import clamped
+from .formatting import printable
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
 
@@ -216,7 +217,7 @@ def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
 def nothing_changed(error: Exception) -> str:
     if isinstance(error, OutcomeUnknown):
         return str(error)
-    return gettext("Nothing was changed: %(error)s") % {"error": error}
+    return gettext("Nothing was changed: %(error)s") % {"error": printable(str(error))}
 
 
 def log(request: HttpRequest, objects: Sequence[Model], action_flag: int, text: str) -> None:

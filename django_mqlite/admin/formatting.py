@@ -14,7 +14,7 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
 from .. import message, timing
-from ..formatting import format_duration, format_time
+from ..formatting import escape_bidi, format_duration, format_time
 from ..timing import epoch_ms, moment
 from ..utils.error_text import format_error
 
@@ -48,8 +48,8 @@ ngettext_lazy = Plural
 
 
 def printable(text: str) -> str:
-    """Escape lone surrogates, which cannot be encoded, and NUL, which is invisible."""
-    return text.replace("\0", "\\0").encode(errors="backslashreplace").decode()
+    """Escape lone surrogates, which cannot be encoded, NUL and bidirectional controls."""
+    return escape_bidi(text).replace("\0", "\\0").encode(errors="backslashreplace").decode()
 
 
 def shortened(text: str | None) -> str | None:
@@ -96,7 +96,8 @@ def with_links(text: str, ids: Collection[int], url: Callable[[int], str]) -> Sa
             format_html('<a href="{}">#{}</a>', url(number), number) if number in ids else match[0]
         )
 
-    return mark_safe(SEQUENCE_NUMBER.sub(link, conditional_escape(text)))  # noqa: S308 - escaped
+    html = conditional_escape(printable(text))
+    return mark_safe(SEQUENCE_NUMBER.sub(link, html))  # noqa: S308 - escaped
 
 
 def readable_body(body: bytes, content_type: str | None) -> str:

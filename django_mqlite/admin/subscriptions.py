@@ -23,7 +23,7 @@ from ..verbs.sending.match_counts import match_counts
 from ..verbs.sending.topic_filters import FilterVariables, check_filter, evaluate
 from .base import BaseAdmin, validated
 from .charts import grouped
-from .formatting import shortened
+from .formatting import printable, shortened
 from .messages.forms import PropertiesField
 
 TRY_BUTTON = "_try"
@@ -104,7 +104,7 @@ class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
         except Exception as error:  # noqa: BLE001 - every error of a filter is shown
             self.matches_sample = False
             text = gettext("The filter fails on this sample, so it does not match: %(error)s")
-            self.trial_result = text % {"error": error}
+            self.trial_result = text % {"error": printable(str(error))}
         else:
             self.trial_result = (
                 gettext("The filter matches this sample.")

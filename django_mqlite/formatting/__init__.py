@@ -1,5 +1,6 @@
 """Format states, times and durations for people, in the active language and time zone."""
 
+import re
 from collections.abc import Callable
 from datetime import datetime
 from typing import TYPE_CHECKING
@@ -26,6 +27,10 @@ STATES = {
 }
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
+
+BIDI_CONTROLS = re.compile("[\u202a-\u202e\u2066-\u2069]")
+BIDI_MARKS = re.compile("[\u061c\u200e\u200f]")
+RIGHT_TO_LEFT = re.compile("[\u05d0-\u05f2\u0620-\u08ff\ufb1d-\ufdff\ufe70-\ufefc]")
 
 
 def state_label(state: str) -> str:
@@ -143,6 +148,20 @@ def format_progress(progress: object) -> str | None:
     is_number = isinstance(fraction, int | float) and 0 <= fraction <= 1
     percent = f"{fraction:.0%}".replace("%", " %") if is_number else None
     return ", ".join(filter(None, (percent, str(text) if text else None))) or None
+
+
+def escape_bidi(text: str) -> str:
+    """Escape the invisible characters that reorder the text after them, such as U+202E.
+
+    Right-to-left text keeps its marks, which it needs and which do no more than its letters do.
+    """
+    if not RIGHT_TO_LEFT.search(text):
+        text = BIDI_MARKS.sub(_escaped, text)
+    return BIDI_CONTROLS.sub(_escaped, text)
+
+
+def _escaped(match: re.Match[str]) -> str:
+    return ascii(match[0])[1:-1]
 
 
 def printable(text: str) -> str:

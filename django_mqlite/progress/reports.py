@@ -8,6 +8,7 @@ from django.db.models import QuerySet
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from ..extensions import workflow_extensions
+from ..formatting import escape_bidi
 from ..message import TASK
 from ..message.typed_json import plain_value
 from ..models import Message
@@ -106,10 +107,11 @@ def read_report(token: ProgressToken) -> Report:
     report = _task_report(message) if batch is None else _batch_report(message, batch)
     if token.show_result and message.state == State.COMPLETED:
         result = plain_value(message.result)
-        return replace(report, result=result, outcome=result if isinstance(result, str) else "")
+        outcome = escape_bidi(result) if isinstance(result, str) else ""
+        return replace(report, result=result, outcome=outcome)
     if token.show_error and message.state == State.DEAD_LETTERED:
         error = _error_text(message)
-        return replace(report, error=error, outcome=error)
+        return replace(report, error=error, outcome=escape_bidi(error))
     return report
 
 
@@ -119,7 +121,7 @@ def _task_report(message: Message) -> Report:
         return new_report(status, 100)
     match message.progress:
         case {"fraction": int(fraction) | float(fraction), "text": str(text)}:
-            return new_report(status, round(100 * fraction), text=text)
+            return new_report(status, round(100 * fraction), text=escape_bidi(text))
         case _:
             return new_report(status)
 

@@ -294,6 +294,15 @@ def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404
 
 
+def test_timeline_escapes_bidirectional_controls(boss):
+    run = started(named.enqueue("a\u202eb"))
+
+    page = text_of(boss.get(page_of(run)))
+
+    assert "<strong>a\\u202eb</strong>" in page
+    assert "\u202e" not in page
+
+
 def in_doubt(count=2):
     """Return a run whose children were all discarded while they ran, and their form values."""
     run = fan_out.enqueue(count)

@@ -38,13 +38,13 @@ if TYPE_CHECKING:
 
 
 COLUMNS: dict[str, Sequence[str]] = {
-    "": ("listed_state", "short_subject", "group_id", "delivery_count", "enqueued"),
-    State.ACTIVE: ("short_subject", "group_id", "behind", "delivery_count", "due"),
+    "": ("listed_state", "short_subject", "listed_group", "delivery_count", "enqueued"),
+    State.ACTIVE: ("short_subject", "listed_group", "behind", "delivery_count", "due"),
     State.LOCKED: ("short_subject", "worker", "held", "shown_progress", "delivery_count"),
     State.SCHEDULED: ("listed_state", "short_subject", "due", "last_error", "delivery_count"),
-    State.DEFERRED: ("short_subject", "waits_for", "group_id", "delivery_count", "enqueued"),
+    State.DEFERRED: ("short_subject", "waits_for", "listed_group", "delivery_count", "enqueued"),
     State.COMPLETED: ("short_subject", "completed", "listed_result", "delivery_count"),
-    State.DEAD_LETTERED: ("short_subject", "error", "dead_letter_reason", "delivery_count", "died"),
+    State.DEAD_LETTERED: ("short_subject", "error", "listed_reason", "delivery_count", "died"),
 }
 """The columns of a list after the number and the queue, by its state; "" for all states."""
 
@@ -57,6 +57,8 @@ CONTENT = (*ERRORS, "listed_result", "shown_progress")
 FIELDS = {
     "listed_state": ("state", "blocked", "delivery_count"),
     "short_subject": ("subject", "content_type"),
+    "listed_group": ("group_id",),
+    "listed_reason": ("dead_letter_reason",),
     "waits_for": ("state",),
     "deadline": ("visible_at",),
     "behind": ("blocked",),
@@ -144,6 +146,14 @@ class MessageColumns(MessagePage):
         call = format_call(message, content_of(message).body() if has_small_body(message) else None)
         path = printable(message.subject or "")
         return format_html('<code class="mqlite-call" title="{}">{}</code>', path, shortened(call))
+
+    @admin.display(description=_("group id"), empty_value=EMPTY)
+    def listed_group(self, message: Message) -> str | None:
+        return shortened(message.group_id)
+
+    @admin.display(description=_("dead-letter reason"), empty_value=EMPTY)
+    def listed_reason(self, message: Message) -> str | None:
+        return shortened(message.dead_letter_reason)
 
     @admin.display(description=_("waits for"), empty_value=EMPTY)
     def waits_for(self, message: Message) -> str | None:

@@ -33,7 +33,7 @@ from ...verbs.inspection.plain_states import (
 from ...verbs.inspection.runs import RUN_REASONS, has_runs
 from ...verbs.support.task_names import IS_TASK, is_whole_name
 from ..base import selects_all
-from ..formatting import LazyText
+from ..formatting import LazyText, printable
 from .actions import ACTIONS, ACTIVATE, DISCARD, MESSAGE_ACTIONS, Action, is_permitted
 from .bulk_actions import act_on_many
 from .columns import MessageColumns
@@ -183,7 +183,7 @@ class BaseMessageAdmin(MessageColumns):
         labels: dict[str, LazyText] = {SEARCH_VAR: _("search")}
         labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
         return [
-            (label, _label_of(name, value))
+            (label, printable(_label_of(name, value)))
             for name, label in labels.items()
             if (value := request.GET.get(name))
         ]

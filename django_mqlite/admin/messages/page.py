@@ -18,7 +18,7 @@ from ...models import Message
 from ...timing import moment
 from ...verbs.inspection.plain_states import attach_waits
 from ...verbs.statistics.workers import stack_of
-from ..formatting import preformatted, time_with_age, with_links
+from ..formatting import preformatted, printable, time_with_age, with_links
 from .actions import ACTIONS
 from .content import ContentView, content_of
 from .forms import EDIT_PERMISSION, may_edit
@@ -140,7 +140,7 @@ class MessagePage(MessageRows):
         """
         if not self.may_view_every_row(request):
             return gettext("is not among the messages that you may view")
-        return Message.objects.explain(number, quote_errors=False).text
+        return printable(Message.objects.explain(number, quote_errors=False).text)
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any

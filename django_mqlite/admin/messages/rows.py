@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from django.contrib import admin
+from django.db.models import TextField
 from django.http import HttpRequest
 from django.template.defaultfilters import filesizeformat
 from django.utils.html import format_html
@@ -48,6 +49,7 @@ SECTIONS = {
 """The sections of the page with their headings and CSS classes."""
 
 TASK_ROWS = ("task_call", "task_status", "task_attempts")
+TEXT_ROWS = ("subject", "message_id", "reply_to", "dead_letter_reason", "content_type")
 
 ROWS = {
     "group_id": "shown_group",
@@ -211,10 +213,20 @@ def _time_row(field: EpochMillisecondsField) -> Callable[..., str]:
     return shown_time
 
 
-# Every time is shown with its age.
+def _text_row(field: "TextField[Any, Any]") -> Callable[..., str]:
+    @admin.display(description=field.verbose_name)
+    def shown_text(model_admin: MessageRows, message: Message) -> str:
+        return printable(getattr(message, field.name) or "")
+
+    return shown_text
+
+
+# Every time is shown with its age, and every text with its bidirectional controls escaped.
 for _field in Message._meta.get_fields():
     if isinstance(_field, EpochMillisecondsField):
         setattr(MessageRows, f"shown_{_field.name}", _time_row(_field))
+    elif isinstance(_field, TextField) and _field.name in TEXT_ROWS:
+        setattr(MessageRows, f"shown_{_field.name}", _text_row(_field))
 
 
 def _has_value(message: Message, name: str) -> bool:

@@ -13,6 +13,7 @@ from ...verbs.support.task_names import (
     searched_tasks,
     tasks_named,
 )
+from ..formatting import printable
 from .page import MessagePage
 
 
@@ -58,7 +59,7 @@ def task_choices(
     else:
         return []
     return [
-        TaskChoice(path, changelist.get_query_string({"task": path, **removed}))
+        TaskChoice(printable(path), changelist.get_query_string({"task": path, **removed}))
         for path in paths
         if path != given and _is_visible(model_admin, request, path)
     ]

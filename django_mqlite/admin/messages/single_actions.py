@@ -12,6 +12,7 @@ from ...formatting import state_label
 from ...models import Message
 from ...transactions import write_transaction
 from ..base import BaseAdmin, log, nothing_changed
+from ..formatting import printable
 from .action_feedback import confirmation, is_confirmed, report, warn_of_gone
 from .actions import MESSAGE_ACTIONS, Action, is_permitted
 
@@ -57,7 +58,7 @@ def act_on_message(
             action,
             question=action.question % {"count": 1},
             button=action.confirm,
-            details=[f"{message}: {message.subject}" if message.subject else str(message)],
+            details=[printable(": ".join(filter(None, (str(message), message.subject))))],
             hidden=[("lease", request.POST.get("lease", ""))],
             back=model_admin.page_or_list_url(request, id),
         )

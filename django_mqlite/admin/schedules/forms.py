@@ -25,6 +25,7 @@ from ...transactions import write_transaction
 from ...types import ScheduleStatus
 from ...verbs.schedules.control import RUNTIME_KEY
 from ..base import BaseAdmin, log, nothing_changed
+from ..formatting import printable
 from ..messages.content import ContentView, has_masks
 from ..messages.forms import REFUSALS, StrictDecoder
 
@@ -124,7 +125,7 @@ def shown_arguments(status: ScheduleStatus, *, permitted: bool) -> str:
     else:
         return ""
     text = ContentView(message, permitted=permitted).body()
-    return gettext("hidden") if text is None else " ".join(text.split())
+    return gettext("hidden") if text is None else printable(" ".join(text.split()))
 
 
 class ScheduleFormsAdmin(BaseAdmin):

@@ -14,7 +14,7 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...admin.base import log
-from ...admin.formatting import ngettext_lazy
+from ...admin.formatting import ngettext_lazy, printable
 from ...admin.messages.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
 from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
@@ -237,4 +237,4 @@ def _send(
         else gettext("The event “%(name)s” was not sent: the run or this wait has ended.")
     )
     level = messages.SUCCESS if is_sent else messages.ERROR
-    model_admin.message_user(request, text % {"name": name}, level)
+    model_admin.message_user(request, text % {"name": printable(name)}, level)

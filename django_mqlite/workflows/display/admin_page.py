@@ -113,7 +113,7 @@ class Panel:
             "actions": actions,
             "links": links,
             "wakes": [action.label for action, _url in actions if waits and action.name in WAKES],
-            "doubt": doubts[0] if doubts else None,
+            "doubt": printable(doubts[0].step) if doubts else None,
             "is_waiting": bool(waits or doubts),
             "is_awaiting_event": any(step["events"] for step in waits),
         }
@@ -141,7 +141,8 @@ class Panel:
             for step in steps
         ]
         query = only and urlencode({"step": name})
-        return {"steps": rows, "page": page, "only": query, "warning": timeline.state().warning}
+        warning = printable(timeline.state().warning or "")
+        return {"steps": rows, "page": page, "only": query, "warning": warning}
 
     def _visible(self, ids: Iterable[int | None]) -> dict[int, Message]:
         """Return those of the messages that are stored and that the user may view."""
@@ -157,7 +158,8 @@ class Panel:
             if message := messages.get(child.child or 0):
                 row = self._row(child, self._admin.content_view(self._request, message))
                 url = self._admin.url("change", message.pk)
-                rows.append(row | {"id": child.child, "url": url, "task": message.subject})
+                task = printable(message.subject or "")
+                rows.append(row | {"id": child.child, "url": url, "task": task})
             elif sees_all:
                 permitted = content_of(self._message).is_unmasked
                 row = self._row(child, ContentView(self._message, permitted=permitted))
@@ -195,7 +197,7 @@ class Panel:
 
 
 def _label(step: Step) -> str:
-    return str(NAMES.get(step.name, name_of(step)))
+    return printable(str(NAMES.get(step.name, name_of(step))))
 
 
 class RunAdminHooks(AdminHooks):

@@ -67,6 +67,18 @@ def test_bar_follows_a_task_through_a_retry(make_queue, given):
     assert poll(url, "percent", "text", "finished") == ("successful", 100, "", True)
 
 
+def test_bar_escapes_bidirectional_controls(make_queue):
+    make_queue("default")
+    url = url_of(note.enqueue(), "show_error=True")
+    message = claim_one("default")
+
+    message.set_progress(0.5, "a\u202eb")
+    assert poll(url, "text") == ("running", "a\\u202eb")
+
+    message.reject("Broken", "a\u202eb")
+    assert poll(url, "outcome", "error") == ("failed", "a\\u202eb", "a\u202eb")
+
+
 def test_bar_follows_a_workflow(tasks_queue):
     url = url_of(result := approval.enqueue(), "show_result=True")
     drain("default")
