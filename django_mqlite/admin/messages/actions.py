@@ -11,8 +11,10 @@ from django import forms
 from django.contrib.admin.models import CHANGE, DELETION
 from django.db.models import Q
 from django.http import HttpRequest, QueryDict
+from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
+from ...formatting import state_label
 from ...models import DeadLetter, Message
 from ...types import UNFINISHED, BulkCount, State
 from ...verbs.support.batches import BATCH
@@ -60,6 +62,8 @@ class Action:
     """The states in which the action is possible."""
     condition: Q = field(default_factory=Q)
     """A further condition on a message in one of the states."""
+    condition_text: LazyText = ""
+    """The states and the condition in words, if there is a condition."""
     verb: Callable[[Sequence[Message], Options], BulkCount]
     batch: int = BATCH
     """Maximum messages in one transaction."""
@@ -85,6 +89,11 @@ class Action:
         return message.state in self.states and (
             not self.condition or Message.objects.filter(self.condition, pk=message.pk).exists()
         )
+
+    @property
+    def expected(self) -> str:
+        """The states in which the action is possible, in words."""
+        return str(self.condition_text or get_text_list(list(map(state_label, self.states))))
 
     @property
     def is_deletion(self) -> bool:
@@ -198,6 +207,7 @@ CANCEL = Action(
     permission="delete_message",
     states=(State.SCHEDULED,),
     condition=Q(delivery_count=0, errors__isnull=True),
+    condition_text=_("scheduled for a first delivery"),
     verb=_cancel,
     batch=SLOW_BATCH,
     label=_("Cancel message"),

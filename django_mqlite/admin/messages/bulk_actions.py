@@ -23,7 +23,7 @@ from django.db import OperationalError
 from django.db.models import F, Max, QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
-from django.utils.translation import gettext
+from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
@@ -37,6 +37,7 @@ from ...verbs.support.references import format_ids
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
 from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
 from .actions import Action, Options, is_permitted
+from .page import MAX_VIEWABLE
 
 MAX_SECONDS = 2.0
 """Seconds that the batches of one request may take, so that the user sees progress and can stop."""
@@ -46,7 +47,7 @@ MAX_SELECTED, MAX_FIELD_BYTES = 1_000_000, 500_000
 
 SALT = "django_mqlite.admin.bulk_actions"
 
-NUMBERS = ("until", "due", "done", "entry")
+NUMBERS = ("until", "due", "done", "entry", "unfit", "changed")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +67,10 @@ class BulkProgress:
     done: int = 0
     entry: int = 0
     """The id of the action's entry in the admin log; 0 before the first batch."""
+    unfit: int = 0
+    """The number of messages that were skipped because the action is not for their state."""
+    changed: int = 0
+    """The number of messages that were skipped because they changed after they were shown."""
 
     @classmethod
     def start(cls, ids: Sequence[int]) -> Self:
@@ -114,9 +119,11 @@ class BulkProgress:
 
     def after(self, action: Action, count: BulkCount, rate: float | None) -> Self:
         """Return the progress after the next batch."""
+        size = min(self.left, _batch_size(action))
         return replace(
             self,
-            ids=self.ids[_batch_size(action) :],
+            ids=self.ids[size:],
+            changed=self.changed + max(0, size - count - len(count.kept)),
             done=self.done + count,
             due=self.due + int(count * 1000 / rate) if rate else self.due,
         )
@@ -150,7 +157,7 @@ def _is_for_dead_letters(action: Action) -> bool:
 def act_on_many(
     model_admin: BaseAdmin, request: HttpRequest, matching: QuerySet[Message], action: Action
 ) -> TemplateResponse | None:
-    """Act on messages on which the action is possible and ignore others.
+    """Act on messages on which the action is possible, and report how many are skipped.
 
     Returns the page to confirm or to continue, or None to go back to the list.
     """
@@ -159,6 +166,7 @@ def act_on_many(
         text = gettext("Stopped: %(done)s %(left)d were left.")
         text %= {"done": action.done % {"count": progress.done}, "left": progress.left}
         model_admin.message_user(request, text, messages.WARNING)
+        _warn_of_skipped(model_admin, request, action, progress)
         return None
     form = action.form(
         request.POST if is_confirmed(request) else None, queues=model_admin.queue_names(request)
@@ -166,11 +174,13 @@ def act_on_many(
     if is_confirmed(request) and form.is_valid():
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
     queues = _queues_by_id(matching, action)
+    progress = _start(request, matching, action, list(queues))
     if not queues:
         model_admin.message_user(request, action.refused, messages.WARNING)
+        _warn_of_skipped(model_admin, request, action, progress)
         return None
-    progress = BulkProgress.start(list(queues))
-    if progress.left < len(queues):
+    is_cut = model_admin.checks_each_row and len(queues) + progress.unfit >= MAX_VIEWABLE
+    if is_cut or progress.left < len(queues):
         text = gettext(
             "More messages match than fit into one confirmation. Repeat the action afterwards."
         )
@@ -183,10 +193,21 @@ def act_on_many(
         question=action.question % {"count": progress.left},
         button=action.confirm,
         details=[f"{queue}: {count}" for queue, count in sorted(counts.items())],
+        notes=_skipped(action, progress),
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
     )
+
+
+def _start(
+    request: HttpRequest, matching: QuerySet[Message], action: Action, ids: Sequence[int]
+) -> BulkProgress:
+    """Begin with `ids`, and count the other messages that the user has chosen."""
+    unfit = matching.exclude(action.condition, state__in=action.states).count()
+    selected = 0 if selects_all(request) else len({*request.POST.getlist(ACTION_CHECKBOX_NAME)})
+    changed = max(0, selected - len(ids) - unfit)
+    return replace(BulkProgress.start(ids), unfit=unfit, changed=changed)
 
 
 def _queues_by_id(matching: QuerySet[Message], action: Action) -> dict[int, str]:
@@ -236,13 +257,41 @@ def _run_on_many(
             "error": error,
         }
         model_admin.message_user(request, text, messages.ERROR)
+        _warn_of_skipped(model_admin, request, action, progress)
         return None
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)
         return _continuation(model_admin, request, action, options, progress)
     count = BulkCount(progress.done, kept.referenced, kept.duplicates, kept.moved_on)
     report(model_admin, request, action, count, action.done % {"count": count})
+    _warn_of_skipped(model_admin, request, action, progress)
     return None
+
+
+def _skipped(action: Action, progress: BulkProgress) -> list[str]:
+    """Return a sentence for each reason for which messages are skipped."""
+    unfit = ngettext(
+        "%(count)d message skipped: it is not %(expected)s.",
+        "%(count)d messages skipped: they are not %(expected)s.",
+        progress.unfit,
+    )
+    changed = ngettext(
+        "%(count)d message skipped: it has changed or was deleted in the meantime.",
+        "%(count)d messages skipped: they have changed or were deleted in the meantime.",
+        progress.changed,
+    )
+    return [
+        text % {"count": count, "expected": action.expected}
+        for text, count in ((unfit, progress.unfit), (changed, progress.changed))
+        if count
+    ]
+
+
+def _warn_of_skipped(
+    model_admin: BaseAdmin, request: HttpRequest, action: Action, progress: BulkProgress
+) -> None:
+    for text in _skipped(action, progress):
+        model_admin.message_user(request, text, messages.WARNING)
 
 
 def _require_permission(

@@ -10,7 +10,7 @@ from django_mqlite.message import TASK
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Schedule, Subscription
 from django_mqlite.types import Completion, State
-from tests.support.task_runs import deliver, enqueue_call, json_call, new_entry, write
+from tests.support.task_runs import deliver, enqueue_call, json_call, new_entry
 from tests.support.verbs import claim_one
 
 from .pages import DEAD_LETTERS, MESSAGES, QUEUES, action_of, page_of, text_of
@@ -47,7 +47,7 @@ def addresses(make_queue, clock):
     entry = new_entry()
     enqueue_call(f"shop.{TEXT}", TEXT)
     deliver(entry, clock, error=ValueError(TEXT))
-    write(entry.tasks)
+    entry.remove()
     Message.objects.enqueue("jobs", json_call(TEXT), content_type=TASK, subject=TEXT)
     claim_one("jobs").set_progress(0.5, TEXT)
     envelope = f'{{"recipients": ["{TEXT}@example.com"], "from": "{TEXT}", "message_id": "1"}}\n{{}}'

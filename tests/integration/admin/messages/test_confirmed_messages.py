@@ -5,7 +5,7 @@ import random
 import pytest
 from django.db import connection
 
-from django_mqlite.admin.messages import bulk_actions
+from django_mqlite.admin.messages import MessageAdmin, bulk_actions
 from django_mqlite.admin.messages.actions import DISCARD, PURGE
 from django_mqlite.admin.messages.bulk_actions import BulkProgress
 from django_mqlite.models import DeadLetter, Message
@@ -82,6 +82,45 @@ def test_selected_message_that_was_not_counted_is_kept(operator, queue):
     answer(operator, page, "")
 
     assert (state_of(late), state_of(counted)) == ("deferred", "active")
+
+
+def test_skipped_messages_are_counted_by_reason(operator, queue, one_batch_per_request):
+    activated, *waiting = (deferred("jobs") for _ in range(4))
+    others = [Message.objects.enqueue("jobs", number) for number in range(3)]
+    Message.objects.filter(pk=others[0].pk).delete()
+    page = text_of(act(operator, MESSAGES, "activate", activated, *waiting, *others))
+    Message.objects.activate_many([activated.pk])
+
+    answer(operator, text_of(answer(operator, page, "")), "")
+
+    after = text_after(operator)
+    assert "2 messages skipped: they are not waiting." in page
+    assert "3 messages activated." in after
+    assert "2 messages skipped: they are not waiting." in after
+    assert "2 messages skipped: they have changed or were deleted in the meantime." in after
+
+
+def test_cancelling_all_matching_reports_the_retrying_message(operator, queue):
+    enqueue_and_claim("jobs").abandon(delay=60)
+    Message.objects.enqueue("jobs", 1, delay=60)
+
+    answer(operator, ask(operator, "cancel", "state=scheduled"), "state=scheduled")
+
+    after = text_after(operator)
+    assert "1 message skipped: it is not scheduled for a first delivery." in after
+    assert after.count("skipped") == 1
+
+
+def test_page_warns_of_the_limit_of_checks_for_each_row(operator, queue, monkeypatch):
+    monkeypatch.setattr(MessageAdmin, "has_view_permission", lambda *arguments, **options: True)
+    for module in ("page", "bulk_actions"):
+        monkeypatch.setattr(f"django_mqlite.admin.messages.{module}.MAX_VIEWABLE", 2)
+    for _ in range(3):
+        dead_letter("jobs")
+
+    page = ask(operator, "purge", "")
+
+    assert [text for text in ("Purge 2 dead", "More messages") if text not in page] == []
 
 
 def test_dead_letters_are_moved_in_the_order_of_their_failures(operator, queue, clock):
