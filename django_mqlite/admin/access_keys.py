@@ -27,7 +27,7 @@ from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
 from ..verbs.access_keys import checked_patterns
 from .base import BaseAdmin, log, nothing_changed, validated
-from .formatting import LazyText
+from .formatting import LazyText, badge
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
 MAX_DAYS = 36_500
@@ -152,7 +152,7 @@ class AccessKeyAdmin(BaseAdmin):
 
     @admin.display(description=_("status"))
     def status_shown(self, key: AccessKey) -> str:
-        return str(STATUSES[key.status])
+        return badge(STATUSES[key.status], key.status)
 
     def get_model_perms(self, request: HttpRequest) -> dict[str, bool]:
         """Leave the page out of the sidebar and the index if nothing uses access keys."""

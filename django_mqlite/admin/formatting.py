@@ -60,6 +60,11 @@ def shortened(text: str | None) -> str | None:
     return Truncator(text).chars(PREVIEW_CHARACTERS)
 
 
+def badge(label: LazyText, state: str) -> SafeString:
+    """Return the label in the color that admin.css has for this state."""
+    return format_html('<span class="mqlite-badge is-{}">{}</span>', state, label)
+
+
 def preformatted(text: str) -> SafeString:
     """Return the text as HTML, truncated if it is long; long lines scroll in their box."""
     return format_html('<pre class="mqlite-pre" tabindex="0">{}</pre>', _truncated(printable(text)))

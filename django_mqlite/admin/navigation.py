@@ -35,7 +35,7 @@ def _arrange(entries: list[dict[str, Any]]) -> None:
     entries.sort(key=lambda entry: ranks.get(entry.get("model"), len(ORDER)))
     for entry in entries:
         if entry.get("model") is Queue:
-            entry["name"] = gettext("Overview")
+            entry.update(name=gettext("Overview"), view_only=True)
 
 
 def order_entries(site: AdminSite) -> None:

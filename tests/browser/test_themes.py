@@ -45,6 +45,27 @@ def test_queue_is_paused_on_its_page(page, site, url):
     assert Queue.objects.using(ALIAS).get(name=QUEUE).paused
 
 
+def test_overview_is_the_first_entry(page, url):
+    page.goto(url + MESSAGES)
+
+    links = page.locator(f"a[href='{OVERVIEW}'], a[href='{DEAD_LETTERS}']")
+
+    assert [text.strip() for text in links.all_text_contents()[:2]] == ["Overview", "Dead letters"]
+
+
+def test_invalid_option_of_a_queue_is_shown(page, url):
+    Queue.objects.db_manager(ALIAS).create_queue("editable")
+    page.goto(f"{url}{OVERVIEW}editable/change/")
+
+    page.locator("summary, [data-bs-toggle]").filter(has_text="Limits").click()
+    page.locator("#id_rate").fill("often")
+    page.locator("[name=_save]").click()
+
+    page.get_by_text("'often'").last.wait_for()
+    page.locator("#id_rate").wait_for()
+    Queue.objects.db_manager(ALIAS).delete_queue("editable")
+
+
 def test_action_runs_on_a_selection(page, site, url):
     site.dead_letters(2)
     page.goto(url + DEAD_LETTERS)

@@ -13,7 +13,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...conf import get_settings
-from ...formatting import format_duration, listed_state_label, short_error
+from ...formatting import format_duration, short_error
 from ...message.mail import MAIL
 from ...models import Message
 from ...timing import epoch_ms
@@ -134,7 +134,7 @@ class MessageColumns(MessagePage):
 
     @admin.display(description=_("state"))
     def listed_state(self, message: Message) -> str:
-        return listed_state_label(message)
+        return self.shown_state(message)
 
     @admin.display(description=_("call or subject"), empty_value=EMPTY)
     def short_subject(self, message: Message) -> str | None:

@@ -31,7 +31,14 @@ from ...timing import epoch_ms
 from ...types import State
 from ...utils.error_text import stored_failures
 from ..base import BaseAdmin
-from ..formatting import failed_deliveries, preformatted, printable, readable_json, time_with_age
+from ..formatting import (
+    badge,
+    failed_deliveries,
+    preformatted,
+    printable,
+    readable_json,
+    time_with_age,
+)
 from .content import content_of
 
 EMPTY = "–"
@@ -98,7 +105,10 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("state"))
     def shown_state(self, message: Message) -> str:
-        return listed_state_label(message)
+        is_retrying = message.state == State.SCHEDULED and message.delivery_count
+        is_blocked = message.state == State.ACTIVE and message.blocked
+        state = "held" if is_retrying or is_blocked else message.state
+        return badge(listed_state_label(message), state)
 
     @admin.display(description=_("group id"))
     def shown_group(self, message: Message) -> str:

@@ -40,10 +40,11 @@ from .form import QueueForm
 
 DELIVERY = (
     "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
-    "default_ttl_ms", "dead_letter_on_expire", "dedup_window_ms", "max_in_flight", "rate",
-    "max_in_flight_per_key", "rate_per_key", "fair",
 )  # fmt: skip
+LIMITS = ("max_in_flight", "rate", "max_in_flight_per_key", "rate_per_key", "fair")
+EXPIRY = ("default_ttl_ms", "dead_letter_on_expire", "dedup_window_ms")
 RETENTION = ("retain_completed_ms", "dlq_max_age_ms", "dlq_max_count", "dlq_max_bytes")
+OPTIONS = DELIVERY + LIMITS + EXPIRY + RETENTION
 
 
 def _readable(column: str, *, zero: "LazyText | None" = None) -> Callable[..., str]:
@@ -249,11 +250,17 @@ class QueueAdmin(BaseAdmin):
         self, request: HttpRequest, obj: Queue | None = None
     ) -> list[tuple[Any, Any]]:
         can_change = self.has_change_permission(request, obj)
+        groups = (
+            (_("Delivery"), self._names(DELIVERY, editable=can_change)),
+            (_("Limits"), self._names(LIMITS, editable=can_change)),
+            (_("Expiry and duplicates"), self._names(EXPIRY, editable=can_change)),
+            (_("Retention"), self._names(RETENTION, editable=can_change)),
+            (_("Details"), ["name", "kind", "paused", "created_at", "updated_at"]),
+        )
+        # Django opens a collapsed group that has an error.
         return [
-            (None, {"fields": ("name", "kind", "paused", "declared")}),
-            (_("Delivery"), {"fields": self._names(DELIVERY, editable=can_change)}),
-            (_("Retention"), {"fields": self._names(RETENTION, editable=can_change)}),
-            (_("History"), {"fields": ("created_at", "updated_at")}),
+            (None, {"fields": ("declared",)}),
+            *((title, {"fields": names, "classes": ["collapse"]}) for title, names in groups),
         ]
 
     def get_readonly_fields(self, request: HttpRequest, obj: Queue | None = None) -> list[str]:
@@ -261,7 +268,7 @@ class QueueAdmin(BaseAdmin):
             name for _, options in self.get_fieldsets(request, obj) for name in options["fields"]
         ]
         is_editable = self.has_change_permission(request, obj)
-        return [name for name in names if not (is_editable and name in DELIVERY + RETENTION)]
+        return [name for name in names if not (is_editable and name in OPTIONS)]
 
     def _names(self, columns: tuple[str, ...], *, editable: bool) -> list[str]:
         """Return the names of the form fields, or of their read-only displays."""

@@ -23,13 +23,17 @@ from ...types import Explanation, ScheduleStatus
 from ...verbs.schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
 from ...verbs.schedules.statuses import schedule_names, statuses_of
 from ..base import log, nothing_changed
-from ..formatting import printable
+from ..formatting import badge, printable
 from ..messages.content import has_masks
 from ..messages.forms import REFUSALS
+from ..overview.situation import ALARM, WARNING
 from .forms import ScheduleFormsAdmin, has_lost_its_task, is_for_one_of, shown_arguments
 
 MAX_ARGUMENTS = 200
 """The most characters of a schedule's arguments in the list."""
+
+LEVELS = {"waiting": "fine", "failing": ALARM}
+"""The color of a status by its code. Any other status is a warning."""
 
 
 class ScheduleAdmin(ScheduleFormsAdmin):
@@ -79,7 +83,7 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             tasks = self.schedulable_tasks(request) if any(s.options for s in statuses) else set()
             rows = [self._row(request, status, tasks) for status in statuses]
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
-            return {"rows": [], "error": str(error)}
+            return {"rows": [], "error": printable(str(error))}
         return {
             "rows": rows,
             "has_links": any(row["change_url"] or row["delete_url"] for row in rows),
@@ -125,6 +129,7 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             "target": printable(status.target),
             "arguments": Truncator(arguments).chars(MAX_ARGUMENTS),
             "explanation": printable(text),
+            "level": LEVELS.get(status.explanation.code, WARNING),
             "last_state": _became(outcome) if outcome else "",
             "exists": bool(outcome and outcome.facts["state"]),
             "history_url": self.url("history", quote(row.pk)) if status.options else None,
@@ -190,4 +195,4 @@ ACTIONS = {
 def _became(outcome: Explanation) -> str:
     """Return the state of the last message, or what became of it if it no longer exists."""
     state = outcome.facts["state"]
-    return state_label(state) if state else printable(outcome.text)
+    return badge(state_label(state), state) if state else printable(outcome.text)

@@ -23,7 +23,6 @@ from ...verbs.statistics.task_counts import EndedAttempt
 from ...verbs.statistics.task_stats import TaskStats
 from ..formatting import age, failed_deliveries, printable
 from ..messages.page import MessagePage
-from ..overview.situation import ALARM, PLAIN, WARNING
 
 MAX_BODY_BYTES = 16_384
 """The arguments of a larger call are only on its message's page: masking them takes time."""
@@ -31,7 +30,6 @@ MAX_BODY_BYTES = 16_384
 MAX_ARGUMENT_CHARACTERS = 200
 
 RETRIED = gettext_lazy("failed, retried")
-LEVELS = {"retried": WARNING, "dead_lettered": ALARM}
 
 
 def error_classes(
@@ -107,7 +105,7 @@ def _row(run: EndedAttempt) -> dict[str, Any]:
     return {
         "ended": age(moment(run.ended_at)),
         "outcome": RETRIED if run.outcome == "retried" else state_label(run.outcome),
-        "level": LEVELS.get(run.outcome, PLAIN),
+        "state": "held" if run.outcome == "retried" else run.outcome,
         "ran": format_precise_duration(run.ran_ms),
         "waited": format_precise_duration(run.waited_ms),
     }

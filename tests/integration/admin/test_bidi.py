@@ -16,7 +16,7 @@ from tests.support.verbs import claim_one
 from .pages import DEAD_LETTERS, MESSAGES, QUEUES, action_of, page_of, text_of
 
 TEXT = "a\u202eb"
-HEBREW, PERSIAN = "\u200fשלום 12!", "می\u200cخواهم"
+HEBREW, PERSIAN = "\u200fשלום 12!", "می\u200cخواهم"  # noqa: RUF001 - real words
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,9 @@ def addresses(make_queue, clock):
     entry.remove()
     Message.objects.enqueue("jobs", json_call(TEXT), content_type=TASK, subject=TEXT)
     claim_one("jobs").set_progress(0.5, TEXT)
-    envelope = f'{{"recipients": ["{TEXT}@example.com"], "from": "{TEXT}", "message_id": "1"}}\n{{}}'
+    envelope = (
+        f'{{"recipients": ["{TEXT}@example.com"], "from": "{TEXT}", "message_id": "1"}}\n{{}}'
+    )
     Message.objects.enqueue("jobs", envelope.encode(), content_type=MAIL, group_id=TEXT)
     Schedule.objects.create_schedule("nightly", every=60, queue="jobs", data=TEXT)
     Subscription.objects.subscribe("orders", "paid", filter=f"subject == '{TEXT}'")

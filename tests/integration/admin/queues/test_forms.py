@@ -119,6 +119,19 @@ def test_invalid_queue_option_is_refused_in_the_form(editor, queue, field, value
     assert Queue.objects.get().max_delivery_count == 10
 
 
+@pytest.mark.parametrize(
+    ("changes", "opened"), [({"rate": "often"}, "Limits"), ({"dlq_max_count": "0"}, "Retention")]
+)
+def test_options_are_collapsed_unless_their_group_has_an_error(editor, queue, changes, opened):
+    def collapsed(response):
+        return set(re.findall(r"<details><summary>\s*<h2 [^>]*>([^<]*)", text_of(response)))
+
+    groups = collapsed(editor.get(JOBS))
+
+    assert groups == {"Delivery", "Limits", "Expiry and duplicates", "Retention", "Details"}
+    assert collapsed(editor.post(JOBS, OPTIONS | changes)) == groups - {opened}
+
+
 def test_empty_rate_in_the_form_removes_the_limit(editor, make_queue):
     queue = make_queue("jobs", rate="100/min")
 

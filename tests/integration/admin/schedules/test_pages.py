@@ -45,7 +45,8 @@ def test_page_shows_runs_and_outcome(operator, clock):
 
     assert "every 60 s" in page
     assert "2025-12-31 18:02:00" in page
-    assert f'/message/{message.pk}/change/">#{message.pk}</a> ready' in page
+    ready = '<span class="mqlite-badge is-active">ready</span>'
+    assert f'/message/{message.pk}/change/">#{message.pk}</a> {ready}' in page
     assert "runs next at 18:02:00 (in 1 min)" in page
 
 
