@@ -576,6 +576,7 @@ def test_many_problems_at_once_are_few_errors(clock, make_queue, caplog):
     problem_began.connect(receive)
     check("w1")
     check("w1")
+    problem_began.disconnect(receive)
 
     levels = [line.levelname for line in caplog.records if line.name == "django_mqlite.health"]
     assert (levels, len(received)) == (["ERROR"] * 10 + ["WARNING"] * 2, 12)
