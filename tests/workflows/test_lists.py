@@ -87,9 +87,9 @@ def test_run_with_a_deadline_is_waiting_and_not_scheduled(runs, viewer):
     page = text_of(viewer.get(f"{MESSAGES}?q={runs['timed'].pk}&runs=all"))
 
     assert (counts.waiting, counts.scheduled) == (5, 2)
-    assert ">waiting</td>" in page
+    assert ">waiting</span></td>" in page
     assert "the event “packed”" in page
-    assert ">waiting</div>" in text_of(viewer.get(page_of(runs["timed"])))
+    assert ">waiting</span></div>" in text_of(viewer.get(page_of(runs["timed"])))
     assert "state: waiting" in mqlite("show", str(runs["timed"].pk))
 
 
