@@ -5,8 +5,7 @@ None), `using` (the database alias), `subject`, `result_id` (None unless the mes
 `worker` (the worker that held the lease, or None). `sender` is the message's class.
 """
 
-import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -14,15 +13,11 @@ from django.db import connections
 from django.dispatch import Signal
 
 from .doorbell import ring_after_commit
-from .extensions.tasks import extension_for
-from .formatting import printable
-from .logs import result_id_of, task_suffix
-from .message.mail import is_mail_queue
+from .logs import result_id_of
 from .store.rows import Released
 from .timing import moment
 from .transactions import after_commit
 from .types import State
-from .utils.foreign_code import get_logger
 
 if TYPE_CHECKING:
     from .models import Message
@@ -55,8 +50,6 @@ problem_began = Signal()
 
 problem_ended = Signal()
 """A problem has ended. Sent once by one worker, with the same arguments as when it began."""
-
-logger = get_logger("django_mqlite")
 
 
 def send_after_commit(
@@ -116,6 +109,7 @@ def send_released_after_commit(
                 message_abandoned,
                 message,
                 sender=sender,
+                content_type=message.content_type,
                 visible_at=moment(message.visible_at if message.state == State.SCHEDULED else now),
                 error=text,
                 requested=False,
@@ -137,53 +131,3 @@ def send_dead_letter_after_commit(
         description=description,
         exception=None,
     )
-
-
-def _log_extra(facts: Mapping[str, Any]) -> dict[str, Any]:
-    """Return attributes for the log record. `message` is reserved by logging."""
-    return {
-        "queue": facts["queue"],
-        "id": facts["id"],
-        "message_id": _printable(facts["message_id"]),
-        "delivery": facts["delivery_count"],
-        "subject": _printable(facts["subject"]),
-        "worker": facts["worker"],
-    }
-
-
-def _printable(text: str | None) -> str | None:
-    return None if text is None else printable(text)
-
-
-def _log_abandoned(**facts: Any) -> None:
-    # While a mail server is down, all waiting mail is postponed, and the worker logs that once.
-    if_requested = logging.DEBUG if is_mail_queue(facts["queue"]) else logging.INFO
-    logger.log(
-        if_requested if facts["requested"] else logging.WARNING,
-        "message #%s of %s will be delivered again%s: %s",
-        facts["id"],
-        facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
-        " as its handler requested" if facts["requested"] else "",
-        printable(facts["error"]),
-        extra=_log_extra(facts),
-    )
-
-
-def _log_dead_lettered(**facts: Any) -> None:
-    extension = extension_for(facts["content_type"])
-    is_logged = extension is not None and facts["reason"] in extension.logged_reasons
-    logger.log(
-        logging.WARNING if is_logged else logging.ERROR,
-        "message #%s of %s is a dead letter: %s %s",
-        facts["id"],
-        facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
-        printable(facts["reason"]),
-        printable(facts["description"]),
-        extra={**_log_extra(facts), "reason": printable(facts["reason"])},
-    )
-
-
-def connect_logging() -> None:
-    """Connect the receivers that write log records, once the apps are ready."""
-    message_abandoned.connect(_log_abandoned, dispatch_uid="django_mqlite.log")
-    message_dead_lettered.connect(_log_dead_lettered, dispatch_uid="django_mqlite.log")

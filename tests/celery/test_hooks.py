@@ -275,14 +275,16 @@ def test_task_that_may_not_run_again_is_not_promised_a_delivery(
     add, caplog, django_capture_on_commit_callbacks
 ):
     add.delay(1, 2)
-    (message,) = Message.objects.claim("celery")
+    add.delay(3, 4)
+    message, released = Message.objects.claim("celery", limit=2)
 
     with django_capture_on_commit_callbacks(execute=True):
         message.abandon(delay=0, error="its worker process died")
+        Message.objects.release(released.pk, seen=released.lease_fingerprint)
     drain()
 
-    assert DeadLetter.objects.get().dead_letter_reason == "WorkerLost"
-    assert "to be retried or dead-lettered: its worker process died" in caplog.text
+    assert [letter.dead_letter_reason for letter in DeadLetter.objects.all()] == ["WorkerLost"] * 2
+    assert caplog.text.count("to be retried or dead-lettered") == 2
 
 
 def test_check_lists_a_receiver_of_a_signal_that_is_never_sent(app, connect):
