@@ -279,6 +279,7 @@ class WorkerRecord:
     `import_errors`: the errors of the modules with tasks or schedules that it cannot import.
     `alerts`: it can check for problems and announce them.
     `succeeded_at`: the time of its last completion in each queue.
+    `retry_errors`: the class of the last exception for which each Celery task has called retry().
     """
 
     worker: str
@@ -299,6 +300,7 @@ class WorkerRecord:
     unknown_tasks: tuple[str, ...] = ()
     import_errors: tuple[str, ...] = ()
     alerts: bool = False
+    retry_errors: Mapping[str, str] = field(default_factory=dict, hash=False)
     succeeded_at: Mapping[str, int] = field(default_factory=dict, hash=False)
 
 

@@ -176,3 +176,5 @@ def _trace(run: TaskRun) -> None:
     except Reject:  # by a hook, after the commit
         return
     run.message.delivery.has_retry = info is not None and info.state == states.RETRY
+    if run.message.delivery.has_retry and (cause := getattr(info.retval, "exc", None)) is not None:
+        run.message.delivery.retry_error = type(cause).__name__

@@ -16,6 +16,7 @@ from ..sqlite3.driver import has_wal_reset_bug
 from ..types import TaskWarning
 from ..verbs.health import LOW_DISK, health, refusal_problems
 from ..verbs.health.problems import (
+    BROKEN_CODE,
     COPY,
     LOW_DISK_SPACE,
     OLD_TRANSACTION,
@@ -124,7 +125,7 @@ def _check_findings(using: str) -> Iterator[Finding]:
 
 def _finding(problem: Problem, database: DatabaseFile | DatabaseServer) -> Finding:
     """Return the finding of a problem. It is an error only if no worker can overcome it."""
-    is_error = problem.code in (COPY, SEQUENCE_BEHIND, LOW_DISK_SPACE)
+    is_error = problem.code in (COPY, SEQUENCE_BEHIND, LOW_DISK_SPACE, BROKEN_CODE)
     has_own_id = is_error or problem.code in (WAL_TOO_LARGE, OLD_TRANSACTION)
     path = database.path if isinstance(database, DatabaseFile) else None
     is_expected = problem.code == WAL_TOO_LARGE and path is not None and _has_litestream(path)

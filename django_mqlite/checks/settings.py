@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from django.apps import AppConfig, apps
+from django.conf import settings
 from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import find_commands, get_commands
@@ -16,7 +17,7 @@ from django.utils.module_loading import import_string
 from ..conf import InvalidSettings, get_settings
 from ..exceptions import HandlersNotImported
 from ..extensions import optional_apps
-from ..extensions.tasks import prepare_task
+from ..extensions.tasks import SET_TASKS, prepare_task
 from ..handlers import Handler, get_handlers
 from ..handlers.discovery import broken_modules
 from ..handlers.periodic import all_schedules
@@ -136,7 +137,10 @@ def check_handlers(**_: Any) -> list[CheckMessage]:
     return [
         Warning(
             str(module),
-            hint="Workers run without the tasks, handlers and schedules of this module. Correct "
+            hint=f"TASKS is not set, so only the queue 'default' is valid: {SET_TASKS}."
+            if type(module.error).__name__.startswith("InvalidTask")
+            and not settings.is_overridden("TASKS")  # type: ignore[misc]  # a method, not a setting
+            else "Workers run without the tasks, handlers and schedules of this module. Correct "
             f"the error and restart them. If they do not need it, add {name!r} to "
             "MQLITE['EXCLUDE_MODULES'].",
             id="mqlite.W013",

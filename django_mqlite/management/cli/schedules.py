@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from django_mqlite.formatting import printable, state_label
-from django_mqlite.handlers.periodic import all_schedules
+from django_mqlite.handlers.periodic import all_schedules, import_errors
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
 from django_mqlite.types import Explanation, ScheduleStatus
@@ -72,6 +72,8 @@ def _list(schedules: ScheduleManager[Schedule], options: Options, output: Output
         [_row(status) for status in page],
         empty="There are no such schedules." if search or after else NO_SCHEDULES,
     )
+    for error in () if output.as_json else import_errors():
+        output.note(f"Schedules may be missing. {printable(error)}")
     if last is not None and not output.as_json:
         output.note(f"For the next page, add --after {last}")
 

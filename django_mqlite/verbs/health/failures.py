@@ -11,6 +11,7 @@ from django.utils.translation import ngettext
 
 from ...extensions.tasks import extension_for
 from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
+from ...message import CELERY
 from ...message.mail import MAIL
 from ...schedules import schedule_of
 from ...store.rows import FailedMessage
@@ -105,7 +106,10 @@ def _in_doubt(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None
 def _failing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
     """Return a problem if enough calls have kept failing since the last success."""
     queue, task = failed[0].queue, failed[0].task
-    failed = [call for call in failed if call.has_failed]
+    # Without an exception, Celery's retry() is a way to wait.
+    cause = next(filter(None, (w.retry_errors.get(task or "") for w in survey.workers)), None)
+    failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in failed]
+    failed = [call for call in failed if call.has_failed and (cause or not _is_retry(call))]
     if not failed or not survey.is_counted(queue, task):
         return None
     if crash := _crashing(survey, [call for call in failed if not call.finished_at]):
@@ -140,6 +144,11 @@ def _after_success(
             yield max(succeeded_at, streak_at), call
 
 
+def _is_retry(call: FailedMessage) -> bool:
+    """Return whether Celery has sent the message as a retry, and it has no error of its own."""
+    return call.content_type == CELERY and not (call.first_failure or call.finished_at)
+
+
 def _is_proof(call: FailedMessage) -> bool:
     """Return whether this one failure says more than that a call has bad arguments."""
     is_outage = call.content_type == MAIL and call.error_class not in FAULTS_OF_ONE_MAIL
@@ -152,7 +161,8 @@ def _is_proof(call: FailedMessage) -> bool:
 
 def _keeps_crashing(call: FailedMessage) -> bool:
     """One death proves nothing: it also ends the healthy calls of that process."""
-    ended = call.delivery_count - (call.state == State.LOCKED)
+    # Celery's last delivery only reports the loss.
+    ended = call.delivery_count - (call.state == State.LOCKED or call.reason == "WorkerLost")
     return call.error_class in CRASHES and ended >= (2 if call.finished_at else 3)
 
 
@@ -203,7 +213,7 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> P
         "time": survey.age(since),
         "count": count,
         "id": call.id,
-        "error": error or "Retry",
+        "error": error or "abandon()",
         "queue": call.queue,
     }
     text = ngettext(
@@ -217,7 +227,14 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> P
         "`manage.py mqlite show %(id)d` has the error. Correct the cause; then redrive or purge "
         "any dead letters of queue %(queue)s."
     )
-    if call.content_type == MAIL:
+    if call.reason == "TTLExpired":
+        advice = _(
+            "Start a worker for that queue, or more of them, or let its messages live longer."
+        )
+        text += _(" They are in queue %(queue)s.")
+    elif _is_retry(call):
+        advice = _("The workers' log has the error. Correct its cause; the retries then succeed.")
+    elif call.content_type == MAIL:
         advice = _(
             "Check the mail server and its settings; `manage.py mqlite show %(id)d` has the "
             "error. Waiting mail then leaves by itself; redrive any dead letters."

@@ -8,10 +8,11 @@ from django.utils.translation import gettext as _
 
 from ...formatting import format_duration, format_precise_duration
 from ...store.rows import DueQueue, RunningMessage
-from ...types import BlockingHead, State
+from ...types import BlockingHead, Death, State
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.backlog import majority_of, trend_of
+from ..statistics.deaths import recent_deaths
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.slots import leases_in_slots, slots_for
 from ..statistics.task_counts import CLASSES, TaskCounts
@@ -102,10 +103,25 @@ def _late(survey: Survey, queue: DueQueue, since: int) -> Problem | None:
     text = _late_text(survey, queue.name, since, cause)
     if not calls:
         advice = _("Read their log: they may be frozen, or wait for a lock or a connection.")
+        if deaths := _recent_deaths(survey, queue.name):
+            runs = ", ".join(map(str, deaths[0].runs[:3])) or "–"
+            cause = _("its workers keep dying, the last one with %(runs)s") % {"runs": runs}
+            text = _late_text(survey, queue.name, since, cause)
+            advice = _("`manage.py mqlite workers` lists the processes that died.")
         return problem(text=text, advice=advice)
     details, advice = _occupants(survey, calls)
     text = " ".join([text, details, *_backlog_texts(survey, queue.name)])
     return problem(text=text, advice=advice, message=calls[0].id)
+
+
+def _recent_deaths(survey: Survey, queue: str) -> list[Death]:
+    """Return the deaths with a message of the queue in the maximum age, if several."""
+    deaths = [
+        death
+        for death in recent_deaths(survey.using)
+        if not survey.is_old(death.at) and any(run.queue == queue for run in death.runs)
+    ]
+    return deaths if len(deaths) > 1 else []
 
 
 def _is_moving(survey: Survey, queue: str, calls: list[RunningMessage]) -> bool:

@@ -22,6 +22,9 @@ DEAD_LETTERS_COUNT_MS = 86_400_000
 MAX_READ = 1_000
 """About the most messages of each state that are read."""
 
+FROZEN_AFTER_MS = 30_000
+"""A worker that has missed two heartbeats is not waited for."""
+
 RESTART_MS = 15_000
 """The time for which due work may have no worker, unless one has just been stopped."""
 
@@ -105,5 +108,6 @@ class Survey:
 
     def has_counts_after(self, queue: str, since: int) -> bool:
         """Return whether the queue's workers would have stored the successes after that time."""
-        stored_at = min((worker.seen_at for worker in self.serving(queue)), default=self.now)
+        times = (worker.seen_at for worker in self.serving(queue))
+        stored_at = min((at for at in times if self.now - at < FROZEN_AFTER_MS), default=self.now)
         return stored_at - since > self.max_age_ms / 2

@@ -81,6 +81,7 @@ FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("supervisor_pid", "memory"), int),
     "queue_slots": dict,
     "succeeded_at": dict,
+    "retry_errors": dict,
     "process_started_at": int | float,
 }
 RECORD_FIELDS = {field.name for field in fields(WorkerRecord)} - {"worker", "seen_at"}

@@ -53,7 +53,8 @@ EXIT_INTERVAL = 0.02
 """Seconds between two checks of whether a retiring child may exit."""
 
 REPORTED = (
-    "has_retry", "is_loss_logged", "is_suspended", "postponed_ms", "newest_progress",
+    "has_retry", "retry_error",
+    "is_loss_logged", "is_suspended", "postponed_ms", "newest_progress",
     "written_progress",
 )  # fmt: skip
 """The attributes of a delivery that its settle and the worker's counts depend on."""

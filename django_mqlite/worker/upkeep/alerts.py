@@ -8,6 +8,7 @@ from django.db import connections
 from django.utils import translation
 from django.utils.log import AdminEmailHandler
 
+from ... import timing
 from ...conf import get_settings
 from ...formatting import format_duration, printable
 from ...signals import problem_began, problem_ended
@@ -15,15 +16,15 @@ from ...utils.foreign_code import get_logger
 from ...verbs.health import lasting_problems
 from ...verbs.health.alerts import Changes, update_alerts
 from ...verbs.health.problems import Problem
-from ...verbs.statistics.workers import live_workers
+from ...verbs.statistics.workers import dead_workers, live_workers
 
 logger = get_logger("django_mqlite.health")
 
 CHECK_INTERVAL = 15.0
 """Seconds between two checks."""
 
-FIRST_CHECK = 2.0
-"""Seconds until the first check, which a worker that is restarted often has to reach."""
+CRASH_LOOP = 2
+"""A process checks before its first claim if this many workers have just died: it may be next."""
 
 CHECKS_APART = 100
 """The least time between two checks as a multiple of their duration, which a backlog prolongs."""
@@ -50,7 +51,8 @@ class Alerts:
         self._worker = worker
         self._max_age_ms = get_settings().health_max_age_ms
         self._interval = within_max_age(CHECK_INTERVAL)
-        self._due_at = time.monotonic() + min(FIRST_CHECK, self._interval / 2)
+        self._due_at = 0.0
+        self._is_first = True
         self._announcer: threading.Thread | None = None
         self._is_failing = False
 
@@ -58,8 +60,13 @@ class Alerts:
         """Check if that is due. Only reads, unless a problem begins or ends."""
         if (started := time.monotonic()) < self._due_at:
             return
+        is_first, self._is_first = self._is_first, False
         try:
-            self._check()
+            if not is_first:
+                self._check()
+            elif self._follows_crashes():
+                self._check()
+                self.close()
             self._is_failing = False
         except Exception:  # an error of this check must not stop the work
             if not self._is_failing:
@@ -68,7 +75,13 @@ class Alerts:
         pause = min(
             (time.monotonic() - started) * CHECKS_APART, MAX_INTERVAL, self._max_age_ms / 1000
         )
-        self._due_at = time.monotonic() + max(self._interval, pause)
+        self._due_at = time.monotonic() + (
+            self._interval / 4 if is_first else max(self._interval, pause)
+        )
+
+    def _follows_crashes(self) -> bool:
+        since = timing.now_ms() - 60_000
+        return sum(worker.seen_at > since for worker in dead_workers(self._using, ())) >= CRASH_LOOP
 
     def _check(self) -> None:
         watching = (worker for worker in live_workers(self._using) if worker.alerts)
@@ -93,6 +106,7 @@ class Alerts:
             self._announcer.start()
 
     def close(self) -> None:
+        """Wait a moment for the announcements."""
         if self._announcer:
             self._announcer.join(ANNOUNCE_TIMEOUT)
 
@@ -107,7 +121,13 @@ def _announce(using: str, changes: Changes, previous: threading.Thread | None) -
             problem_began.send_robust(Problem, using=using, problem=alert.problem)
         for alert in changes.ended:
             lasted = format_duration(max(1, (alert.gone_at - alert.began_at) // 1000) * 1000)
-            _log(logging.INFO, alert.problem, "has ended after %s: %s", lasted, alert.problem.text)
+            _log(
+                logging.INFO,
+                alert.problem,
+                "has ended after %s. It began as: %s",
+                lasted,
+                alert.problem.text,
+            )
             problem_ended.send_robust(Problem, using=using, problem=alert.problem)
         if logger.isEnabledFor(logging.ERROR):  # last, because a mail server may never answer
             for alert in changes.began[:MAX_ERRORS]:

@@ -99,6 +99,7 @@ class WorkerEntry:
         self._unknown_tasks: dict[str, int] = {}
         """The time of the last postponement of each task."""
         self._succeeded_at: dict[str, int] = {}
+        self._retry_errors: dict[str, str] = {}
         self._tally = Tally()
         self._written: Tallies = {}
         self._tasks = TaskCounter()
@@ -123,7 +124,10 @@ class WorkerEntry:
             return
         task = (message.subject, message.id) if extension_for(message.content_type) else None
         now = ended_ms or timing.now_ms()
-        state = State.SCHEDULED if message.delivery.has_retry else message.state
+        state = message.state
+        if message.delivery.has_retry:
+            state = State.SCHEDULED
+            self._retry_errors[message.subject or ""] = message.delivery.retry_error
         started_ms = _epoch_ms(message.claimed_at) + message.delivery.queued_ms
         self._ended.append((message.queue, state, message.visible_at, started_ms, now, task))
         if len(self._ended) >= TALLY_BATCH:
@@ -206,6 +210,7 @@ class WorkerEntry:
                 import_errors=self._import_errors,
                 alerts=self.alerts is not None,
                 succeeded_at=self._succeeded_at,
+                retry_errors=self._retry_errors,
             ),
             deliveries,
             previous=self._written,

@@ -12,6 +12,7 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.log import AdminEmailHandler, log_response
 
 from django_mqlite import ScheduleNotFound, enqueue, timing
+from django_mqlite.checks.doctor import diagnose
 from django_mqlite.extensions.tasks import extension_for
 from django_mqlite.http import health as view
 from django_mqlite.http.metrics import render
@@ -198,7 +199,10 @@ def test_celery_task_that_keeps_retrying_is_dated_by_its_runs(clock):
         enqueue("jobs", None, subject=TASK, delay=5)
     overwrite(Message.objects.all(), content_type=CELERY, reply_to=CELERY_RETRY)
 
-    assert "has not succeeded for 2 min" in problems()[0].text
+    assert problems(retry_errors={TASK: ""}) == [], "without an exception, it only polls"
+    (problem,) = problems(retry_errors={TASK: "ConnectionError"})
+    assert "has not succeeded for 2 min" in problem.text
+    assert problem.text.endswith("with ConnectionError.")
 
 
 @pytest.mark.parametrize(
@@ -508,6 +512,7 @@ def test_broken_module_of_another_queue_is_no_problem(
     assert codes() == expected
     with pytest.raises(CommandError, match=r"a broken module declares it.*missing_package"):
         mqlite("why", "nightly")
+    assert diagnose("default", thorough=False).healthy == (not expected)
     with pytest.raises(ScheduleNotFound, match="missing_package"):
         Schedule.objects.status("nightly")
 
@@ -540,7 +545,7 @@ def test_slower_of_two_workers_announces_nothing():
 
 def check(worker):
     alerts = Alerts("default", worker)
-    alerts._due_at = 0
+    alerts._is_first = False
     alerts.poll()
     alerts.close()
 
@@ -599,6 +604,21 @@ def test_silent_mail_server_delays_neither_the_log_nor_the_signal(clock, monkeyp
     check("w1")
 
     assert seen == [(1, False)]
+
+
+@pytest.mark.rule("29.2")
+@pytest.mark.parametrize(("deaths", "errors"), [(1, 0), (2, 1)])
+def test_worker_in_a_crash_loop_alerts_before_its_first_claim(clock, caplog, deaths, errors):
+    enqueue_call(TASK)
+    clock.advance(61)
+    for name in map(str, range(deaths)):
+        register("default", record(name))
+        unregister("default", name, died=True)
+    register("default", record(alerts=True))
+
+    Alerts("default", "w1").poll()
+
+    assert caplog.text.count("problem late has begun") == errors
 
 
 # The view for uptime monitors

@@ -157,8 +157,8 @@ def test_list_needs_at_most_ten_queries(
         dead_letter(f"queue-{number}")
     Message.objects.enqueue("jobs", 1)
 
-    # The overview's status line also reads the counts of tasks and the stored schedules.
-    for_status_line = 2 + (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
+    # The overview's status line also looks for problems, and reads the counts of tasks.
+    for_status_line = 12 + 6 * (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
 
     with django_assert_max_num_queries(10 + for_status_line):
         operator.get(f"{url}?{query}")
