@@ -94,9 +94,10 @@ def open_shop(database):
 
 
 def block_group(shop):
-    for _ in range(2):
-        shop.database.enqueue("groups", group_id="customer-7")
-    shop.database.claim("groups")[0].defer()
+    with shop.database.transaction():
+        for _ in range(2):
+            shop.database.enqueue("groups", group_id="customer-7")
+        Message.objects.db_manager(ALIAS).claim("groups")[0].defer()
 
 
 def activate_head(shop):
@@ -149,14 +150,15 @@ FAULTS = [
 
 
 def test_each_planted_problem_is_named_alerted_once_and_cleared(open_shop):
-    shop, keys = open_shop(max_age=3), sorted(fault.key for fault in FAULTS)
+    shop, keys = open_shop(max_age=4), sorted(fault.key for fault in FAULTS)
     shop.manage("runreaper", "--once")  # an earlier deployment has stored the schedules
     for fault in FAULTS:
         shop.plant(fault.name)
-        fault.plant(shop)
+    shop.start("--exclude=crashes,slots,nobody,ticks")
     shop.start("--queues=crashes", "--pool=processes", "--processes=1")
     shop.start("--queues=slots", "--threads=1")
-    old = shop.start("--exclude=crashes,slots,nobody,ticks")
+    for fault in FAULTS:
+        fault.plant(shop)
 
     wait_until(lambda: {*keys} <= {*shop.signals("began")}, "an alert for each problem")
     found = shop.health(code=1)
@@ -170,10 +172,10 @@ def test_each_planted_problem_is_named_alerted_once_and_cleared(open_shop):
     for fault in FAULTS:
         shop.mend(fault.name)
         fault.mend(shop)
-    for worker in shop.workers:
-        worker.terminate()
     shop.start()
-    assert old.exit_code() == 0
+    for worker in shop.workers[:-1]:
+        worker.terminate()
+    assert [worker.exit_code() for worker in shop.workers[:-1]] == [0, 0, 0]
     Message.objects.db_manager(ALIAS).activate_many(
         list(Message.objects.using(ALIAS).filter(state="scheduled").values_list("pk", flat=True))
     )
@@ -190,9 +192,10 @@ def test_each_planted_problem_is_named_alerted_once_and_cleared(open_shop):
 def test_busy_shop_raises_nothing_until_its_worker_is_gone(open_shop):
     shop = open_shop(max_age=4)
     shop.mail_server.start()
-    shop.call("confirm", queue="paced", count=100)
-    shop.call("flaky", 1_000)  # it never succeeds
     old = shop.start()
+    with shop.database.transaction():
+        shop.call("confirm", queue="paced", count=200)
+    shop.call("flaky", 1_000)  # it never succeeds
 
     def sell(seconds):
         end = time.monotonic() + seconds
