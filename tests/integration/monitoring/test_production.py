@@ -94,10 +94,8 @@ def open_shop(database):
 
 
 def block_group(shop):
-    with shop.database.transaction():
-        for _ in range(2):
-            shop.database.enqueue("groups", group_id="customer-7")
-        Message.objects.db_manager(ALIAS).claim("groups")[0].defer()
+    for _ in range(2):
+        shop.database.enqueue("groups", group_id="customer-7")
 
 
 def activate_head(shop):

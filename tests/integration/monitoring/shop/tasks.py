@@ -79,7 +79,9 @@ def call_hook(message):
 
 
 @handler("groups")
-def apply_event(message): ...
+def apply_event(message):
+    if is_planted("group"):
+        message.defer()
 
 
 @receiver((problem_began, problem_ended))
