@@ -51,15 +51,15 @@ class Alerts:
         self._worker = worker
         self._max_age_ms = get_settings().health_max_age_ms
         self._interval = within_max_age(CHECK_INTERVAL)
-        self._due_at = 0.0
+        self.due_at = 0.0
+        """The monotonic time from which `poll()` is due."""
         self._is_first = True
         self._announcer: threading.Thread | None = None
         self._is_failing = False
 
     def poll(self) -> None:
-        """Check if that is due. Only reads, unless a problem begins or ends."""
-        if (started := time.monotonic()) < self._due_at:
-            return
+        """Check for problems. Only reads, unless one begins or ends."""
+        started = time.monotonic()
         is_first, self._is_first = self._is_first, False
         try:
             if not is_first:
@@ -75,7 +75,7 @@ class Alerts:
         pause = min(
             (time.monotonic() - started) * CHECKS_APART, MAX_INTERVAL, self._max_age_ms / 1000
         )
-        self._due_at = time.monotonic() + (
+        self.due_at = time.monotonic() + (
             self._interval / 4 if is_first else max(self._interval, pause)
         )
 

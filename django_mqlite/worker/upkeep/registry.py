@@ -165,7 +165,7 @@ class WorkerEntry:
         if time.monotonic() >= self._next_write:
             self._next_write = time.monotonic() + within_max_age(WRITE_INTERVAL)
             self._write(in_flight, stacks)
-        if self.alerts:
+        if self.alerts and time.monotonic() >= self.alerts.due_at:
             self.alerts.poll()
 
     def _check_processes(self) -> None:

@@ -12,11 +12,13 @@ import subprocess
 import sys
 import uuid
 from contextlib import closing, contextmanager
+from dataclasses import fields
 
 import pytest
 
 from django_mqlite.logs import MessageFilter
 from django_mqlite.management.commands.runworker import Command
+from django_mqlite.verbs.health.problems import Problem
 from example_project.demo.customers import ACCEPTED, Visit, Wish
 from tests.support.pages import blocks_of
 from tests.support.shop import MANAGE, answers, free_port, migrated_shop
@@ -198,7 +200,9 @@ def test_documented_health_command_prints_the_documented_keys(shop):
 
     answer = subprocess.check_output(command, cwd=ROOT, env=shop, timeout=PATIENCE)
 
-    assert json.loads(answer).keys() == set(re.findall(r"`(\w+)`", section))
+    before, of_details, after = re.split(r"(?<=`details`): (.*)", section)
+    assert json.loads(answer).keys() == set(re.findall(r"`(\w+)`", before + after))
+    assert {field.name for field in fields(Problem)} == set(re.findall(r"`(\w+)`", of_details))
 
 
 def test_documented_options_are_those_of_the_command():
