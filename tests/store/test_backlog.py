@@ -239,11 +239,11 @@ def test_why_states_what_most_earlier_calls_have_in_common():
     assert majority_of("default", "jobs") == ("shop.mail", None)
 
 
-def test_majority_of_a_queue_can_name_its_key(make_queue):
+def test_majority_of_a_queue_does_not_quote_its_key(make_queue):
     make_queue("jobs", fair=True)
     arrive(20, limit_key="acme")
 
-    assert majority_of("default", "jobs").text(quote_key=True) == "most have the key “acme”"
+    assert majority_of("default", "jobs").text() == "most have the same key"
 
 
 def test_mixed_backlog_has_no_majority():

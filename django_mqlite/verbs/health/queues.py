@@ -146,7 +146,7 @@ def _backlog_texts(survey: Survey, queue: str) -> Iterator[str]:
     trend = trend_of(survey.using, queue)
     facts = [
         trend.forecast if trend else "",
-        majority_of(survey.using, queue).text(quote_key=False),
+        majority_of(survey.using, queue).text(),
     ]
     if any(facts):
         yield _("Backlog: %(facts)s.") % {"facts": "; ".join(filter(None, facts))}

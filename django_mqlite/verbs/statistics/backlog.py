@@ -211,15 +211,13 @@ class Majority(NamedTuple):
     task: str | None = None
     key: str | None = None
 
-    def text(self, *, quote_key: bool) -> str:
-        """Return a clause about the messages, or "". A key may be made of a task's arguments."""
-        named = gettext("the key “%(key)s”") % {"key": printable(self.key or "")}
-        key = named if quote_key else gettext("the same key")
-        words = {"task": printable(self.task or ""), "key": key}
+    def text(self) -> str:
+        """Return a clause about the messages, or "". It omits the key, which may be an argument."""
+        words = {"task": printable(self.task or "")}
         if self.task and self.key:
-            return gettext("most are calls of %(task)s, and most have %(key)s") % words
+            return gettext("most are calls of %(task)s, and most have the same key") % words
         if self.key:
-            return gettext("most have %(key)s") % words
+            return gettext("most have the same key")
         return gettext("most are calls of %(task)s") % words if self.task else ""
 
 

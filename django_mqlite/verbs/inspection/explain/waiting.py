@@ -51,7 +51,7 @@ def _with_majority(explanation: Explanation, context: ExplainContext) -> Explana
     task, key = context.majority
     facts = {"ahead_task": task, "ahead_same_key": key is not None}
     text = explanation.text
-    if clause := context.majority.text(quote_key=False):
+    if clause := context.majority.text():
         text += _("; of the earlier messages, %(majority)s") % {"majority": clause}
     return replace(explanation, text=text, facts={**explanation.facts, **facts})
 
