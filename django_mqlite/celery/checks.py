@@ -13,6 +13,7 @@ from ..checks.settings import handlers_can_be_read
 from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import safe_repr
 from .beat import read_entries, runs_own_beat
+from .envelope import limit_ms
 from .hooks import uncalled_hooks
 from .project import (
     SCHEME,
@@ -39,7 +40,7 @@ def check_celery(**_: Any) -> list[CheckMessage]:
     if not is_broker_of(app):
         return list(_check_unused(app))
     checks = (_check_version, _check_formats, _check_backend, _check_routes, _check_modules)
-    more = (_check_locks, _check_beat, _check_ignored)
+    more = (_check_limits, _check_locks, _check_beat, _check_ignored)
     problems = (found for app in celery_apps() for check in checks + more for found in check(app))
     return list({problem.msg: problem for problem in problems}.values())
 
@@ -104,6 +105,14 @@ def _check_formats(app: Any) -> Iterator[CheckMessage]:
 
 def _is_json(serializer: str) -> bool:
     return "json" in serialization.registry.name_to_type.get(serializer, "")
+
+
+def _check_limits(app: Any) -> Iterator[CheckMessage]:
+    for setting in ("task_time_limit", "task_soft_time_limit"):
+        try:
+            limit_ms(app.conf[setting], name_of(app, setting))
+        except ValueError as error:
+            yield Error(f"{error}.", hint="Until then, no task can run.", id="mqlite.E027")
 
 
 def _check_locks(app: Any) -> Iterator[CheckMessage]:

@@ -21,7 +21,7 @@ from kombu.utils.json import dumps, loads
 
 from ..message import CELERY, MessageOptions
 from ..timing import MAX_DURATION_MS
-from ..utils.foreign_code import get_logger
+from ..utils.foreign_code import get_logger, safe_repr
 from .exceptions import NotSupported
 from .project import stored_name
 
@@ -109,14 +109,29 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
     return options
 
 
+def limit_ms(seconds: Any, name: str) -> int | None:
+    """Return a time limit in milliseconds, or None if there is none. Raises ValueError.
+
+    As in Celery, it may be text, which is what a setting from the environment is.
+    """
+    try:
+        number = float(seconds or 0)
+        return math.ceil(number * 1000) if number not in (0, math.inf) else None
+    except (OverflowError, TypeError, ValueError):
+        raise ValueError(
+            f"{safe_repr(seconds)} is not a valid {name}: use a number of seconds, such as 300"
+        ) from None
+
+
 def _limit_properties(headers: dict[str, Any], app: Any) -> dict[str, str]:
     """Return the hard limit, and the names of the limits that Celery has copied from the task."""
     limits = dict(zip(TIME_LIMITS, headers.get("timelimit") or (), strict=False))
     if not any(limits.values()):
         return {}
     properties, task = {}, app.tasks.get(headers["task"])
-    if hard := limits["time_limit"]:
-        properties["timeout_ms"] = str(math.ceil(hard * 1000))
+    milliseconds = {name: limit_ms(limit, name) for name, limit in limits.items()}
+    if hard := milliseconds["time_limit"]:
+        properties["timeout_ms"] = str(hard)
     if copied := [n for n, limit in limits.items() if limit and limit == getattr(task, n, None)]:
         properties[TASK_LIMITS] = " ".join(copied)
     return properties

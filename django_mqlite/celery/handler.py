@@ -25,7 +25,7 @@ from .monitoring.nodes import celery_worker, this_node
 from .project import app_of_task, celery_app, import_tasks, other_apps
 from .runs import CommitFailed, TaskRun, read, records, running
 from .sweep import report
-from .time_limits import hard_limit_ms, update_limits
+from .time_limits import hard_limit_ms, prepare_limits
 from .tracer import trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
@@ -95,7 +95,7 @@ def _may_start(run: TaskRun, app: Any) -> bool:
         return False
     if is_postponed(run):
         return False
-    update_limits(run)
+    prepare_limits(run)
     was_returned = message.errors is not None and not task.rate_limit  # by Reject(requeue=True)
     request["delivery_info"]["redelivered"] = unfinished is not None or was_returned
     return True

@@ -51,6 +51,7 @@ class TaskRun:
     message: Message
     request: dict[str, Any]
     task: Any = None
+    soft_limit_ms: int | None = None
     has_started: bool = False
     is_in_body: bool = False
     is_replacing: bool = False

@@ -9,18 +9,22 @@ from typing import Any
 
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 
+from ..exceptions import Reject
 from ..message import timeout_ms_of
 from ..models import Message
 from ..utils.foreign_code import is_interrupt
 from ..worker.delivery.cancellation import Activity, current_activity
-from .envelope import TASK_LIMITS, TIME_LIMITS
+from .envelope import TASK_LIMITS, TIME_LIMITS, limit_ms
 from .monitoring.nodes import celery_worker
 from .runs import TaskRun
 
 
 def hard_limit_ms(message: Message, task: Any) -> int | None:
     """Return the hard limit of the call, or else that of the task in this code."""
-    return _limit_ms("time_limit", timeout_ms_of(message), message, task)
+    try:
+        return _limit_ms("time_limit", timeout_ms_of(message), message, task)
+    except ValueError:  # prepare_limits() refuses the task
+        return None
 
 
 def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> int | None:
@@ -31,18 +35,26 @@ def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> in
     # Before Celery 5.7, a task has not copied the setting. Its worker has, and reading it is slow.
     if not seconds and (worker is None or worker.app is not task.app):
         seconds = getattr(task.app.conf, f"task_{name}")
-    return _milliseconds(seconds)
+    return limit_ms(seconds, name) if seconds else None
 
 
-def _milliseconds(seconds: float | None) -> int | None:
-    return math.ceil(seconds * 1000) if seconds else None
+def prepare_limits(run: TaskRun) -> None:
+    """Read the soft limit, and put the task's current limits where retry() copies them from.
 
-
-def update_limits(run: TaskRun) -> None:
-    """Put the task's current limits into its request, from which retry() copies them."""
-    if copied := _copied_limits(run.message):
-        sent = zip(TIME_LIMITS, run.request["timelimit"], strict=True)
-        run.request["timelimit"] = [getattr(run.task, n) if n in copied else s for n, s in sent]
+    Raises Reject for a limit that is not a number, so that the task does not run without it.
+    """
+    message, request = run.message, run.request
+    if copied := _copied_limits(message):
+        sent = zip(TIME_LIMITS, request["timelimit"], strict=True)
+        request["timelimit"] = [getattr(run.task, n) if n in copied else s for n, s in sent]
+    _, soft = request.get("timelimit") or (None, None)
+    try:
+        sent_ms = limit_ms(soft, "soft_time_limit") if soft else None
+        run.soft_limit_ms = _limit_ms("soft_time_limit", sent_ms, message, run.task)
+        if not message.delivery.timeout_ms:
+            _limit_ms("time_limit", None, message, run.task)
+    except ValueError as error:
+        raise Reject("InvalidTimeLimit", str(error)) from None
 
 
 def _copied_limits(message: Message) -> list[str]:
@@ -51,10 +63,8 @@ def _copied_limits(message: Message) -> list[str]:
 
 def call_within_limits(run: TaskRun, body: Callable[[], Any]) -> Any:
     """Call the body. Raises TimeLimitExceeded if it ends after the hard limit, however it ends."""
-    message, delivery = run.message, run.message.delivery
-    sent = list(run.request.get("timelimit") or (None, None))
-    soft_ms = _limit_ms("soft_time_limit", _milliseconds(sent[1]), message, run.task)
-    hard_ms = delivery.timeout_ms
+    delivery = run.message.delivery
+    soft_ms, hard_ms = run.soft_limit_ms, delivery.timeout_ms
     if not (soft_ms or hard_ms):
         try:
             return body()

@@ -157,6 +157,8 @@ FANOUT = Queue("all", Exchange("all", "fanout"))
         ("TASK_SERIALIZER", "unknown", "E021", "is 'unknown'"),
         ("RESULT_SERIALIZER", "pickle", "E021", "Set CELERY_RESULT_SERIALIZER to 'json'"),
         ("TASK_PROTOCOL", 1, "E021", "Remove CELERY_TASK_PROTOCOL"),
+        ("TASK_TIME_LIMIT", "5m", "E027", "is not a valid CELERY_TASK_TIME_LIMIT"),
+        ("TASK_SOFT_TIME_LIMIT", "5m", "E027", "is not a valid CELERY_TASK_SOFT_TIME_LIMIT"),
         ("BROKER_URL", "memory://", "E022", "Set CELERY_BROKER_URL = 'mqlite://'"),
         ("RESULT_BACKEND", "rpc://", "E022", "needs a reply queue"),
         ("RESULT_BACKEND", "nothing://", "E022", "cannot be loaded"),

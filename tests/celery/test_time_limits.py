@@ -57,18 +57,20 @@ def write():
         Message.objects.exists()
 
 
-@pytest.mark.parametrize("source", ["task", "call", "annotation", "setting"])
+@pytest.mark.parametrize("seconds", [SHORT, str(SHORT)], ids=["number", "text"])
+@pytest.mark.parametrize("source", ["task", "call", "header", "annotation", "setting"])
 @pytest.mark.parametrize(
     ("option", "error"),
     [("soft_time_limit", SoftTimeLimitExceeded), ("time_limit", TimeLimitExceeded)],
 )
-def test_limit_ends_a_busy_task_once(app, task, source, option, error):
-    limit, runs = {option: SHORT}, []
+def test_limit_ends_a_busy_task_once(app, task, source, option, error, seconds):
+    limit, runs = {option: seconds}, []
+    headers = {"timelimit": [limit.get("time_limit"), limit.get("soft_time_limit")]}
     if source == "annotation":
         app.conf.task_annotations = {"spin": limit}
         vars(app).pop("annotations", None)
     if source == "setting":
-        app.conf[f"task_{option}"] = SHORT
+        app.conf[f"task_{option}"] = seconds
         vars(app).pop("Task")  # a new base class reads the settings again
 
     @task(acks_late=True, **limit if source == "task" else {})
@@ -76,10 +78,52 @@ def test_limit_ends_a_busy_task_once(app, task, source, option, error):
         repeat()
         runs.append("not interrupted")
 
-    result = spin.apply_async(**limit if source == "call" else {})
+    result = spin.apply_async(**{"call": limit, "header": {"headers": headers}}.get(source, {}))
 
     assert len(drain()) == 1
     assert (type(result.result), runs, DeadLetter.objects.count()) == (error, [], 1)
+
+
+@pytest.mark.parametrize("option", ["soft_time_limit", "time_limit"])
+@pytest.mark.parametrize("text", ["300", " 300.5 ", "", "0", "inf"])
+def test_task_with_a_limit_as_text_retries_and_succeeds(task, option, text):
+    @task(bind=True, **{option: text})
+    def flaky(self):
+        if not self.request.retries:
+            raise self.retry(countdown=0)
+        return "done"
+
+    result = flaky.delay()
+    drain()
+
+    assert (result.result, DeadLetter.objects.count()) == ("done", 0)
+
+
+@pytest.mark.parametrize("option", ["soft_time_limit", "time_limit"])
+@pytest.mark.parametrize("text", ["5m", "nan"])
+def test_call_with_an_invalid_limit_is_refused(add, option, text):
+    with pytest.raises(ValueError, match=f"'{text}' is not a valid {option}: use a number"):
+        add.apply_async((1, 2), **{option: text})
+
+    assert not Message.objects.exists()
+
+
+@pytest.mark.parametrize("option", ["soft_time_limit", "time_limit"])
+def test_task_with_an_invalid_limit_waits_as_a_dead_letter(task, option):
+    runs = []
+    note = task(lambda: runs.append("ran"))
+    note.delay()
+    setattr(note, option, "5m")
+
+    drain()
+    letter = DeadLetter.objects.get()
+    assert (runs, letter.dead_letter_reason) == ([], "InvalidTimeLimit")
+    assert letter.dead_letter_description.startswith(f"'5m' is not a valid {option}")
+
+    setattr(note, option, "300")
+    DeadLetter.objects.redrive([letter.pk])
+    drain()
+    assert runs == ["ran"]
 
 
 @pytest.mark.parametrize(
