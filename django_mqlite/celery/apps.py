@@ -31,6 +31,7 @@ class CeleryConfig(AppConfig):
         groups.send_groups_together()
         register_extension(extension.CeleryExtension())
         register(checks.check_celery, "mqlite")
+        register(checks.check_deployment, "mqlite", deploy=True)
         pre_save.connect(loaddata.load_message, sender="django_mqlite.Message")
         pre_save.connect(loaddata.reserve_noted_id, sender="mqlite_celery.Record")
         post_migrate.connect(loaddata.finish_flush, sender=self)

@@ -4,6 +4,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from operator import methodcaller
 from threading import Event
 from typing import Any
 
@@ -26,12 +27,12 @@ from ..types import Completion
 from ..utils.foreign_code import get_logger
 from ..verbs.inspection.waiting import next_ring, poll_pause
 from . import chords
-from .callers import from_anywhere
+from .callers import as_broker
 from .envelope import CONTINUATION_FACTOR, as_text
 from .exceptions import NotSupported
 from .groups import collecting_group
 from .results import forget, put, stored_group, stored_results
-from .runs import current_run, write_records
+from .runs import TaskRun, current_run, write_records
 
 logger = get_logger("django_mqlite")
 
@@ -72,10 +73,10 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     ) -> None:
         store = partial(self._store, str(task_id), state, traceback, request)
         run = current_run.get()
-        if run is None or not run.is_in_body or state in (*states.READY_STATES, states.RETRY):
-            store(result)
-        else:
+        if run is not None and _is_report(run, state):
             _report(run.using, f"the state of task {task_id}", store, result)
+        else:
+            store(result)
 
     def _store(self, task_id: str, state: str, traceback: Any, request: Any, result: Any) -> None:
         meta = self._get_result_meta(result, state, traceback, request)
@@ -97,7 +98,11 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                     write_records(lambda rows: rows.delete("result", task_id))
                 return
             run.has_state = True
-            run.write_state(lambda rows: rows.put("result", task_id, value, self._keep_ms, state))
+        action = methodcaller("put", "result", task_id, value, self._keep_ms, state)
+        if run is not None and _is_report(run, state) and run.write_live(task_id, action):
+            return
+        if run is not None and task_id == run.request["id"]:
+            run.write_state(action)
         else:
             put("result", task_id, value, self._keep_ms, state)
 
@@ -204,7 +209,12 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                 yield task_id, meta
 
 
-@from_anywhere
+def _is_report(run: TaskRun, state: str) -> bool:
+    """Return whether the state comes from update_state(), and ends no task."""
+    return run.is_in_body and state not in (*states.READY_STATES, states.RETRY)
+
+
+@as_broker
 def _report(using: str, subject: str, store: Callable[[Any], None], meta: Any) -> None:
     """Store the state of update_state(), which only reports and so must not fail its task."""
     with optional_write(using, subject):
@@ -215,7 +225,7 @@ def _report(using: str, subject: str, store: Callable[[Any], None], meta: Any) -
             store(None)
 
 
-@from_anywhere
+@as_broker
 def _prepare_to_wait() -> None:
     using = Message.objects.database
     if in_callers_transaction(using):

@@ -1,17 +1,20 @@
-"""System checks of the project's Celery app. They query no database."""
+"""System checks of the project's Celery app, which query no database, and a related warning."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import celery
 from celery import Task
 from celery.backends.rpc import RPCBackend
+from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Error, Info, Warning
 from kombu import serialization
 
 from ..checks.settings import handlers_can_be_read
+from ..conf import get_settings
 from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import safe_repr
+from ..verbs.upkeep.retention import queues_without_bounds
 from .beat import read_entries, runs_own_beat
 from .envelope import limit_ms
 from .hooks import uncalled_hooks
@@ -28,6 +31,13 @@ from .settings import ineffective_settings, name_of
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
 
+FAILED_TASKS_ID = "mqlite.I004"
+KEEPS_FAILED_TASKS = "Failed Celery tasks are kept as dead letters until you delete them."
+LIMIT_FAILED_TASKS = (
+    "Set MQLITE['DLQ_MAX_AGE'], for example to '30d'. To keep them, add "
+    f"{FAILED_TASKS_ID!r} to SILENCED_SYSTEM_CHECKS."
+)
+
 LOCKING_BASES = ("QueueOnce", "Singleton")
 """The task classes of celery-once and celery-singleton, which acquire a lock in apply_async()."""
 
@@ -43,6 +53,40 @@ def check_celery(**_: Any) -> list[CheckMessage]:
     more = (_check_limits, _check_locks, _check_beat, _check_ignored)
     problems = (found for app in celery_apps() for check in checks + more for found in check(app))
     return list({problem.msg: problem for problem in problems}.values())
+
+
+def check_deployment(**_: Any) -> list[CheckMessage]:
+    """Report what an operator should know, although the project needs no change."""
+    apps = celery_apps() if handlers_can_be_read() else []
+    return list({note.msg: note for app in apps for note in _notes(app)}.values())
+
+
+def _notes(app: Any) -> Iterator[CheckMessage]:
+    if runs_own_beat(app):
+        yield Info(
+            "Workers do not send Celery's periodic tasks, because django_celery_beat is installed "
+            f"or {name_of(app, 'beat_scheduler')} is set.",
+            hint="Keep running `celery beat`. To let workers send beat_schedule instead, remove "
+            "that app and that setting.",
+            id="mqlite.I002",
+        )
+    if names := ineffective_settings(app, harmless=True):
+        yield Info(
+            f"These Celery settings are not needed with mqlite://: {', '.join(names)}.",
+            hint="They do no harm. Keep them if you may return to your old broker.",
+            id="mqlite.I003",
+        )
+    settings = get_settings()
+    if max(settings.dlq_max_age_ms, settings.dlq_max_count, settings.dlq_max_bytes) <= 0:
+        yield Info(KEEPS_FAILED_TASKS, hint=LIMIT_FAILED_TASKS, id=FAILED_TASKS_ID)
+
+
+def unlimited_failures(using: str, queues: Collection[str]) -> str | None:
+    """Return a warning for a worker's start if these queues have failed tasks that never expire."""
+    names = sorted(set(queues).intersection(queues_without_bounds(using)))
+    if not names or FAILED_TASKS_ID in django_settings.SILENCED_SYSTEM_CHECKS:
+        return None
+    return f"{KEEPS_FAILED_TASKS} These queues have some: {', '.join(names)}. {LIMIT_FAILED_TASKS}"
 
 
 def _check_unused(app: Any) -> Iterator[CheckMessage]:
@@ -180,15 +224,6 @@ def _check_modules(app: Any) -> Iterator[CheckMessage]:
 
 
 def _check_beat(app: Any) -> Iterator[CheckMessage]:
-    scheduler = name_of(app, "beat_scheduler")
-    if runs_own_beat(app):
-        yield Info(
-            "Workers do not send Celery's periodic tasks, because django_celery_beat is installed "
-            f"or {scheduler} is set.",
-            hint="Keep running `celery beat`, and add 'mqlite.I002' to SILENCED_SYSTEM_CHECKS. To "
-            "let workers send beat_schedule instead, remove that app and that setting.",
-            id="mqlite.I002",
-        )
     for key, error in read_entries(app)[1].items():
         yield Warning(
             f"Workers never run the entry {key.partition('(')[0]!r} of beat_schedule: {error}.",

@@ -17,6 +17,7 @@ from ..utils.validation import checked_text
 from ..verbs.discard import discard_rows
 from ..verbs.support.decorator import verb
 from . import store
+from .callers import as_broker
 from .runs import write
 from .sweep import sweep
 
@@ -48,4 +49,4 @@ def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
                 continue
             store.Records(connection, now).put("revoked", task_id, str(now), REVOCATION_MS)
         if discarded:
-            after_commit(using, partial(sweep, using, limit=discarded))
+            after_commit(using, partial(as_broker(sweep), using, limit=discarded))

@@ -4,6 +4,8 @@ from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
 from typing import Any
 
+from django.db import connections
+
 from ..extensions.base import Extension, ShutdownEvents
 from ..handlers import Handler
 from ..message import CELERY
@@ -13,8 +15,10 @@ from ..schedules import Schedule
 from .beat import beat_schedules
 from .catalog import known_tasks, signature_named
 from .envelope import request_of
+from .progress import progress_bar, read_report
 from .project import celery_apps, import_tasks, routed_queues
 from .queues import created_queues
+from .store import RETRIES
 
 
 class CeleryExtension(Extension):
@@ -30,6 +34,8 @@ class CeleryExtension(Extension):
     created_queues = staticmethod(created_queues)
     known_tasks = staticmethod(known_tasks)
     signature_named = staticmethod(signature_named)
+    progress_bar = staticmethod(progress_bar)
+    progress_report = staticmethod(read_report)
 
     def handler_of(self, message: Message) -> Handler:
         from .handler import handler_of  # noqa: PLC0415 - it imports both workers
@@ -44,6 +50,9 @@ class CeleryExtension(Extension):
         """Sort in Python, so that only the index of correlation ids fits the query."""
         tasks = Message.objects.using(using).filter(correlation_id__in=ids, content_type=CELERY)
         return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
+
+    def count_retries(self, using: str, queue: str) -> int:
+        return RETRIES.integer(connections[using], queue=queue) or 0
 
     def schedules(self) -> list[Schedule]:
         return list({schedule.name: schedule for schedule in beat_schedules().values()}.values())

@@ -18,7 +18,7 @@ from ..models import Message
 from ..transactions import write_transaction
 from ..transactions.rollbacks import write_despite_rollback
 from ..verbs.support.decorator import verb
-from .callers import from_anywhere, replace_dropped_connection
+from .callers import as_broker, from_anywhere, replace_dropped_connection
 from .project import is_broker_of
 from .writes import Send, make_writes
 
@@ -45,7 +45,7 @@ class Members:
         """Drop the tasks that a rollback would undo."""
         self._sends = [(send, lasts) for send, lasts in self._sends if lasts]
 
-    @from_anywhere
+    @as_broker
     def flush(self) -> None:
         """Store the collected tasks. Those that outlast a rollback have their own savepoint."""
         sends, self._sends, self._bytes = self._sends, [], 0

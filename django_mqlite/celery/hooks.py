@@ -8,11 +8,11 @@ from celery.utils.imports import symbol_by_name
 NEVER_SENT = (
     "beat_embedded_init", "eventlet_pool_apply", "eventlet_pool_postshutdown",
     "eventlet_pool_preshutdown", "eventlet_pool_started", "task_rejected", "task_unknown",
-    "worker_before_create_process",
 )  # fmt: skip
 
 ONLY_IN_CELERY_WORKER = (
     "after_setup_logger", "after_setup_task_logger", "heartbeat_sent", "setup_logging",
+    "worker_before_create_process",
 )  # fmt: skip
 
 

@@ -17,6 +17,7 @@ from celery.utils.nodenames import default_nodename
 from ..extensions.base import ShutdownEvents
 from ..logs import flush_sentry, stderr_handler
 from ..utils.foreign_code import get_logger
+from .beat import runs_own_beat
 from .hooks import hooks_for_celery_worker, plain_steps
 from .monitoring.nodes import Node, celery_worker, this_node
 from .project import celery_app, import_tasks, is_broker_of
@@ -70,6 +71,8 @@ def _in_prefork_child(worker: Any, shutdown: ShutdownEvents) -> Iterator[None]:
 def _in_runworker(app: Any, name: str, shutdown: ShutdownEvents) -> Iterator[None]:
     import_tasks(app)
     _log_by_default()
+    if runs_own_beat(app):
+        logger.info("workers do not send Celery's periodic tasks: keep running `celery beat`")
     worker = Worker(app, name)
     signals.celeryd_init.send(name, instance=worker, conf=app.conf, options={})
     _send_worker_init(worker)

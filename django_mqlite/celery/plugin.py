@@ -4,6 +4,7 @@ Every `celery` command in the environment imports this module through an entry p
 nothing else until the URL is used.
 """
 
+import os
 from importlib import import_module
 from typing import Any
 
@@ -11,6 +12,7 @@ import click
 import django
 from celery.app.backends import BACKEND_ALIASES
 from django.apps import apps
+from django.conf import ENVIRONMENT_VARIABLE, settings
 from django.core.exceptions import ImproperlyConfigured
 from kombu.transport import TRANSPORT_ALIASES
 
@@ -21,6 +23,13 @@ MODULES = {"Transport": "transport", "ResultBackend": "backend"}
 
 REFUSED_COMMANDS = ("amqp", "events", "flower", "list", "migrate")
 
+PROBES = ("inspect", "status")
+
+NO_SETTINGS = (
+    "mqlite:// keeps its queues in your Django project's database, so it needs the project's "
+    "settings. Name your Celery app, as in `celery -A proj`, or set DJANGO_SETTINGS_MODULE."
+)
+
 command = click.Command("mqlite", hidden=True)
 """The object that the entry point must name."""
 
@@ -28,7 +37,18 @@ command = click.Command("mqlite", hidden=True)
 def __getattr__(name: str) -> Any:
     if name not in MODULES:
         raise AttributeError(name)
-    _refuse_command()
+    subcommand = _subcommand()
+    if subcommand in REFUSED_COMMANDS:
+        raise SystemExit(
+            f"`celery {subcommand}` is not supported with mqlite://. Use the admin or "
+            "`manage.py mqlite` instead."
+        )
+    if not (settings.configured or os.environ.get(ENVIRONMENT_VARIABLE)):
+        raise (SystemExit if subcommand else ImproperlyConfigured)(NO_SETTINGS)
+    if not apps.loading and subcommand in PROBES:
+        from .probes import set_up_for_probe  # noqa: PLC0415 - it imports much of Django
+
+        set_up_for_probe()
     if not apps.loading:
         django.setup()
     if not apps.is_installed("django_mqlite.celery"):
@@ -38,11 +58,8 @@ def __getattr__(name: str) -> Any:
     return getattr(import_module(f"django_mqlite.celery.{MODULES[name]}"), name)
 
 
-def _refuse_command() -> None:
+def _subcommand() -> str | None:
+    """Return the command of the program `celery` that is running, or None in another program."""
     context = click.get_current_context(silent=True)
     root = context.find_root() if context else None
-    if root and root.command.name == "celery" and root.invoked_subcommand in REFUSED_COMMANDS:
-        raise SystemExit(
-            f"`celery {root.invoked_subcommand}` is not supported with mqlite://. Use the admin or "
-            "`manage.py mqlite` instead."
-        )
+    return root.invoked_subcommand if root and root.command.name == "celery" else None

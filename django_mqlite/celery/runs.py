@@ -20,15 +20,22 @@ from django.db.transaction import atomic
 from .. import timing
 from ..exceptions import MqliteError, TransactionLeftOpen
 from ..models import Message
-from ..transactions import in_callers_transaction, is_in_transaction, write_transaction
+from ..transactions import (
+    in_callers_transaction,
+    is_in_transaction,
+    would_hold_rows,
+    write_transaction,
+)
 from ..transactions.outages import limited_waits
+from ..transactions.own_connections import past_wrappers
 from ..transactions.rollbacks import write_despite_rollback
 from ..types import Completion, HandlerResult, Outcome
 from ..verbs.delivery.settle import Settlement
 from ..verbs.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
-from .callers import from_anywhere, reconnecting
+from .callers import as_broker, reconnecting
 from .envelope import without_continuations
 from .groups import collecting_group
+from .live_states import LiveStates
 from .project import celery_app, sends_on_rollback
 from .store import Records
 from .writes import Send, Write, hand_over, is_making_writes, make_writes
@@ -64,6 +71,7 @@ class TaskRun:
     """The rest of the chain. Before Celery 5.6, the tracer loses a link that it fails to send."""
     has_state: bool = False
     """True if the table may have an earlier state of the task, such as STARTED."""
+    live_states: LiveStates | None = None
     outcome: Outcome = field(default_factory=Completion)
     error: BaseException | None = None
     failure: CommitFailed | None = None
@@ -115,12 +123,32 @@ class TaskRun:
         settlement = Settlement(self.message, self.outcome, self.error)
         try:
             _refuse_open_transactions(self.using)
-            commit(settlement, partial(_write_end, settlement, writes) if writes else None)
+            write = partial(_write_end, settlement, writes) if writes else None
+            past_wrappers(connections[self.using], partial(commit, settlement, write))
         except (Error, MqliteError) as error:
             self.failure = CommitFailed(error)
             raise self.failure from error
 
-    @from_anywhere
+    def write_live(self, task_id: str, action: Callable[[Records], object]) -> bool:
+        """Store a state beside the task's transaction on PostgreSQL; return whether it was stored.
+
+        The state of a task that the transaction has sent must be rolled back with it.
+        """
+
+        def write_if_committed() -> bool:
+            with write_transaction(self.using):
+                is_own = task_id == self.request["id"]
+                is_stored = holds_lease(self.message) if is_own else _is_known(task_id)
+                if is_stored:
+                    action(records())
+            return is_stored
+
+        if not would_hold_rows(self.using):
+            return False
+        self.live_states = self.live_states or LiveStates(self.using, self.message.delivery.thread)
+        return retrying(self.message, partial(self.live_states.write, write_if_committed))
+
+    @as_broker
     def write_state(self, action: Callable[[Records], object]) -> None:
         """Store a state of the task. After a lost lease, it would replace the task's end."""
 
@@ -134,6 +162,10 @@ class TaskRun:
         else:
             # The Ignore that often follows rolls back the task's atomic().
             write_despite_rollback(self.using, partial(retrying, self.message, write_if_held), self)
+
+
+def _is_known(task_id: str) -> bool:
+    return bool(records().messages(task_id) or records().results([task_id]))
 
 
 def _write_end(settlement: Settlement, writes: list[Write], now: int) -> None:
@@ -170,14 +202,14 @@ def running(run: TaskRun | None) -> Iterator[None]:
         current_run.reset(token)
 
 
-@from_anywhere
+@as_broker
 def read(query: Callable[[], T]) -> T:
     """Run a query. The server may have closed the connection during a long task."""
     run = current_run.get()
     return reconnecting(query) if run is None else retrying(run.message, query)
 
 
-@from_anywhere
+@as_broker
 def write(action: Write, app: Any = None, on_rollback: bool | None = None) -> None:
     """Make a write now, with its group, or with the completion of a task that is ending.
 

@@ -30,6 +30,17 @@ EFFECTIVE = frozenset({
     "worker_task_log_format", "broker_connection_retry", "broker_connection_retry_on_startup",
 })  # fmt: skip
 
+BROKER_TUNING = (
+    "broker_", "control_", "event_", "redis_", "result_backend_", "result_chord_", "task_publish_",
+    "result_compression", "result_exchange", "result_persistent", "task_compression",
+    "task_default_delivery_mode", "task_default_queue_type", "task_create_missing_queue_",
+    "worker_cancel_long_running_tasks_on_connection_loss", "worker_detect_quorum_queues",
+    "worker_disable_prefetch", "worker_enable_prefetch_", "worker_eta_task_limit",
+    "worker_lost_wait", "worker_pool_putlocks", "worker_prefetch_multiplier",
+    "worker_proc_alive_timeout", "worker_state_db", "worker_timer",
+)  # fmt: skip
+"""The beginnings of the settings that tune a broker or Celery's pool. No task depends on them."""
+
 NAMES = (*DEFAULTS, "result_backend_thread_safe", "task_send_on_rollback")
 """Celery's settings, one that has no default there, and that of this app."""
 
@@ -83,13 +94,18 @@ def _keys_of(app: Any, setting: str) -> list[str]:
     return [key for source in app.conf.maps[:-1] for key in spellings if key in source]
 
 
-def ineffective_settings(app: Any) -> list[str]:
-    """Return the names of the project's settings that change nothing. They contain no values."""
+def ineffective_settings(app: Any, *, harmless: bool = False) -> list[str]:
+    """Return the names of the project's settings that change nothing. They contain no values.
+
+    They are either the `harmless` ones of BROKER_TUNING, or the others.
+    """
     others = ["beat_"]
     if not str(app.conf.result_backend or SCHEME).startswith(SCHEME):
         others += [group for group in GROUPS if group not in CORE]
     names = []
     for key, name in _given_settings(app).items():
+        if name.startswith(BROKER_TUNING) != harmless:
+            continue
         if name == "broker_transport_options":
             options = (app.conf.broker_transport_options or {}).keys() - REDIS_PRIORITIES
             names += [f"{key}[{option!r}]" for option in options]

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
-from ..message import CELERY
+from ..message import CELERY, CELERY_RETRY
 from ..store.statement import Connection, Statement
 from ..types import NewMessage
 
@@ -33,6 +33,17 @@ IS_OF_TASK = "correlation_id = %(name)s AND content_type || '' = %(type)s"
 OF_TASK = f"FROM mqlite_messages WHERE {IS_OF_TASK}"
 
 MESSAGES = Statement(f"SELECT id, state {OF_TASK}")
+
+MAX_COUNTED = 20_000
+"""The scheduled messages of a queue among which retries are counted; each row has to be read."""
+
+RETRIES = Statement(f"""
+    SELECT count(*)
+      FROM (SELECT delivery_count, reply_to FROM mqlite_messages
+             WHERE queue = %(queue)s AND state = 'scheduled'
+             ORDER BY visible_at LIMIT {MAX_COUNTED}) AS next
+     WHERE delivery_count = 0 AND reply_to = '{CELERY_RETRY}'
+""")
 
 RESULT = Statement(f"""
     SELECT id, CAST(result AS TEXT) {OF_TASK} AND result IS NOT NULL AND kept_until + 0 > %(now)s

@@ -1,5 +1,6 @@
 """Celery's tracer, with hooks at the end of a task's body and where its outcome is stored."""
 
+import logging
 from collections.abc import Callable
 from functools import partial, wraps
 from inspect import iscoroutine
@@ -12,6 +13,7 @@ from celery.app import trace
 from celery.app.task import Context, Task
 from celery.backends.base import DisabledBackend
 from celery.utils.functional import arity_greater, maybe_list
+from celery.utils.time import maybe_iso8601, maybe_make_aware
 from celery.worker import strategy
 from celery.worker.request import Request
 
@@ -47,10 +49,25 @@ def trace_run(run: TaskRun) -> Any:
             setattr(backend, hook.__name__, partial(hook, backend))
         if is_external(backend):  # like Celery's worker, do not subscribe to the results of others
             backend.on_task_call = lambda *_: None
-    strategy.logger.info("Task %s[%s] received", task.name, printable(request["id"]))
+    if strategy.logger.isEnabledFor(logging.INFO):
+        _log_received(run)
     if signals.task_received.receivers:
         _send_received(run)
     return _tracer_of(task)(request["id"], request["args"], request["kwargs"], request)
+
+
+def _log_received(run: TaskRun) -> None:
+    """Log as Celery does. A project may change the text, and its handlers may read `data`."""
+    request = run.request
+    eta = maybe_iso8601(request.get("eta"))
+    data = {
+        "id": printable(request["id"]),
+        "name": printable(request.get("shadow") or run.task.name),
+        "args": request.get("argsrepr", ""),
+        "kwargs": request.get("kwargsrepr", ""),
+        "eta": eta and maybe_make_aware(eta, run.task.app.timezone),
+    }
+    strategy.logger.info(trace.LOG_RECEIVED, data, extra={"data": data})
 
 
 def _send_received(run: TaskRun) -> None:
@@ -101,6 +118,8 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
             result = call_within_limits(run, partial(call, task, *args, **kwargs))
         finally:
             run.is_in_body, run.is_collecting = False, True
+            if run.live_states is not None:
+                run.live_states.close()
         run.links = list(task.request.chain or ())
         if iscoroutine(result):
             result.close()

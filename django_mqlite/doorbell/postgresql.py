@@ -32,6 +32,7 @@ from ..store.postgresql.transactions import (
     notify_waiting,
 )
 from ..transactions import vendor_module
+from ..transactions.own_connections import past_wrappers
 from ..transactions.reused_cursor import is_direct, session_id
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def ring(connection: "DatabaseWrapper") -> None:
     """Notify the processes that listen."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            notify(connection)
+            past_wrappers(connection, partial(notify, connection))
 
 
 AWAITED_FOR = 10.0
@@ -71,7 +72,7 @@ def announce_waiting(connection: "DatabaseWrapper") -> None:
     """Notify the workers that this process waits for results."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            notify_waiting(connection)
+            past_wrappers(connection, partial(notify_waiting, connection))
 
 
 def is_awaited(connection: "DatabaseWrapper") -> bool:
@@ -82,7 +83,7 @@ def is_awaited(connection: "DatabaseWrapper") -> bool:
 def ring_results(connection: "DatabaseWrapper") -> None:
     """Notify the processes that wait for results."""
     with contextlib.suppress(Error):
-        notify_results(connection)
+        past_wrappers(connection, partial(notify_results, connection))
 
 
 MUTE_AFTER = 0.1

@@ -91,6 +91,18 @@ class Extension:
         """Find tasks whose ids are not message ids; return (number, id, state, queue) in order."""
         return ()
 
+    def count_retries(self, using: str, queue: str) -> int:
+        """Count the scheduled messages without a delivery that repeat a failed task."""
+        return 0
+
+    def progress_bar(self, result: Any, token: Any) -> Any:
+        """Return what progress.reports.follow() does, or None if the result is not its own."""
+        return None
+
+    def progress_report(self, token: Any) -> Any:
+        """Return the Report for a token that progress_bar() has returned."""
+        raise NotImplementedError
+
     def prepare_call(self, schedule: Schedule) -> "Enqueue":
         """Check a schedule's call and return its enqueue function. Task backend only."""
         raise NotImplementedError

@@ -10,7 +10,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from ..limits import Bucket, KeyLimits, QueueLimits
-from ..message import LAST_VISIBLE_AT
+from ..message import CELERY_RETRY, LAST_VISIBLE_AT
 from ..timing import EPOCH, epoch_ms, moment
 from ..types import State
 
@@ -38,9 +38,15 @@ def state_label(state: str) -> str:
     return str(STATES[State(state)]) if state in STATES else state
 
 
+def is_retrying(message: "Message") -> bool:
+    """Return whether the message waits for a retry. Celery's retry() sends a new message."""
+    is_scheduled = message.state == State.SCHEDULED
+    return is_scheduled and (message.delivery_count > 0 or message.reply_to == CELERY_RETRY)
+
+
 def listed_state_label(message: "Message") -> str:
     """Return the state for a list, or that the message waits for a retry or behind another one."""
-    if message.state == State.SCHEDULED and message.delivery_count:
+    if is_retrying(message):
         return _("retrying")
     if message.state == State.ACTIVE and message.blocked:
         return _("blocked")

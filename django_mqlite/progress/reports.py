@@ -1,17 +1,19 @@
 """Find the message of a call and report its progress, without loading its body."""
 
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 from uuid import UUID
 
 from django.db.models import QuerySet
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from ..extensions import workflow_extensions
+from ..extensions.tasks import extension_for
 from ..formatting import escape_bidi
-from ..message import TASK
+from ..message import CELERY, TASK
 from ..message.typed_json import plain_value
 from ..models import Message
+from ..timing import epoch_ms
 from ..types import State
 from ..utils.error_text import stored_failures
 from ..utils.validation import checked_text
@@ -55,11 +57,27 @@ def new_report(status: str, percent: int | None = None, **facts: Any) -> Report:
     )
 
 
-def find_call(result: Any) -> Message | None:
-    """Return the message of a TaskResult, or the newest one with this result id, or None.
+def follow(result: Any, token: ProgressToken) -> ProgressToken | Report:
+    """Return the token completed for a result or its id, or a report if there is nothing to poll.
 
     Raises ValueError for an id that tasks of several queues have, and TypeError for other values.
     """
+    is_id = isinstance(result, str | UUID)
+    is_result = hasattr(result, "task") and hasattr(result, "enqueued_at")
+    if (is_id or is_result) and (call := _find_call(result)):
+        return token._replace(number=call.pk, enqueued_at=epoch_ms(call.enqueued_at))
+    if (celery := extension_for(CELERY)) and (bar := celery.progress_bar(result, token)):
+        return cast("ProgressToken | Report", bar)
+    if is_id or is_result:
+        return new_report("unknown")
+    raise TypeError(
+        "{% mqlite_progress %} takes the TaskResult of a Django task, a workflow or a batch, the "
+        f"AsyncResult of a Celery task, or an id, not a value of type {type(result).__name__}."
+    )
+
+
+def _find_call(result: Any) -> Message | None:
+    """Return the message of a TaskResult, or the newest one with this result id, or None."""
     if isinstance(result, str | UUID):
         calls = _calls_with_id(str(result))
         if len({call.queue for call in calls}) > 1:
@@ -67,14 +85,9 @@ def find_call(result: Any) -> Message | None:
                 f"Tasks of several queues have the id {result!r}: pass the TaskResult to "
                 "{% mqlite_progress %}, or give each call its own message_id."
             )
-    elif hasattr(result, "task") and hasattr(result, "enqueued_at"):
+    else:
         origin = result.task.queue_name, result.enqueued_at
         calls = [c for c in _calls_with_id(result.id) if (c.queue, c.enqueued_at) == origin]
-    else:
-        raise TypeError(
-            "{% mqlite_progress %} takes the TaskResult of a Django task, a workflow or a batch, "
-            f"or its id, not a value of type {type(result).__name__}."
-        )
     return max(calls, key=lambda call: call.pk, default=None)
 
 
@@ -93,7 +106,9 @@ def _tasks() -> QuerySet[Message]:
 
 
 def read_report(token: ProgressToken) -> Report:
-    """Return the report of the token's call, with one query, or two for a batch."""
+    """Return the report of the token's call, with one query, or two for a batch or Celery."""
+    if token.celery_id and (celery := extension_for(CELERY)):
+        return cast("Report", celery.progress_report(token))
     columns = ["state", "delivery_count", "uncounted_retries", "properties", "progress"]
     if token.show_result:
         columns += ["result"]

@@ -12,7 +12,7 @@ SALT = "django_mqlite.progress"
 class ProgressToken(NamedTuple):
     """A call, and the facts about it that the holder may read. Times are in epoch milliseconds.
 
-    The result's id is left out: it need not be unique, and may be derived from the arguments.
+    A Django task's id is left out: it need not be unique, and may be derived from the arguments.
     """
 
     number: int
@@ -22,6 +22,8 @@ class ProgressToken(NamedTuple):
     language: str | None
     show_result: bool
     show_error: bool
+    celery_id: str = ""
+    """The id of a Celery task, which has a new message for each retry."""
 
     @property
     def has_expired(self) -> bool:

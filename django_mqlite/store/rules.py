@@ -1,6 +1,6 @@
 """The numbers, conditions and column lists that every store uses."""
 
-from ..message import CELERY, TASK
+from ..message import CELERY, CELERY_RETRY, TASK
 from ..message.task_properties import REPLY_TO
 from ..types import TEXT_OPTIONS, WORKER_TOKEN
 
@@ -45,6 +45,9 @@ CRASHED_AGAIN = "m.delivery_count > 1 AND m.error_class = 'WorkerDied'"
 
 TASK_TYPES = f"('{TASK}', '{CELERY}')"
 """The content types of the messages whose subject names a task."""
+
+IS_RETRY = f"(delivery_count > 0 OR reply_to = '{CELERY_RETRY}')"
+"""The condition that a scheduled message waits for a retry. Celery's retry() sends a new one."""
 
 TAKES_TURNS = "(fair OR max_in_flight_per_key > 0 OR key_rate_count > 0)"
 """The condition that a queue's messages take turns: see common/turns.py."""

@@ -12,7 +12,7 @@ from django.utils.html import format_html
 from django.utils.translation import get_language
 
 from .. import timing
-from ..progress.reports import find_call, new_report, read_report
+from ..progress.reports import follow, read_report
 from ..progress.tokens import ProgressToken
 
 register = Library()
@@ -29,22 +29,20 @@ def mqlite_progress(
     max_age: timing.Duration = "1d",
     script: bool = True,
 ) -> dict[str, Any]:
-    """Render a progress bar for a TaskResult or its id, and nothing for None or ""."""
+    """Render a progress bar for a task's result or its id, and nothing for None or ""."""
     _check_switches(show_result=show_result, show_error=show_error, script=script)
     if result in (None, ""):
         return {}
-    if (call := find_call(result)) is None:
-        url, report = "", new_report("unknown")
-    else:
-        token = ProgressToken(
-            number=call.pk,
-            enqueued_at=timing.epoch_ms(call.enqueued_at),
-            expires_at=timing.now_ms() + timing.milliseconds(max_age, "max_age", minimum=1),
-            language=get_language(),
-            show_result=bool(show_result),
-            show_error=bool(show_error),
-        )
-        url, report = _url(token), read_report(token)
+    options = ProgressToken(
+        number=0,
+        enqueued_at=0,
+        expires_at=timing.now_ms() + timing.milliseconds(max_age, "max_age", minimum=1),
+        language=get_language(),
+        show_result=bool(show_result),
+        show_error=bool(show_error),
+    )
+    bar = follow(result, options)
+    url, report = (_url(bar), read_report(bar)) if isinstance(bar, ProgressToken) else ("", bar)
     return {
         "url": url,
         "label": label,

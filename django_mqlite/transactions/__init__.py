@@ -33,6 +33,7 @@ from .own_connections import (
 )
 
 __all__ = [
+    "SHORT_LOCK_TIMEOUT",
     "VENDORS",
     "TransactionConflict",
     "after_commit",

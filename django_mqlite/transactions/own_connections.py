@@ -1,10 +1,10 @@
 """The queue's own connections, which the project's code cannot hold up."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from django.conf import settings
 from django.db import Error, connections
@@ -12,6 +12,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
 from ..connection_state import state_of
+
+T = TypeVar("T")
 
 SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
@@ -79,6 +81,31 @@ def without_tracing(connection: BaseDatabaseWrapper) -> Iterator[None]:
     finally:
         for name in added:
             del attributes[name]
+
+
+class _OwnWrappers(list[Any]):
+    """A connection's execute wrappers, of which Django's cursor calls only this package's.
+
+    The others stay in the list, or a receiver of connection_created would add its own again.
+    """
+
+    def __reversed__(self) -> Iterator[Any]:
+        return filter(_is_own, super().__reversed__())
+
+
+def _is_own(wrapper: Any) -> bool:
+    function = getattr(wrapper, "func", wrapper)  # that of a partial
+    return str(getattr(function, "__module__", "")).startswith("django_mqlite.")
+
+
+def past_wrappers(connection: BaseDatabaseWrapper, query: Callable[[], T]) -> T:
+    """Call `query` without the project's execute wrappers, which may forbid unknown statements."""
+    wrappers = connection.execute_wrappers
+    connection.execute_wrappers = _OwnWrappers(wrappers)
+    try:
+        return query()
+    finally:
+        wrappers[:], connection.execute_wrappers = connection.execute_wrappers, wrappers
 
 
 @contextmanager

@@ -10,6 +10,7 @@ The receipt is written with the task, because the caller may change its role or 
 """
 
 from collections.abc import Callable, Hashable
+from functools import partial
 from itertools import takewhile
 from typing import Any
 from uuid import uuid4
@@ -25,7 +26,7 @@ from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
 from .outages import may_have_committed
-from .own_connections import second_connection, short_lock_waits
+from .own_connections import past_wrappers, second_connection, short_lock_waits
 
 logger = get_logger("django_mqlite")
 
@@ -140,7 +141,7 @@ class PendingWrites:
             self._unwritten.update(self._writes)
         elif self._writes and not connection.in_atomic_block:
             if connection.vendor == "postgresql":
-                limit_wait_for_commit(connection)
+                past_wrappers(connection, partial(limit_wait_for_commit, connection))
             self._is_commit_unanswered = True
         try:
             type(connection).commit(connection)
@@ -169,17 +170,21 @@ class PendingWrites:
             connection.set_autocommit(*args, **options)
         finally:
             if self._receipt and self._is_commit_unanswered:
-                is_committed = not _was_rolled_back(connection.alias, self._receipt)
+                outcome = partial(_was_rolled_back, connection.alias, self._receipt)
+                is_committed = not past_wrappers(connection, outcome)
             for key in [] if self._is_in_test_case else list(self._writes):
                 if not is_committed or key in self._unwritten:
                     self._repeat(key)
 
     def _repeat(self, key: Hashable, *, with_receipt: bool = False) -> None:
-        self._unwritten.discard(key)
-        try:
+        def write() -> None:
             with transaction.atomic(self._connection.alias):
                 self._writes[key][1]()
                 if with_receipt:
                     self._write_receipt()
+
+        self._unwritten.discard(key)
+        try:
+            past_wrappers(self._connection, write)
         except Exception:  # the error that has caused the rollback must reach the caller
             logger.exception("a task or its state was rolled back and could not be stored again")

@@ -29,6 +29,7 @@ from ..types import (
     QueueConfig,
     QueueOverview,
     QueueStats,
+    State,
     WorkerRecord,
 )
 from ..utils.foreign_code import get_logger, safe_repr
@@ -220,7 +221,8 @@ class QueueVerbs(Verbs[M]):
     @verb
     def stats(self) -> list[QueueStats]:
         """Return the number of messages per state for every queue, sorted by queue name."""
-        return self._store.queues.queue_stats(now=timing.now_ms())
+        all_stats = self._store.queues.queue_stats(now=timing.now_ms())
+        return [_with_retries(self.database, stats) for stats in all_stats]
 
     astats = async_twin(stats)
 
@@ -231,7 +233,7 @@ class QueueVerbs(Verbs[M]):
         stats = self._store.queues.stats_of(name, now=timing.now_ms())
         if stats is None:
             raise QueueNotFound(name, self._store.queues.queue_names())
-        return stats
+        return _with_retries(self.database, stats)
 
     astats_of = async_twin(stats_of)
 
@@ -410,3 +412,11 @@ def _keep_tokens(
         return
     rate = config.rate
     store.limits.write_bucket(name, None if rate is None else bucket.with_rate(rate))
+
+
+def _with_retries(using: str, stats: QueueStats) -> QueueStats:
+    """Add the retries that are new messages, which the store counts only as scheduled."""
+    if (scheduled := stats.counts[State.SCHEDULED]) == stats.retrying:
+        return stats
+    retries = sum(app.count_retries(using, stats.queue) for app in extensions.values())
+    return replace(stats, retrying=min(stats.retrying + retries, scheduled))

@@ -12,17 +12,19 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
 from django_mqlite import models
+from django_mqlite.celery.checks import unlimited_failures
 from django_mqlite.celery.settings import EFFECTIVE, NAMES, ineffective_settings
 from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.extensions.tasks import queues_of_backends, required_queues
+from django_mqlite.testing import drain
 
 pytestmark = pytest.mark.any_database
 
 
-def messages(databases=()):
+def messages(databases=(), deploy=False):
     """Return the text and the hint of each message by id, without those about the database file."""
     texts = {}
-    for found in run_checks(tags=["mqlite"], databases=databases):
+    for found in run_checks(tags=["mqlite"], databases=databases, include_deployment_checks=deploy):
         if (id := found.id.removeprefix("mqlite.")) not in ("W001", "W008"):
             texts[id] = f"{texts.get(id, '')}{found.msg} {found.hint}\n"
     return texts
@@ -42,6 +44,10 @@ def project(app, settings):
         return created
 
     return project
+
+
+def unneeded():
+    return messages(deploy=True)["I003"].partition("mqlite://: ")[2].split(". They")[0].split(", ")
 
 
 def ineffective():
@@ -67,6 +73,45 @@ def test_correct_project_passes_every_check(project, settings, tasks):
     models.Queue.objects.sync()
 
     assert messages(databases=["default"]) == {}
+
+
+def test_project_that_needs_no_change_gets_notes_only_for_deployment(project):
+    project(
+        CELERY_BEAT_SCHEDULER="redbeat.RedBeatScheduler",
+        CELERY_WORKER_PREFETCH_MULTIPLIER=1,
+        CELERY_BROKER_TRANSPORT_OPTIONS={"visibility_timeout": 3600},
+        CELERY_TASK_SOFT_TIME_LIMIT="300",
+    )
+
+    notes = messages(deploy=True)
+
+    assert messages() == {}
+    assert "Keep running `celery beat`" in notes["I002"]
+    assert "CELERY_WORKER_PREFETCH_MULTIPLIER" in notes["I003"]
+    assert "Set MQLITE['DLQ_MAX_AGE']" in notes["I004"]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"MQLITE": {"DLQ_MAX_AGE": "30d"}},
+        {"MQLITE": {"DLQ_MAX_COUNT": 100}},
+        {"MQLITE": {"QUEUES": {"celery": {"dlq_max_age": "1d"}}}},
+        {"SILENCED_SYSTEM_CHECKS": ["mqlite.I004"]},
+    ],
+)
+def test_failed_tasks_are_reported_until_the_project_decides(fail, settings, change):
+    assert unlimited_failures("default", ["celery"]) is None
+    fail.delay()
+    drain()
+    assert "These queues have some: celery." in unlimited_failures("default", ["celery"])
+    assert unlimited_failures("default", ["other"]) is None
+
+    for name, value in change.items():
+        setattr(settings, name, value)
+    models.Queue.objects.sync()
+
+    assert unlimited_failures("default", ["celery"]) is None
 
 
 def test_checks_make_no_query(app, add, django_assert_num_queries):
@@ -98,16 +143,15 @@ def test_ineffective_settings_are_listed_without_values(project):
         CELERY_BROKER_TRANSPORT_OPTIONS={"visibility_timeout": "secret", "priority_steps": [0]},
     ).conf.task_compression = "gzip"
 
-    assert ineffective() == [
+    assert ineffective() == ["CELERY_TASK_ACK_LATE", "CELERY_TIMEZOEN"]
+    assert unneeded() == [
         "CELERYD_STATE_DB",
         "CELERY_BROKER_TRANSPORT_OPTIONS['visibility_timeout']",
         "CELERY_REDIS_PASSWORD",
-        "CELERY_TASK_ACK_LATE",
-        "CELERY_TIMEZOEN",
         "CELERY_WORKER_PREFETCH_MULTIPLIER",
         "task_compression",
     ]
-    assert "secret" not in str(messages())
+    assert "secret" not in str(messages(deploy=True))
 
 
 def test_old_names_are_listed_as_the_project_spells_them(project):
@@ -119,14 +163,14 @@ def test_old_names_are_listed_as_the_project_spells_them(project):
         CELERY_TASK_TIME_LIMIT=5,  # read only with a namespace
     )
 
-    assert ineffective() == ["BROKER_HEARTBEAT", "CELERY_TASK_TIME_LIMIT"]
+    assert (unneeded(), ineffective()) == (["BROKER_HEARTBEAT"], ["CELERY_TASK_TIME_LIMIT"])
 
 
 def test_settings_of_a_module_are_listed(app):
     module = SimpleNamespace(broker_url="mqlite://", broker_heartbeat=1, task_rutes={}, os=None)
     Celery(config_source=module)
 
-    assert ineffective() == ["broker_heartbeat", "task_rutes"]
+    assert (unneeded(), ineffective()) == (["broker_heartbeat"], ["task_rutes"])
 
 
 def test_settings_of_another_backend_and_of_beat_take_effect(project):
@@ -137,7 +181,8 @@ def test_settings_of_another_backend_and_of_beat_take_effect(project):
         CELERY_BEAT_MAX_LOOP_INTERVAL=5,
     )
 
-    assert list(messages()) == ["I002"]
+    assert messages() == {}
+    assert messages(deploy=True).keys() & {"I002", "I003"} == {"I002"}
 
 
 def test_effective_settings_exist():
@@ -168,7 +213,6 @@ FANOUT = Queue("all", Exchange("all", "fanout"))
         ("IMPORTS", ["no_such_module"], "W013", "no_such_module"),
         ("BEAT_SCHEDULE", {"fast": {"task": "a", "schedule": 0.1}}, "W041", "'fast'"),
         ("BEAT_SCHEDULE", {"empty": None}, "W041", "'empty'"),
-        ("BEAT_SCHEDULER", "redbeat.RedBeatScheduler", "I002", "Keep running `celery beat`"),
     ],
 )
 def test_unusable_setting_is_reported_alone(project, setting, value, id, text):

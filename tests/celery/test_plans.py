@@ -59,6 +59,7 @@ EXPECTED = {
     "PARTS": {BY_NAME, BY_MEMBER},
     "RESULT": {BY_MEMBER, BY_TASK},
     "RESULTS": {BY_MEMBER, BY_TASK},
+    "RETRIES": {"INDEX mqlite_messages_scheduled (queue=?)"},
     "TAKE": {BY_MEMBER},
 }
 

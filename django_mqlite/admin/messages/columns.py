@@ -55,7 +55,7 @@ CONTENT = (*ERRORS, "listed_result", "shown_progress")
 """The columns that can quote the body."""
 
 FIELDS = {
-    "listed_state": ("state", "blocked", "delivery_count"),
+    "listed_state": ("state", "blocked", "delivery_count", "reply_to"),
     "short_subject": ("subject", "content_type"),
     "listed_group": ("group_id",),
     "listed_reason": ("dead_letter_reason",),

@@ -20,6 +20,7 @@ from ...formatting import (
     format_duration,
     format_time,
     is_debounced,
+    is_retrying,
     listed_state_label,
 )
 from ...formatting.message_fields import Section, View, shown_fields
@@ -105,9 +106,8 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("state"))
     def shown_state(self, message: Message) -> str:
-        is_retrying = message.state == State.SCHEDULED and message.delivery_count
         is_blocked = message.state == State.ACTIVE and message.blocked
-        state = "held" if is_retrying or is_blocked else message.state
+        state = "held" if is_retrying(message) or is_blocked else message.state
         return badge(listed_state_label(message), state)
 
     @admin.display(description=_("group id"))

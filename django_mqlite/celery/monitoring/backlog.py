@@ -16,7 +16,7 @@ from ...transactions import yield_to_other_writers
 from ...types import State
 from ...verbs.support.batches import BATCH
 from .. import envelope
-from ..callers import from_anywhere
+from ..callers import as_broker
 from ..models import Record
 from ..project import stored_name
 from ..runs import read
@@ -81,7 +81,7 @@ class Backlog:
 
         return read(items)
 
-    @from_anywhere
+    @as_broker
     def purge(self, name: str) -> int:
         """Delete the tasks that are waiting now; return their number."""
         ids, count = list(_waiting(name).values_list("pk", flat=True)), 0

@@ -23,6 +23,7 @@ from ...utils.foreign_code import get_logger
 from .. import envelope
 from ..control import request_revocation
 from ..exceptions import NotSupported
+from ..probes import load_project
 from ..project import celery_app, import_tasks, stored_name
 from ..results import is_storable
 from ..runs import read, write_records
@@ -157,14 +158,17 @@ class Inspection:
         main = self._workers.get(first.get("worker", ""))
         pools = [part for part in self.parts if part["pool"]]
         pooled = {worker.worker for part in pools for worker in part["workers"]}
-        slots = sum(part["pool"]["max-concurrency"] for part in pools)
-        slots += sum(worker.slots for name, worker in self._workers.items() if name not in pooled)
+        unpooled = sum(worker.slots for name, worker in self._workers.items() if name not in pooled)
+        slots = unpooled + sum(part["pool"]["max-concurrency"] for part in pools)
+        prefetch = sum(
+            part["pool"]["max-concurrency"] * part.get("multiplier", 1) for part in pools
+        )
         pids = sorted({pid for part in self.parts for pid, _ in _slots_of(part)})
         return {
             "broker": {"transport": "mqlite"},
             "pid": main.pid if main else first["process"]["pid"],
             "pool": {**first["pool"], "max-concurrency": slots, "processes": pids},
-            "prefetch_count": slots,
+            "prefetch_count": unpooled + prefetch,
             "total": sum((Counter(part["total"]) for part in self.parts), Counter[str]()),
             "uptime": max(0, timing.now_ms() - first["started_at"]) // 1000,
         }
@@ -221,6 +225,7 @@ def _attributes(task: str, stored: dict[str, str], names: Any) -> list[tuple[str
     """Return attributes of a task. A node stores the usual ones; others come from this process."""
     if not names:
         return list(stored.items())
+    load_project()
     import_tasks(app := celery_app())
     return [(name, stored.get(name) or getattr(app.tasks.get(task), name, None)) for name in names]
 

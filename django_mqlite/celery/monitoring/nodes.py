@@ -81,6 +81,7 @@ class Node:
             "started_at": timing.now_ms(),
             "queues": [queue.as_dict(recurse=True) for queue in queues],
             "pool": pool or {},
+            "multiplier": int(consumer.controller.prefetch_multiplier or 0) if pool else 1,
             "commands": list(custom_commands()),
             "tasks": {name: _attributes(task) for name, task in consumer.app.tasks.items()},
         }

@@ -7,7 +7,7 @@ from io import BytesIO
 from typing import Any
 
 from django_mqlite.conf import get_settings
-from django_mqlite.formatting import is_debounced, listed_state_label, short_error
+from django_mqlite.formatting import is_debounced, is_retrying, listed_state_label, short_error
 from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
 from django_mqlite.message.mail import MAIL, masked_mail, recipients_of
@@ -81,8 +81,9 @@ Value = Callable[[Message], object]
 
 def _marked_state(message: Message) -> Marked:
     """Return the state in its color."""
-    is_retrying = message.state == State.SCHEDULED and message.delivery_count
-    level = ERROR if message.state == State.DEAD_LETTERED else WARNING if is_retrying else ""
+    level = (
+        ERROR if message.state == State.DEAD_LETTERED else WARNING if is_retrying(message) else ""
+    )
     return Marked(listed_state_label(message), level)
 
 

@@ -93,7 +93,7 @@ def _page(options: Options) -> Page:
 def _list(options: Options, output: Output) -> None:
     messages = Message.objects.db_manager(options["database"])
     stored, page = messages.using(messages.database), _page(options)
-    by_id = stored.only(*SUMMARY, "content_type").in_bulk(page.ids)
+    by_id = stored.only(*SUMMARY, "content_type", "reply_to").in_bulk(page.ids)
     rows = [by_id[id] for id in page.ids if id in by_id]
     if not output.as_json:
         attach_waits(messages.database, rows)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ...message.mail import MAIL
 from ..common import find as common
 from ..rows import Criteria, MessageRow, PageCursor
-from ..rules import TASK_TYPES
+from ..rules import IS_RETRY, TASK_TYPES
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 
@@ -20,7 +20,7 @@ MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s::text)
            AND (%(queue)s::text IS NULL OR queue = %(queue)s)
            AND (%(group)s::text IS NULL OR group_id = %(group)s)
            AND (%(state)s::text IS NULL OR state = %(state)s
-                OR %(state)s = 'retrying' AND state = 'scheduled' AND delivery_count > 0
+                OR %(state)s = 'retrying' AND state = 'scheduled' AND {IS_RETRY}
                 OR %(state)s = 'blocked' AND state = 'active' AND blocked)"""
 
 MANY = 2_000
@@ -128,10 +128,10 @@ class Find(PostgreSQL, common.Find):
     """)
 
     # Served by mqlite_messages_scheduled (queue, visible_at, id), which includes delivery_count.
-    RETRYING_IDS = Statement("""
+    RETRYING_IDS = Statement(f"""
         SELECT id FROM mqlite_messages
          WHERE (%(queue)s::text IS NULL OR queue = %(queue)s)
-           AND state = 'scheduled' AND delivery_count > 0
+           AND state = 'scheduled' AND {IS_RETRY}
            AND id >= CAST(%(first)s AS bigint) AND id < CAST(%(end)s AS bigint)
          ORDER BY queue, visible_at, id
          LIMIT %(limit)s OFFSET %(position)s

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ...message.mail import MAIL
 from ..common import find as common
 from ..rows import MessageRow
-from ..rules import TASK_TYPES
+from ..rules import IS_RETRY, TASK_TYPES
 from ..statement import Statement
 from .base import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 
@@ -20,7 +20,7 @@ MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s)
            AND (%(queue)s IS NULL OR queue = %(queue)s)
            AND (%(group)s IS NULL OR group_id = %(group)s)
            AND (%(state)s IS NULL OR state = %(state)s
-                OR %(state)s = 'retrying' AND state = 'scheduled' AND delivery_count > 0
+                OR %(state)s = 'retrying' AND state = 'scheduled' AND {IS_RETRY}
                 OR %(state)s = 'blocked' AND state = 'active' AND blocked = 1)"""
 
 
@@ -114,12 +114,12 @@ class Find(SQLite, common.Find):
     """)
 
     # Served by mqlite_messages_scheduled (queue, visible_at, id, state, delivery_count).
-    RETRYING_IDS = Statement("""
+    RETRYING_IDS = Statement(f"""
         SELECT m.id
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m ON m.queue = q.name
          WHERE (%(queue)s IS NULL OR q.name = %(queue)s)
-           AND m.state = 'scheduled' AND m.delivery_count > 0
+           AND m.state = 'scheduled' AND {IS_RETRY}
            AND +m.id >= %(first)s AND +m.id < %(end)s
          ORDER BY q.name, m.visible_at, m.id
          LIMIT %(limit)s OFFSET %(position)s

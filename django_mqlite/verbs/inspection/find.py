@@ -32,6 +32,7 @@ from ..support.decorator import async_twin, verb
 from ..support.message_ids import sequence_number
 from ..support.task_names import AnyTask, of_task, searched_tasks, task_path
 from .explain.message import explain
+from .plain_states import IS_RETRY
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -51,7 +52,7 @@ class StatePart(NamedTuple):
 
 
 PARTS: Mapping[str, StatePart] = {
-    RETRYING: StatePart(State.SCHEDULED, models.Q(delivery_count__gt=0)),
+    RETRYING: StatePart(State.SCHEDULED, IS_RETRY),
     BLOCKED: StatePart(State.ACTIVE, models.Q(blocked=True)),
 }
 """Scheduled messages that wait for a retry, and active ones behind another of their group."""

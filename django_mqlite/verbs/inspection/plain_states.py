@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from django.db.models import Q, QuerySet
 
 from ...extensions import extensions
-from ...message import TASK
+from ...message import CELERY_RETRY, TASK
 from ...types import Page, QueueStats, State
 from ...utils.validation import MAX_INTEGER
 from .runs import runs_condition
@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 WAITING, NOT_DUE = "waiting", "not_due"
 """The values of the filters for the messages that are shown as waiting, and as scheduled."""
+
+IS_RETRY = Q(delivery_count__gt=0) | Q(reply_to=CELERY_RETRY)
+"""The scheduled messages that are shown as retrying. Celery's retry() sends a new message."""
 
 MAX_WAITS = 5_000
 """The most runs that are read to count the waiting messages."""
@@ -59,7 +62,7 @@ def plain_condition(state: str) -> Q:
     """Return the condition for WAITING or NOT_DUE."""
     if state == WAITING:
         return Q(state=State.DEFERRED) | runs_condition("event")
-    return Q(state=State.SCHEDULED, delivery_count=0) & ~runs_condition("event")
+    return Q(state=State.SCHEDULED) & ~IS_RETRY & ~runs_condition("event")
 
 
 def waiting_parts(messages: QuerySet[Any]) -> list[QuerySet[Any]]:

@@ -7,6 +7,7 @@ Running totals would need triggers, and transactions on PostgreSQL would wait to
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
@@ -149,6 +150,12 @@ class Retention:
             if count:
                 count.batches_left = 0
         return ids, None
+
+
+def queues_without_bounds(using: str) -> list[str]:
+    """Return the queues that have dead letters, and no limit that would ever delete them."""
+    bounds = _bounds_of_queues(connections[using])
+    return [own.queue for own in bounds if max(own.max_age_ms, own.max_count, own.max_bytes) <= 0]
 
 
 def _bounds_of_queues(connection: BaseDatabaseWrapper) -> list[Bounds]:
