@@ -26,9 +26,10 @@ class CeleryConfig(AppConfig):
 
     def ready(self) -> None:
         # These modules need models.
-        from . import beat, callers, checks, extension, groups, loaddata  # noqa: PLC0415
+        from . import beat, callers, checks, extension, groups, loaddata, transport  # noqa: PLC0415
 
         groups.send_groups_together()
+        transport.skip_declarations()
         register_extension(extension.CeleryExtension())
         register(checks.check_celery, "mqlite")
         register(checks.check_deployment, "mqlite", deploy=True)

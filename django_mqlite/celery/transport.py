@@ -4,7 +4,7 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from functools import partial
+from functools import partial, wraps
 from threading import local
 from traceback import walk_stack
 from typing import Any, NoReturn
@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 from amqp.protocol import queue_declare_ok_t
 from celery import Celery
 from kombu.message import Message as KombuMessage
+from kombu.messaging import Producer
 from kombu.transport import base
 from kombu.utils.json import dumps
 
@@ -37,15 +38,12 @@ class Channel(base.StdChannel):
 
     def __init__(self, connection: "Transport") -> None:
         self.connection = connection
-        self._is_publishing = False
 
     def prepare_message(self, *parts: Any) -> dict[str, Any]:
-        self._is_publishing = True
         names = ("body", "priority", "content_type", "content_encoding", "headers", "properties")
         return dict(zip(names, parts, strict=True))
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
-        self._is_publishing = False
         app = _sending_app()
         if exchange.endswith(MAILBOX):
             from .monitoring.commands import run_command  # noqa: PLC0415 - it imports both workers
@@ -53,7 +51,7 @@ class Channel(base.StdChannel):
             # The project may accept only the content type of its own JSON serializer.
             reply = partial(KombuMessage, content_type=message["content_type"], channel=self)
             _unread.replies = deque(reply(dumps(body)) for body in run_command(message))
-        elif exchange != app.conf.event_exchange:  # nobody can receive events
+        elif not exchange or exchange != app.conf.event_exchange:  # nobody can receive events
             from_anywhere(publish)(message, bound_queue(exchange, routing_key, app), app)
 
     @property
@@ -70,9 +68,8 @@ class Channel(base.StdChannel):
         return int(self.client.llen(queue))
 
     def queue_declare(self, queue: str, *_: Any, **__: Any) -> Any:
-        """Return the length of the queue, except to a producer, which ignores it."""
-        is_ignored = self._is_publishing or queue.endswith(MAILBOX)
-        return queue_declare_ok_t(queue, 0 if is_ignored else self._size(queue), 0)
+        """Return the length of the queue."""
+        return queue_declare_ok_t(queue, 0 if queue.endswith(MAILBOX) else self._size(queue), 0)
 
     def queue_purge(self, queue: str, **_: Any) -> int:
         return int(self.client.purge(queue))
@@ -96,6 +93,22 @@ class Channel(base.StdChannel):
 
     basic_get = basic_qos = _consume
     basic_cancel = exchange_declare = queue_bind = close = _do_nothing
+
+
+def skip_declarations() -> None:
+    """Keep Kombu's producer from declaring the queue of each task, and from preparing to retry.
+
+    Neither has an effect on mqlite://, and the declaration copies the queue several times.
+    """
+    producer_publish = Producer.publish
+
+    @wraps(producer_publish)
+    def publish_once(producer: Any, *args: Any, **options: Any) -> Any:
+        if isinstance(getattr(producer.connection, "transport", None), Transport):
+            options.update(declare=None, retry=False)
+        return producer_publish(producer, *args, **options)
+
+    Producer.publish = publish_once  # type: ignore[method-assign, assignment]
 
 
 def _sending_app() -> Any:
