@@ -1,6 +1,7 @@
 """Celery's task signals and hooks, and the kinds of task that its tracer runs."""
 
 import logging
+from datetime import UTC, datetime
 from functools import partial
 from unittest import mock
 
@@ -323,3 +324,21 @@ def test_errback_with_stored_arguments_is_never_sent_after_the_commit(task, fail
     drain()
 
     assert sent_after_commit == ([False] if celery.VERSION >= (5, 7) else [])
+
+
+def test_received_task_is_logged_with_the_data_of_celery(add, caplog):
+    eta = datetime(2020, 1, 1, tzinfo=UTC)
+    result = add.apply_async((1,), {"b": 2}, kwargsrepr="hidden", shadow="sum", eta=eta)
+
+    with caplog.at_level("INFO", "celery.worker.strategy"):
+        drain()
+
+    (record,) = (record for record in caplog.records if record.name == "celery.worker.strategy")
+    assert record.getMessage() == f"Task sum[{result.id}] received"
+    assert record.data == {
+        "id": result.id,
+        "name": "sum",
+        "args": "(1,)",
+        "kwargs": "hidden",
+        "eta": eta,
+    }

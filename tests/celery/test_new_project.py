@@ -68,6 +68,17 @@ is_ready.wait(60)
 print("result", double.delay(2).get(60), file=sys.__stdout__)
 """
 
+LOUD_APP = "print('the app was imported')\n"
+
+ROUTER = """
+from django.contrib.auth.models import User
+
+
+class Router:
+    def db_for_write(self, model, **hints):
+        return "default" if model is User else None
+"""
+
 TESTS = """
 from celery import chord
 from celery.contrib.testing import tasks
@@ -105,6 +116,19 @@ def test_task_that_is_sent_before_the_first_migration_is_stored(project):  # noq
     project.append("mysite/settings.py", "del INSTALLED_APPS[0]\n")
 
     assert project.run("-c", SCRIPT) == "1\n"
+
+
+def test_probe_loads_the_project_only_if_its_router_needs_that(project):  # noqa: F811
+    project.install_celery("loud", files={"loud.py": LOUD_APP, "router.py": ROUTER})
+
+    def probe(*arguments):
+        process = project.start("-m", "celery", *arguments)
+        return process.exit_code(), "the app was imported" in process.output, process.output
+
+    assert probe("-A", "mysite", "status")[:2] == (69, False)
+    assert "as in `celery -A proj`" in probe("-b", "mqlite://", "inspect", "ping")[2]
+    project.append("mysite/settings.py", "DATABASE_ROUTERS = ['router.Router']\n")
+    assert probe("-A", "mysite", "inspect", "ping")[:2] == (69, True)
 
 
 def test_start_worker_runs_tasks_in_a_test(project):  # noqa: F811

@@ -328,3 +328,20 @@ def test_form_and_command_cannot_forge_a_celery_message(add, admin_client, role)
 
     types = Message.objects.filter(reply_to=role).values_list("content_type", flat=True)
     assert list(types) == ["application/json"] * 2
+
+
+def test_retry_is_shown_and_counted_as_retrying(flaky, add, admin_client):
+    flaky.delay()
+    drain(retries=False)
+    retry = Message.objects.get(state="scheduled").pk
+    add.apply_async((1, 2), countdown=600)
+    later = Message.objects.get(subject="add").pk
+
+    assert listed(admin_client, state="retrying") == [retry]
+    assert listed(admin_client, state="not_due") == [later]
+    assert Message.objects.find(state="retrying").ids == (retry,)
+    assert Message.objects.find(state="retrying", task="flaky").ids == (retry,)
+    assert "retrying" in mqlite("show", str(retry))
+    assert mqlite("list", "celery").count("retrying") == 1
+    (counts,) = (queue for queue in answer("stats")["queues"] if queue["queue"] == "celery")
+    assert counts["retrying"] == 1

@@ -139,6 +139,8 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         result.forget()
         group(limited.s(), limited.s()).delay()
         drain()
+        add.apply_async((1, 1), countdown=600)
+        Queue.objects.stats_of("celery")
         group(add.s(1, 1)).delay().revoke()
 
     if analyzed == "empty":  # with pages but no rows, the planner expects one row from any index

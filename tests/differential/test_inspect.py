@@ -98,6 +98,7 @@ def test_stats_describe_the_pool(busy):
 
     assert (first["pid"], first["pool"]["processes"]) == (busy.main_pid, [busy.task_pid])
     assert (first["pool"]["max-concurrency"], second["pool"]["max-concurrency"]) == (1, 2)
+    assert second["prefetch_count"] == 2 * 4
 
 
 def test_stats_lack_clock_and_rusage(busy):

@@ -69,10 +69,14 @@ def test_task_received_is_sent_once_for_each_task(stopped):
     assert pids(stopped.site, "task_received") == expected
 
 
-def test_worker_before_create_process_is_not_sent(stopped):
-    expected = stopped.site.differs("Signals", redis=[stopped.main] * 2, mqlite=[])
+def test_worker_before_create_process_is_sent_for_each_child_by_an_ancestor(stopped):
+    first, second = stopped.site.events("worker_before_create_process")
 
-    assert pids(stopped.site, "worker_before_create_process") == expected
+    assert first["pid"] == stopped.main
+    assert second["pid"] not in stopped.children
+    assert (second["pid"] == stopped.main) == stopped.site.differs(
+        "Signals", redis=True, mqlite=False
+    )
 
 
 @pytest.mark.parametrize("names", [IN_MAIN, IN_CHILDREN], ids=["main", "children"])

@@ -38,6 +38,7 @@ def reads() -> Iterator[list[Read]]:
         collected.append(Read(rows_after - rows, pages_after - pages, " ".join(sql.split())))
         return result
 
+    count.__module__ = "django_mqlite.reads"  # Celery's statements bypass the wrappers of others
     with connection.execute_wrapper(count):
         yield collected
 

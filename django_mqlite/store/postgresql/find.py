@@ -236,7 +236,8 @@ class Find(PostgreSQL, common.Find):
     # Served by the primary key; the OFFSET keeps the other conditions from choosing an index.
     TASK_IDS_AMONG = Statement(f"""
         SELECT id
-          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked
+          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked,
+                       reply_to
                   FROM mqlite_messages
                  WHERE id = ANY(%(ids)s::bigint[])
                 OFFSET 0) AS listed
@@ -255,7 +256,8 @@ class Find(PostgreSQL, common.Find):
     # take a range with two ends for a short one, and sort all of it.
     RECENT_TASK_IDS = Statement(f"""
         SELECT id
-          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked
+          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked,
+                       reply_to
                   FROM mqlite_messages
                  WHERE id < CAST(%(end)s AS bigint)
                  ORDER BY id DESC

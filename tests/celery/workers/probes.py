@@ -13,6 +13,7 @@ from .project import app, note, task
 SIGNALS = (
     *("celeryd_init", "worker_init", "after_setup_logger", "celeryd_after_setup", "worker_ready"),
     *("worker_shutting_down", "worker_shutdown", "worker_process_init", "heartbeat_sent"),
+    "worker_before_create_process",
 )
 
 received = []

@@ -39,7 +39,7 @@ def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, cal
     wait_until(lambda: "refresh abc" in notes(), "the custom command")
     worker.stop()
 
-    counts = Counter(notes())
+    counts, before_fork = Counter(notes()), "worker_before_create_process"
     setup = ["celeryd_init", "worker_init", "after_setup_logger", "celeryd_after_setup"]
     once = [*setup, "worker_ready", "worker_shutting_down", "worker_shutdown", "alive", "stopped"]
     once.remove("after_setup_logger")  # each child sets up its own log file
@@ -50,8 +50,9 @@ def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, cal
     assert first == {
         "node": "one@host",
         "is_main": True,
-        "signals": [*setup, "after_setup_logger", "worker_process_init"],
+        "signals": [*setup, before_fork, "after_setup_logger", "worker_process_init"],
     }
+    assert second["signals"].count(before_fork) == 2
     assert file("one-1.log").read_text().count("printed by a task") == 2
     assert not file("one.pid").exists()
 
@@ -95,6 +96,7 @@ def test_cold_shutdown_fails_the_running_task(start, pool):
     start()
 
     assert isinstance(result.get(PATIENCE, propagate=False), WorkerLostError)
+    assert "to be retried or dead-lettered" in worker.output
     assert notes() == ["wait"]
     assert not file("pid").exists()
 
@@ -181,7 +183,7 @@ def test_runworker_creates_plain_bootsteps_and_serves_new_queues(app, database, 
 
 
 def test_inspection_lists_each_task_under_one_node(app, database, start):
-    first, running = start("-n", "b@host"), wait.delay("b")
+    first, running = start("-n", "b@host", "--prefetch-multiplier=3"), wait.delay("b")
     wait_until(notes, "the first task")
     second, other = start("-n", "a@host", "-Psolo"), wait.delay("a")
     wait_until(lambda: len(notes()) == 2, "the second task")
@@ -200,6 +202,7 @@ def test_inspection_lists_each_task_under_one_node(app, database, start):
     assert (state, task["name"], task["args"]) == ("active", "wait", ["b"])
     assert inspect.stats()["b@host"]["pool"]["processes"] == [task["worker_pid"]]
     wait_until(lambda: inspect.stats()["b@host"]["total"] == {"wait": 1}, "the counts")
+    assert [stats["prefetch_count"] for stats in inspect.stats().values()] == [4, 3]
     assert "add" in inspect.registered()["a@host"]
     assert [queue["name"] for queue in inspect.active_queues()["a@host"]] == ["celery"]
     assert app.control.ping(["b@host", "c@host"]) == [{"b@host": {"ok": "pong"}}]

@@ -21,6 +21,7 @@ from tests.support.waiting import PATIENCE, wait_until
 from . import tasks
 from .celery import app
 from .events import record
+from .guard import watched  # noqa: F401 - for the expressions
 
 
 def outcome(task_id):

@@ -16,6 +16,7 @@ from celery_singleton import Singleton
 from django.db import transaction
 
 from .events import record
+from .guard import watched
 
 logger = get_task_logger(__name__)
 
@@ -47,6 +48,24 @@ def hold(key):
     while not Path(f"{key}.released").exists():
         time.sleep(0.05)
     record(f"{key} finished")
+
+
+@shared_task(soft_time_limit="0.5")
+def hold_briefly(key):
+    hold(key)
+
+
+@shared_task(bind=True)
+def report_in_atomic(self, key):
+    with transaction.atomic():
+        self.update_state(state="PROGRESS")
+        hold(key)
+
+
+@shared_task(bind=True)
+def guarded(self):
+    """Return the statements of a state and a send."""
+    return watched(lambda: (self.update_state(state="PROGRESS"), add.delay(1, 2)))[1]
 
 
 @shared_task

@@ -4,7 +4,6 @@ import re
 from uuid import UUID
 
 import pytest
-from celery.result import AsyncResult
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.db import connection
@@ -240,8 +239,8 @@ def test_missing_value_renders_nothing(result):
 
 
 def test_mistakes_are_explained(tasks_queue, settings):
-    with pytest.raises(TypeError, match="not a value of type AsyncResult"):
-        render(AsyncResult("x"))
+    with pytest.raises(TypeError, match="not a value of type int"):
+        render(7)
     with pytest.raises(TypeError, match="without quotes"):
         render("x", 'show_error="False"')
     settings.ROOT_URLCONF = "tests.urls"
