@@ -146,7 +146,8 @@ def declared_config(name: str, options: Any, where: str) -> QueueConfig:
     """Return the configuration that `migrate` stores."""
     if is_mail_queue(name) and isinstance(options, Mapping):
         # Retry for about three days, and use no more connections than Exchange Online allows.
-        options = {"max_delivery_count": 100, "backoff_base": 10, "max_in_flight": 3, **options}
+        attempts = "max_delivery_count" if "max_delivery_count" in options else "max_attempts"
+        options = {attempts: 100, "backoff_base": 10, "max_in_flight": 3, **options}
     return queue_config(options, where)
 
 
@@ -287,7 +288,13 @@ def queue_columns(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     for name in options:
         if name in QUEUE_OPTIONS:
             with mistakes.collected():
-                columns |= QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
+                read = QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
+                if any(columns.get(column, value) != value for column, value in read.items()):
+                    raise ImproperlyConfigured(
+                        f"{where} has different values for max_attempts and max_delivery_count, "
+                        "which are two names of one option: keep only max_attempts."
+                    )
+                columns |= read
     mistakes.raise_any()
     return columns
 
@@ -377,6 +384,7 @@ def _column(column: str, read: Callable[[Any, str], Any]) -> Callable[[Any, str]
 QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "ordering_mode": _column("ordering_mode", _ordering_mode),
     "lock_duration": _column("lock_duration_ms", _duration(1)),
+    "max_attempts": _column("max_delivery_count", _count),
     "max_delivery_count": _column("max_delivery_count", _count),
     "backoff_base": _column("backoff_base_ms", _duration(0)),
     "backoff_max": _column("backoff_max_ms", _duration(0)),

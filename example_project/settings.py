@@ -55,7 +55,7 @@ MQLITE = {
             "rate": "200/s",
             # Short, so that a message is soon delivered again after its worker is killed.
             "lock_duration": 5,
-            "max_delivery_count": 3,
+            "max_attempts": 3,
             "backoff_base": 0.2,
             # Completed messages stay in the admin for an hour; by default they are deleted.
             "retain_completed": 3600,

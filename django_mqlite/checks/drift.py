@@ -236,6 +236,7 @@ def _options(config: QueueConfig) -> dict[str, str]:
         for field in fields(config)
         if field.name != "kind" and "rate_" not in field.name
     }
+    options["max_attempts"] = options.pop("max_delivery_count")
     return {**options, "rate": str(config.rate), "rate_per_key": str(config.rate_per_key)}
 
 

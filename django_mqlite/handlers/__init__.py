@@ -113,7 +113,7 @@ def handler(
 
     It is called with the Message. If it returns, the message is completed. If it raises Reject, the
     message becomes a dead letter; after Retry it is delivered again after the given delay, and
-    after any other exception with the queue's backoff, up to its `max_delivery_count`. Messages are
+    after any other exception with the queue's backoff, up to its `max_attempts`. Messages are
     delivered at least once: if a worker dies after the work but before the completion, the handler
     runs again.
 

@@ -41,6 +41,7 @@ def test_table_and_configuration_have_the_same_defaults(clock, make_queue):
 OTHER_VALUES = {
     "ordering_mode": "group_fifo",
     "lock_duration": 1,
+    "max_attempts": 1,
     "max_delivery_count": 1,
     "backoff_base": 0,
     "backoff_max": 0,

@@ -220,7 +220,7 @@ LENGTHS = [
     "retain_completed",
     "dlq_max_age",
 ]
-COUNTS = ["max_delivery_count", "dlq_max_count", "dlq_max_bytes"]
+COUNTS = ["max_attempts", "max_delivery_count", "dlq_max_count", "dlq_max_bytes"]
 WRONG = [
     *((name, value) for name in LENGTHS for value in (-1, NAN, "1h30", True, 10**12)),
     *((name, None) for name in LENGTHS if name != "dlq_max_age"),
@@ -241,6 +241,24 @@ WRONG = [
 def test_invalid_queue_option_is_refused_by_name(option, value):
     with pytest.raises(ImproperlyConfigured, match=rf"queue 'q'\['{option}'\]"):
         queue_config({option: value}, "queue 'q'")
+
+
+@pytest.mark.parametrize("queue", ["jobs", "mail"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"max_attempts": 3},
+        {"max_delivery_count": 3},
+        {"max_attempts": "3", "max_delivery_count": 3},
+    ],
+)
+def test_attempts_of_a_queue_have_two_names(queue, options):
+    assert settings_of({"QUEUES": {queue: options}}).queues[queue].max_delivery_count == 3
+
+
+def test_two_different_limits_of_attempts_are_refused():
+    with pytest.raises(ImproperlyConfigured, match=r"\['jobs'\] has different values for max_att"):
+        settings_of({"QUEUES": {"jobs": {"max_delivery_count": 5, "max_attempts": 3}}})
 
 
 def test_dead_letter_bound_of_none_is_no_bound():

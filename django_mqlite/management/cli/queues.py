@@ -25,7 +25,7 @@ from .output import (
 
 QUEUE_COLUMNS = {
     "queue": "name", "kind": "kind", "order": "ordering_mode", "lease": "lock_duration_ms",
-    "deliveries": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
+    "attempts": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
     "in flight per key": "max_in_flight_per_key", "rate per key": "rate_per_key", "fair": "fair",
     "paused": "paused",
 }  # fmt: skip
@@ -86,7 +86,7 @@ def _value(queue: Queue, name: str) -> object:
 
 
 def _label(name: str) -> str:
-    return name.removesuffix("_ms").replace("_", " ")
+    return name.removesuffix("_ms").replace("delivery_count", "attempts").replace("_", " ")
 
 
 def _shown(queue: Queue, name: str) -> str:

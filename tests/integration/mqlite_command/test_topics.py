@@ -25,7 +25,7 @@ def test_queues_shows_the_configuration_of_one(make_queue):
     make_queue("jobs", max_delivery_count=3)
 
     assert answer("queues", "jobs")["max_delivery_count"] == 3
-    assert "  max delivery count: 3" in mqlite("queues", "jobs")
+    assert "  max attempts: 3" in mqlite("queues", "jobs")
 
 
 def test_queues_shows_durations_and_limits_in_words(make_queue):
