@@ -35,7 +35,7 @@ def shop(monkeypatch, settings, tmp_path, make_queue, clock):
     make_queue("default")
     package = ModuleType("shop")
     monkeypatch.setitem(sys.modules, "shop", package)
-    for name in ("models", "tasks", "views"):
+    for name in ("models", "reading", "tasks", "views"):
         module = ModuleType(f"shop.{name}")
         module.ShopModel = ShopModel
         monkeypatch.setitem(sys.modules, module.__name__, module)
@@ -103,12 +103,53 @@ def test_retry_continues_after_the_last_committed_chunk(shop, result, monkeypatc
     assert imported(shop) == NAMES
 
 
-@pytest.mark.parametrize(
-    "content",
-    [b"sku\n1", b"sku,name\n1", "name\nThéière".encode("latin-1")],
-    ids=["no column", "short row", "encoding"],
-)
-def test_invalid_file_is_not_retried(shop, result, tmp_path, content):
+TEA = "Thé, vert"
+VALID = {
+    "commas": f'sku,name\n1,"{TEA}"\n2,Cup'.encode(),
+    "semicolons": f"sku;name\r\n1;{TEA}\r\n2;Cup\r\n".encode(),
+    "tabs in UTF-16": f"sku\tname\r\n1\t{TEA}\r\n2\tCup".encode("utf-16"),
+    "one column": f"name\r{TEA}\rCup".encode(),
+    "capitals and spaces": f'SKU, Name \n1, "{TEA}"\n2,  Cup ,'.encode(),
+    "empty rows": f"\nsku;name\n   \n1;{TEA}\n;\n\u00a0\n2;Cup\n\n".encode(),
+    "title": f"sep=;\nArticles, May\n\nname;sku\n{TEA};1\nCup;2".encode("utf-8-sig"),
+    "two files": f"Name\n{TEA}\nName\nCup".encode(),
+}
+ROWS = b"sku,name\n" + b"1,Cup\n" * 2_000
+INVALID = {
+    "no column": (b"sku\n1", 'one column "name"'),
+    "two columns": (b"name,name\nCup,Mug", 'one column "name"'),
+    "short row": (b"Title\nsku,name\n1", "Line 3 needs a name"),
+    "long row": (ROWS + b"1,Tea, green", "Line 2002 has more columns"),
+    "long name": (ROWS + b"1," + b"x" * 101, "Line 2002 needs a name"),
+    "control character": (ROWS + b"1,C\0up", "Line 2002 needs a name"),
+    "open quote": (ROWS + b'1,"Cup\n2,Mug', "quotation marks"),
+    "Windows-1252": (ROWS + "1,Théière".encode("cp1252"), "CSV UTF-8"),
+    "workbook": (b"PK\3\4\x14\0\6\0\x08\0\xa4\x9b", "CSV UTF-8"),
+}
+
+
+@pytest.mark.parametrize("content", VALID.values(), ids=VALID)
+def test_file_is_read_as_spreadsheets_save_it(shop, result, tmp_path, content):
+    (file,) = tmp_path.rglob("*.csv")
+    file.write_bytes(content)
+
+    drain("default", raise_errors=True)
+
+    assert imported(shop) == [TEA, "Cup"]
+
+
+@pytest.mark.parametrize("data", [{}, {"file": SimpleUploadedFile("empty.csv", b"")}])
+def test_missing_or_empty_file_is_an_error_of_the_form(shop, rf, data):
+    shop.views.render = lambda request, template, context: context["form"]
+
+    form = shop.views.upload_articles(rf.post("/", data))
+
+    assert list(form.errors) == ["file"]
+    assert not Message.objects.exists()
+
+
+@pytest.mark.parametrize(("content", "cause"), INVALID.values(), ids=INVALID)
+def test_invalid_file_imports_nothing_and_is_not_retried(shop, result, tmp_path, content, cause):
     (file,) = tmp_path.rglob("*.csv")
     file.write_bytes(content)
 
@@ -116,6 +157,7 @@ def test_invalid_file_is_not_retried(shop, result, tmp_path, content):
 
     result.refresh()
     assert (result.status, result.attempts, imported(shop)) == ("FAILED", 1, [])
+    assert cause in Message.objects.get().dead_letter_description
 
 
 def test_overtaken_attempt_imports_nothing(shop, result):
@@ -123,7 +165,7 @@ def test_overtaken_attempt_imports_nothing(shop, result):
     drain("default", raise_errors=True)
 
     with pytest.raises(Retry):
-        shop.tasks.save_chunk(stale, [{"name": NAMES[0]}])
+        shop.tasks.save_chunk(stale, NAMES[:1])
 
     assert imported(shop) == NAMES
 
