@@ -305,8 +305,8 @@ class NothingHasRun(MqliteError):
     def __init__(self, returned: object) -> None:
         kind = type(returned).__name__
         super().__init__(
-            f"the handler returned a {kind} whose body has not run: iterate over a generator or "
-            "await a coroutine before the handler returns"
+            f"the function returned a {kind} whose body has not run: iterate over a generator or "
+            "await a coroutine before the function returns"
         )
 
 
@@ -337,7 +337,7 @@ class TransactionLeftOpen(MqliteError):
 
     def __init__(self, aliases: Iterable[str]) -> None:
         databases = ", ".join(map(repr, aliases))
-        super().__init__(f"the handler left a transaction open on {databases}: rolled back")
+        super().__init__(f"the function left a transaction open on {databases}: rolled back")
 
 
 class LeaseExpired(MqliteError):
@@ -445,7 +445,7 @@ class Retry(Restorable):
             raise TypeError(f"counts must be a bool, not {safe_repr(counts)}")
         if not counts and not delay:
             raise ValueError(
-                "Retry(counts=False) needs a delay above 0, so that the message is not delivered "
+                "Retry(counts=False) needs a delay above 0, so that the attempt is not repeated "
                 "again and again without a pause"
             )
         self.delay = delay

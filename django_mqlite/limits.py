@@ -21,7 +21,7 @@ MAX_RATE_PERIOD_MS = 366 * UNITS["d"]
 """Together with MAX_RATE_COUNT, this keeps the level of a bucket within 63 bits."""
 
 SHAPE = (
-    'a number of deliveries and a period, such as "100/min", "10/s", "1000/h", "1/30s" or '
+    'a number of attempts and a period, such as "100/min", "10/s", "1000/h", "1/30s" or '
     "(100, timedelta(minutes=1))"
 )
 
@@ -75,7 +75,7 @@ def _parsed_rate(text: str, name: str) -> Rate:
 def _checked_rate(count: int, period_ms: int, name: str) -> Rate:
     if not (0 < count <= MAX_RATE_COUNT and 0 < period_ms <= MAX_RATE_PERIOD_MS):
         raise ValueError(
-            f"{name} must be 1 to {MAX_RATE_COUNT:,} deliveries in a period of 1 ms to "
+            f"{name} must be 1 to {MAX_RATE_COUNT:,} attempts in a period of 1 ms to "
             f"{timedelta(milliseconds=MAX_RATE_PERIOD_MS).days} days, not {count} in "
             f"{period_ms / 1000:g} s"
         )

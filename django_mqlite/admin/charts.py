@@ -111,13 +111,13 @@ LINE = """<path d="M{left} {bottom}{path}" fill="none" stroke="currentColor" str
 
 def hour_chart(overview: QueueOverview) -> str:
     """Return a chart of the last hour by minute."""
-    unit = gettext("Deliveries per minute")
+    unit = gettext("Attempts per minute")
     return chart(overview.minutes, unit=unit, tick_minutes=10)
 
 
 def day_chart(overview: QueueOverview) -> str:
     """Return a chart of the last day by half-hour."""
-    unit = gettext("Deliveries per half-hour")
+    unit = gettext("Attempts per half-hour")
     return chart(overview.half_hours, unit=unit, tick_minutes=180)
 
 

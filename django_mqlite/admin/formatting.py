@@ -178,7 +178,7 @@ def failed_deliveries(
 
 def _failed_delivery(error: Mapping[str, Any], shown: Callable[[str], str | None]) -> SafeString:
     failed_at = moment(error.get("failed_at") or 0)
-    facts = gettext("delivery %(number)s, %(worker)s") % {
+    facts = gettext("attempt %(number)s, %(worker)s") % {
         "number": error.get("delivery", "?"),
         "worker": error.get("worker") or gettext("unnamed worker"),
     }

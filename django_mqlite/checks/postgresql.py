@@ -52,7 +52,7 @@ def check_pools(**_: Any) -> list[CheckMessage]:
     return [
         Warning(
             f"The connection pool of database {alias!r} has {size} connections, and a worker runs "
-            f"{threads} handlers at once: a handler keeps its connection until it ends, so others "
+            f"{threads} tasks at once: a task keeps its connection until it ends, so others "
             "wait and may fail with PoolTimeout.",
             hint=f"Set OPTIONS['pool'] to {{'max_size': {threads}}}, or start workers with "
             f"--threads {size}, which includes the numbers in --queues. In a process that runs no "

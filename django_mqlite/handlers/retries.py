@@ -135,7 +135,7 @@ def _outcome_of(error: BaseException | None, policy: RetryPolicy, attempt: int) 
 
 def _broken_policy(broken: BaseException) -> Outcome:
     logger.error(
-        "the backoff of a handler raised %s; the queue's backoff is used",
+        "the backoff function raised %s; the queue's backoff is used",
         type(broken).__name__,
         exc_info=broken,
     )

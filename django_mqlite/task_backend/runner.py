@@ -64,10 +64,10 @@ def send_task_finished(message: "Message", exception: BaseException | None = Non
     try:
         result = result_of(message)
     except (UnknownTask, NotATask) as error:
-        logger.warning("task_finished is not sent for message #%s: %s", message.pk, error)
+        logger.warning("task_finished is not sent for task #%s: %s", message.pk, error)
         return
     except Exception:  # other actions after this commit must still run
-        logger.exception("task_finished is not sent for message #%s", message.pk)
+        logger.exception("task_finished is not sent for task #%s", message.pk)
         return
     sender = type(shared_backend(result.backend))
     send = partial(send_signal, "task_finished", sender, result)
@@ -220,7 +220,7 @@ def _logging_errors(message: "Message") -> Iterator[None]:
     try:
         yield
     except Exception:
-        logger.exception("a receiver of task_started failed for message #%s", message.pk)
+        logger.exception("a receiver of task_started failed for task #%s", message.pk)
 
 
 @dataclass(slots=True, kw_only=True)

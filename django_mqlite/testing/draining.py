@@ -96,7 +96,7 @@ def drain(
         ) is not None:
             if len(deliveries) == limit:
                 raise TooManyDeliveries(
-                    f"drain() stopped after {limit} deliveries with more messages due; the last "
+                    f"drain() stopped at its limit of {limit} with more messages due; the last "
                     f"was {deliveries[-1]}. Pass a higher limit if this is expected."
                 )
             for message in claim(queue, manager.database, worker="drain()"):

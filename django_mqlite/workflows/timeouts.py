@@ -3,7 +3,7 @@
 from django.db import connections
 
 from ..delivery import Delivery
-from ..logs import queue_and_task
+from ..logs import log_name
 from ..models import Message
 from ..types import State
 from ..utils.foreign_code import get_logger
@@ -36,6 +36,6 @@ def accept_late_return(message: Message) -> bool:
         if delivery.is_cut_short or has_caught or has_failed:
             return False
         delivery.restart_timeout()
-    text = "message #%s of %s: a function returned after its timeout, and has succeeded"
-    logger.warning(text, message.pk, queue_and_task(message))
+    text = "%s: a function returned after its timeout, and has succeeded"
+    logger.warning(text, log_name(message))
     return True

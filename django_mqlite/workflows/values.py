@@ -4,7 +4,7 @@ import json
 from contextlib import suppress
 from typing import Any
 
-from ..logs import queue_and_task
+from ..logs import log_name
 from ..message.typed_json import TYPES, Note, document_of, has_notes
 from ..models import Message
 from ..task_backend import ReturnValueRefused
@@ -41,11 +41,8 @@ def encoded_result(child: Message, value: object, *, typed: bool) -> str:
 
 def warn_of_unstored(message: Message, source: str, value: object) -> None:
     """Log that a step or a child has succeeded without a usable value."""
-    text = (
-        "message #%s of %s: %s returned a value (%s) that cannot be stored; using it raises "
-        "StepFailed"
-    )
-    logger.warning(text, message.pk, queue_and_task(message), source, type(value).__name__)
+    text = "%s: %s returned a value (%s) that cannot be stored; using it raises StepFailed"
+    logger.warning(text, log_name(message), source, type(value).__name__)
 
 
 def error_as_json(error: BaseException) -> str:

@@ -366,7 +366,7 @@ def test_message_page_begins_with_the_failures_and_the_body(
     page.goto(f"{site.url}{MESSAGES}{messages_of_all_kinds['retrying'].pk}/change/")
 
     headings = page.locator("fieldset h2").all_inner_texts()
-    assert headings[:2] == ["Failed deliveries", "Content"]
+    assert headings[:2] == ["Failed attempts", "Content"]
     assert page.locator("fieldset").first.bounding_box()["y"] < 500
 
 

@@ -116,7 +116,7 @@ def shop(site, log_in):
 def test_overview_leads_to_each_quiet_problem(page, site, shop, shoot):
     page.set_viewport_size({"width": 1360, "height": 680})
     page.goto(site.url + OVERVIEW)
-    page.get_by_role("img", name="Deliveries per minute").wait_for()
+    page.get_by_role("img", name="Attempts per minute").wait_for()
     shoot("overview")
     assert serious_faults(page, page.url) == []
 

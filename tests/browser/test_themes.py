@@ -38,7 +38,7 @@ def test_buttons_of_a_message_work(page, site, url):
 def test_queue_is_paused_on_its_page(page, site, url):
     page.goto(f"{url}{OVERVIEW}{QUEUE}/change/")
 
-    page.get_by_role("img", name="Deliveries per minute").wait_for()
+    page.get_by_role("img", name="Attempts per minute").wait_for()
     page.get_by_role("button", name="Pause").click()
 
     page.get_by_text(f"Queue {QUEUE} paused.").wait_for()

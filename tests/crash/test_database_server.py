@@ -355,7 +355,7 @@ def test_worker_warns_of_a_pool_that_is_too_small_for_its_threads(database):
     worker = database.start("--burst", "--threads=5", MQLITE_TEST_POOL="1")
 
     assert worker.ended_well()
-    assert "has 4 connections, and a worker runs 5 handlers" in worker.output
+    assert "has 4 connections, and a worker runs 5 tasks" in worker.output
     assert database.handled() == [message.pk]
 
 

@@ -74,7 +74,7 @@ def test_worker_stopped_beyond_its_lease_cannot_settle(database, busy):
     assert (completed["state"], completed["delivery_count"]) == ("completed", 2)
 
     stopped.signal(signal.SIGCONT)
-    stopped.wait_said(f"the lease of message #{message.pk}")
+    stopped.wait_said(f"the claim on message #{message.pk}")
 
     after = database.enqueue("jobs")
     wait_until(lambda: database.handled() == [after.pk], "the worker to go on")

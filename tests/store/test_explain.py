@@ -182,7 +182,7 @@ CASES = [
     (
         backing_off,
         "backing_off",
-        "is retried at 00:00:14 (in 14 s): delivery 1 of 5 failed with ValueError: no stock: 100%",
+        "is retried at 00:00:14 (in 14 s): attempt 1 of 5 failed with ValueError: no stock: 100%",
         {"last_error": "ValueError: no stock: 100%"},
     ),
     (backing_off_without_an_error, "backing_off", "…failed with no recorded error", {}),
@@ -328,9 +328,7 @@ def test_claimable_message_has_its_place_and_workers(queue):
 
     assert why.code == "claimable"
     assert (why.facts["ahead"], why.facts["workers"], why.facts["slots"]) == (2, 2, 8)
-    assert (
-        why.text == "can be claimed after 2 other messages; 2 workers with 8 slots serve its queue"
-    )
+    assert why.text == "can be claimed after 2 other messages; workers have 8 slots for its queue"
     queue.pause()
     why = message.explain()
     assert (why.code, why.text) == ("paused", "its queue jobs is paused")
@@ -353,7 +351,7 @@ def test_message_waits_for_a_slot_while_all_are_busy(queue, make_queue, clock):
     assert why.code == "no_free_slot"
     assert (why.facts["slots"], why.facts["longest"]) == (2, longest.pk)
     assert why.text == (
-        "waits for a free slot: all 2 slots of the 1 worker that serves its queue are busy, the "
+        "waits for a free slot: all 2 slots for its queue are busy, the "
         f"longest with #{longest.pk} for 5 s"
     )
     longest.refresh_from_db()

@@ -58,7 +58,7 @@ def test_rate_is_read_and_written_in_one_form(value, count, period_ms, text):
         *((value, SHAPE) for value in ("", "100", "/min", "x/min", "-1/s", "1/year", "1" * 99)),
         *((value, SHAPE) for value in ("1,5/s", "1/30", "1/s/s", "1/-5s", "\uff11/s")),
         *((value, SHAPE) for value in (100, None, (1,), (1, 2, 3), ("x", 2), (True, 2))),
-        *((value, "1 to 1,000,000 deliveries") for value in ("0/s", "2000000/s", "1/0s", (0, 1))),
+        *((value, "1 to 1,000,000 attempts") for value in ("0/s", "2000000/s", "1/0s", (0, 1))),
         *((value, "366 days") for value in ("1/367d", (1, timedelta(days=367)))),
         *((value, "the period of rate") for value in ((1, 0), (1, -1), (1, "min"), (1, None))),
     ],

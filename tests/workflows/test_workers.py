@@ -77,6 +77,7 @@ def test_burst_finishes_runs_whose_children_succeed_or_fail(database, options):
     assert [result.status for result in results] == ["SUCCESSFUL"] * 3
     assert [result.return_value for result in results] == [24, None, "undone"]
     assert "lease" not in worker.output
+    assert "the outcome of" not in worker.output
     assert "settl" not in worker.output
 
 

@@ -149,8 +149,8 @@ REDRIVE = Action(
     label_for_selected=_("Redrive selected dead letters"),
     label_for_all=_("Redrive all matching"),
     question=ngettext_lazy(
-        "Redrive %(count)d dead letter? Its delivery count starts again at 0.",
-        "Redrive %(count)d dead letters? Their delivery counts start again at 0.",
+        "Redrive %(count)d dead letter? It gets a fresh set of attempts.",
+        "Redrive %(count)d dead letters? Each gets a fresh set of attempts.",
     ),
     confirm=_("Redrive"),
     confirm_single=False,
@@ -207,15 +207,15 @@ CANCEL = Action(
     permission="delete_message",
     states=(State.SCHEDULED,),
     condition=Q(delivery_count=0, errors__isnull=True),
-    condition_text=_("scheduled for a first delivery"),
+    condition_text=_("scheduled for a first attempt"),
     verb=_cancel,
     batch=SLOW_BATCH,
     label=_("Cancel message"),
     label_for_selected=_("Cancel selected messages"),
     label_for_all=_("Cancel all matching"),
     question=ngettext_lazy(
-        "Cancel %(count)d scheduled message? It is deleted and never delivered.",
-        "Cancel %(count)d scheduled messages? They are deleted and never delivered.",
+        "Cancel %(count)d scheduled message? It is deleted and never runs.",
+        "Cancel %(count)d scheduled messages? They are deleted and never run.",
     ),
     confirm=_("Delete permanently"),
     done=ngettext_lazy(
@@ -224,7 +224,7 @@ CANCEL = Action(
     ),
     done_single=_("%(message)s was cancelled and deleted."),
     refused=_(
-        "Nothing was cancelled: only scheduled messages that were never delivered can be cancelled."
+        "Nothing was cancelled: only scheduled messages that have never run can be cancelled."
     ),
     log_flag=DELETION,
     log_text=lambda _options: "Cancelled.",
@@ -280,10 +280,10 @@ DISCARD = Action(
     label_for_selected=_("Discard selected messages"),
     label_for_all=_("Discard all matching"),
     question=ngettext_lazy(
-        "Discard %(count)d message? It becomes a dead letter. If a handler is running, it is "
-        "cancelled or loses its lease.",
-        "Discard %(count)d messages? They become dead letters. Handlers that are running are "
-        "cancelled or lose their leases.",
+        "Discard %(count)d message? It becomes a dead letter. A running attempt is cancelled, or "
+        "its outcome is ignored.",
+        "Discard %(count)d messages? They become dead letters. Running attempts are cancelled, or "
+        "their outcomes are ignored.",
     ),
     confirm=_("Discard"),
     done=ngettext_lazy("%(count)d message discarded.", "%(count)d messages discarded."),

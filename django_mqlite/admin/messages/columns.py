@@ -38,13 +38,13 @@ if TYPE_CHECKING:
 
 
 COLUMNS: dict[str, Sequence[str]] = {
-    "": ("listed_state", "short_subject", "listed_group", "delivery_count", "enqueued"),
-    State.ACTIVE: ("short_subject", "listed_group", "behind", "delivery_count", "due"),
-    State.LOCKED: ("short_subject", "worker", "held", "shown_progress", "delivery_count"),
-    State.SCHEDULED: ("listed_state", "short_subject", "due", "last_error", "delivery_count"),
-    State.DEFERRED: ("short_subject", "waits_for", "listed_group", "delivery_count", "enqueued"),
-    State.COMPLETED: ("short_subject", "completed", "listed_result", "delivery_count"),
-    State.DEAD_LETTERED: ("short_subject", "error", "listed_reason", "delivery_count", "died"),
+    "": ("listed_state", "short_subject", "listed_group", "attempts", "enqueued"),
+    State.ACTIVE: ("short_subject", "listed_group", "behind", "attempts", "due"),
+    State.LOCKED: ("short_subject", "worker", "held", "shown_progress", "attempts"),
+    State.SCHEDULED: ("listed_state", "short_subject", "due", "last_error", "attempts"),
+    State.DEFERRED: ("short_subject", "waits_for", "listed_group", "attempts", "enqueued"),
+    State.COMPLETED: ("short_subject", "completed", "listed_result", "attempts"),
+    State.DEAD_LETTERED: ("short_subject", "error", "listed_reason", "attempts", "died"),
 }
 """The columns of a list after the number and the queue, by its state; "" for all states."""
 
@@ -58,6 +58,7 @@ FIELDS = {
     "listed_state": ("state", "blocked", "delivery_count"),
     "short_subject": ("subject", "content_type"),
     "listed_group": ("group_id",),
+    "attempts": ("delivery_count",),
     "listed_reason": ("dead_letter_reason",),
     "waits_for": ("state",),
     "deadline": ("visible_at",),
@@ -150,6 +151,10 @@ class MessageColumns(MessagePage):
     @admin.display(description=_("group id"), empty_value=EMPTY)
     def listed_group(self, message: Message) -> str | None:
         return shortened(message.group_id)
+
+    @admin.display(description=_("attempts"))
+    def attempts(self, message: Message) -> int:
+        return message.delivery_count
 
     @admin.display(description=_("dead-letter reason"), empty_value=EMPTY)
     def listed_reason(self, message: Message) -> str | None:

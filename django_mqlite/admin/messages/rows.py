@@ -23,7 +23,7 @@ from ...formatting import (
     listed_state_label,
 )
 from ...formatting.message_fields import Section, View, shown_fields
-from ...message import CELERY
+from ...message import CELERY, TASK
 from ...message.typed_json import plain_value
 from ...models import Message, Queue
 from ...task_facts import NotATask, is_task, task_facts
@@ -47,10 +47,10 @@ FACTS = "mqlite-facts"
 """The class of sections with short values, which are shown in two columns if there is space."""
 
 SECTIONS = {
-    Section.FAILURES: (_("Failed deliveries"), ""),
+    Section.FAILURES: (_("Failed attempts"), ""),
     Section.CONTENT: (_("Content"), ""),
     Section.MESSAGE: (_("Message"), FACTS),
-    Section.DELIVERY: (_("Delivery"), FACTS),
+    Section.DELIVERY: (_("Processing"), FACTS),
     Section.OUTCOME: (_("Outcome"), FACTS),
 }
 """The sections of the page with their headings and CSS classes."""
@@ -161,7 +161,7 @@ class MessageRows(BaseAdmin):
         text = content_of(message).error(message.dead_letter_description or "")
         return gettext("hidden") if text is None else printable(text)
 
-    @admin.display(description=_("deliveries"))
+    @admin.display(description=_("attempts used"))
     def deliveries(self, message: Message) -> str:
         """Return the delivery count and its limit, the message's own or its queue's."""
         limit = message.max_delivery_count or (
@@ -171,7 +171,7 @@ class MessageRows(BaseAdmin):
         )
         return gettext("%(count)s of %(limit)s") % {"count": message.delivery_count, "limit": limit}
 
-    @admin.display(description=_("lease"))
+    @admin.display(description=_("worker"))
     def lease(self, message: Message) -> str:
         now = timing.now_ms()
         until = epoch_ms(message.locked_until) if message.locked_until else now
@@ -182,6 +182,8 @@ class MessageRows(BaseAdmin):
             if until > now
             else gettext("expired at %(until)s, waiting for the reaper")
         )
+        if message.content_type in (TASK, CELERY):  # the explanation above reports a late worker
+            text = gettext("for %(held)s")
         return format_html("{}, {}", self.linked_worker(message), text % facts)
 
     def linked_worker(self, message: Message) -> str:
@@ -195,7 +197,7 @@ class MessageRows(BaseAdmin):
         text = content_of(message).progress()
         return printable(text) if text else None
 
-    @admin.display(description=_("failed deliveries"))
+    @admin.display(description=_("failed attempts"))
     def shown_errors(self, message: Message) -> str:
         return failed_deliveries(stored_failures(message.errors), content_of(message).error)
 

@@ -43,7 +43,7 @@ def overview_context(
     shown = {row.name: row for row in rows if request_filter.matches(row)}
     minutes = combined(row.minutes for row in situation.overviews if row.stats.queue in shown)
     has_deliveries = any(minute.completed or minute.failed for minute in minutes)
-    unit = gettext("Deliveries per minute")
+    unit = gettext("Attempts per minute")
     return {
         "chart": has_deliveries and chart(minutes, unit=unit, tick_minutes=10),
         "totals": has_deliveries and totals(minutes),

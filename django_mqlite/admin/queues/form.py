@@ -89,6 +89,7 @@ class QueueForm(forms.ModelForm):  # type: ignore[type-arg]
         return super().clean()
 
     class Meta:
+        labels: Mapping[str, Any] = {"max_delivery_count": _("Maximum attempts")}
         field_classes: Mapping[str, type[forms.Field]] = {
             "dlq_max_age_ms": AgeLimitField,
             "dlq_max_count": LimitField,

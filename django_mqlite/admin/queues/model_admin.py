@@ -251,7 +251,7 @@ class QueueAdmin(BaseAdmin):
     ) -> list[tuple[Any, Any]]:
         can_change = self.has_change_permission(request, obj)
         groups = (
-            (_("Delivery"), self._names(DELIVERY, editable=can_change)),
+            (_("Processing"), self._names(DELIVERY, editable=can_change)),
             (_("Limits"), self._names(LIMITS, editable=can_change)),
             (_("Expiry and duplicates"), self._names(EXPIRY, editable=can_change)),
             (_("Retention"), self._names(RETENTION, editable=can_change)),
@@ -275,6 +275,10 @@ class QueueAdmin(BaseAdmin):
         if editable:
             return list(columns)
         return [f"{name}_shown" if hasattr(self, f"{name}_shown") else name for name in columns]
+
+    @admin.display(description=_("Maximum attempts"))
+    def max_delivery_count_shown(self, queue: Queue) -> int:
+        return queue.max_delivery_count
 
     @admin.display(description=_("rate"))
     def rate_shown(self, queue: Queue) -> str:

@@ -31,7 +31,7 @@ SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 def _add_redrive_arguments(parser: ArgumentParser) -> None:
     add_selection(parser)
     parser.add_argument("--into", metavar="QUEUE", help="redrive into another queue, with new ids")
-    parser.add_argument("--rate", type=rate, metavar="N", help="spread deliveries: N per second")
+    parser.add_argument("--rate", type=rate, metavar="N", help="spread the attempts: N per second")
     parser.add_argument(
         "--force", action="store_true", help="include children whose run has moved on"
     )

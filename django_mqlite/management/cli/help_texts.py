@@ -29,7 +29,7 @@ DETAILS = {
         a failure. `waiting` counts deferred messages, and runs that wait for an event or children.
         `busy` counts the occupied slots of the queue's workers, including those
         shared with other queues. `wait` is the median time that a due message waited to be claimed,
-        and `run` the median duration of a delivery; both are accurate to about 9%.
+        and `run` the median duration of an attempt; both are accurate to about 9%.
 
         Workers record the last hour's figures every 15 s. The figures omit messages that were
         settled without a worker, and whatever a killed worker had not yet recorded.
@@ -82,8 +82,8 @@ DETAILS = {
     "purge": f"{BATCHES}\n\n{DURATION} {CLASS}",
     "cancel": REFUSED,
     "release": f"""
-        The handler keeps running and gets LockLost when it settles, so its effects outside the
-        database may happen twice. The delivery still counts, so a message on its last attempt
+        The task or handler keeps running and its outcome is ignored, so its effects outside the
+        database may happen twice. The attempt still counts, so a message on its last attempt
         becomes a dead letter. A lease that begins after the confirmation prompt has appeared is not
         released.
 
@@ -91,8 +91,8 @@ DETAILS = {
     """,
     "run-now": REFUSED,
     "discard": f"""
-        The dead letters get the reason Discarded. A running coroutine is cancelled, and a handler
-        in a thread loses its lease.
+        The dead letters get the reason Discarded. A running coroutine is cancelled. Code in a
+        thread continues, but its outcome is ignored.
 
         {REFUSED}
 

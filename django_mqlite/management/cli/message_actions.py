@@ -172,7 +172,7 @@ def _release(messages: MessageManager[Message], options: Options) -> Callable[[i
 ACTIONS = (
     Action(
         name="cancel",
-        help="Delete scheduled messages that were never delivered, permanently.",
+        help="Delete scheduled messages that have never run, permanently.",
         example="mqlite cancel 5 6",
         verb=lambda messages, options: messages.cancel,
         done="cancelled",
@@ -186,8 +186,8 @@ ACTIONS = (
         verb=_release,
         done="released",
         refused=_release_refused,
-        confirm="End the lease of {count}? Running handlers do not stop, so messages may be "
-        "handled twice.",
+        confirm="End the lease of {count}? Running attempts do not stop, so their work may be "
+        "done twice.",
         add_options=_add_release_options,
     ),
     Action(
@@ -202,18 +202,18 @@ ACTIONS = (
     ),
     Action(
         name="discard",
-        help="End unfinished messages without delivering them again; they become dead letters.",
+        help="End unfinished messages without another attempt; they become dead letters.",
         example="mqlite discard --queue orders --state deferred",
         verb=lambda messages, options: messages.discard,
         done="discarded",
         refused=_state,
-        confirm="Discard {count}? They become dead letters, and running handlers are cancelled or "
-        "lose their lease.",
+        confirm="Discard {count}? They become dead letters, and running attempts are cancelled or "
+        "their outcome is ignored.",
         in_queue=InQueue(
             prepare=prepare_discard,
             states=UNFINISHED,
             confirm="Discard {count} of queue {queue}? They become dead letters, and running "
-            "handlers are cancelled or lose their lease.",
+            "attempts are cancelled or their outcome is ignored.",
         ),
     ),
     Action(

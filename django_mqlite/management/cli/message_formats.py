@@ -133,7 +133,7 @@ COLUMNS: dict[str, Value] = {
     "dead for": lambda message: age(message.finished_at),
     "due": lambda message: age(message.visible_at) if message.state == State.SCHEDULED else None,
     "debounced": lambda message: is_debounced(message) or None,
-    "tries": lambda message: message.delivery_count,
+    "attempts": lambda message: message.delivery_count,
 }
 TEXTS: dict[str, Value] = {
     "queue": lambda message: message.queue,

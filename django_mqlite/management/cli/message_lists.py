@@ -25,7 +25,7 @@ from .output import Output, shortened
 from .table import text_column
 
 LIST_COLUMNS = (
-    "id", "queue", "state", "age", "due", "debounced", "tries", "group", "limit key", "subject",
+    "id", "queue", "state", "age", "due", "debounced", "attempts", "group", "limit key", "subject",
     "waits for", "error",
 )  # fmt: skip
 
@@ -145,14 +145,14 @@ PEEK_COLUMNS = (
     "id",
     "priority",
     "age",
-    "tries",
+    "attempts",
     "blocked",
     "group",
     "limit key",
     "subject",
     "body",
 )
-DEAD_COLUMNS = ("id", "dead for", "tries", "group", "subject", "last error")
+DEAD_COLUMNS = ("id", "dead for", "attempts", "group", "subject", "last error")
 
 
 def _add_peek_arguments(parser: ArgumentParser) -> None:

@@ -155,7 +155,7 @@ def _set_paused(options: Options, output: Output, *, paused: bool) -> None:
 SUBCOMMANDS = (
     Subcommand("queues", "List the queues, show the configuration of one, or delete it.",
         _queues, _add_queues_arguments, "mqlite queues orders"),
-    Subcommand("pause", "Stop claims from queues. Enqueueing and running handlers continue.",
+    Subcommand("pause", "Stop claims from queues. Enqueueing and running tasks continue.",
         partial(_set_paused, paused=True), _add_queues, "mqlite pause orders emails"),
     Subcommand("resume", "Resume claims from paused queues.",
         partial(_set_paused, paused=False), _add_queues, "mqlite resume orders"),

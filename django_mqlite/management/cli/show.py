@@ -182,7 +182,7 @@ def _fact_label(name: str, message: Message) -> str:
     """Return the label of a column; a completed message has no lease, but keeps its last holder."""
     if name == "locked_by" and message.state == State.COMPLETED:
         return "completed by"
-    return name.replace("_", " ")
+    return "attempts" if name == "delivery_count" else name.replace("_", " ")
 
 
 def _body_text(message: Message) -> Iterator[str]:
@@ -203,7 +203,7 @@ def _pretty(value: object) -> str:
 def _failure(error: Mapping[str, Any]) -> Iterator[str]:
     worker = error.get("worker") or "an unnamed worker"
     ended = "was interrupted" if is_interruption(error) else "failed"
-    heading = f"delivery {error.get('delivery', '?')} {ended}, {worker}: {format_error(error)}"
+    heading = f"attempt {error.get('delivery', '?')} {ended}, {worker}: {format_error(error)}"
     yield from _block(cell(heading), str(error.get("traceback") or ""))
 
 

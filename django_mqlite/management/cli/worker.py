@@ -48,8 +48,8 @@ NO_RELOAD = (
 )
 
 HELP = (
-    "Claim messages and run their handlers. TERM or INT stops claiming and lets running "
-    "handlers finish; a second signal exits immediately."
+    "Run tasks and message handlers. TERM or INT stops claiming and lets running "
+    "tasks finish; a second signal exits immediately."
 )
 
 POOLS = ("threads", "processes")
@@ -64,8 +64,9 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         action="extend",
         default=[],
         metavar="A,B:N",
-        help="queues in strict order, * for all others (default: all with a handler, rotating); "
-        "B:N gives B, or each queue that matches it, N threads of its own in each process",
+        help="queues in strict order, * for all others (default: all with a task or handler, "
+        "rotating); B:N gives B, or each queue that matches it, N threads of its own in each "
+        "process",
     )
     add(
         "--exclude",
@@ -79,13 +80,13 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         "--pool",
         choices=POOLS,
         default="threads",
-        help="run handlers in threads, or each in the main thread of its own process (threads)",
+        help="run tasks in threads, or each in the main thread of its own process (threads)",
     )
     add(
         "--threads",
         type=partial(count, maximum=MAX_THREADS),
         metavar="N",
-        help=f"concurrent handlers per process, up to {MAX_THREADS:,}, including the numbers in "
+        help=f"concurrent tasks per process, up to {MAX_THREADS:,}, including the numbers in "
         f"--queues ({DEFAULT_THREADS}, or their sum if every queue has one)",
     )
     add(
@@ -101,7 +102,7 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         default=0,
         metavar="N",
         help=f"claim up to N messages, at most {MAX_PREFETCH:,}, beyond the free threads while "
-        "handlers are quick; a crash then repeats more tasks (0)",
+        "tasks are quick; a crash then repeats more of them (0)",
     )
     add("--burst", action="store_true", help="exit when no messages are left to claim")
     add("--max-messages", type=count, metavar="N", help="exit after N messages")
@@ -118,7 +119,7 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         type=seconds,
         default=30.0,
         metavar="S",
-        help="seconds to wait for running handlers after TERM (30)",
+        help="seconds to wait for running tasks after TERM (30)",
     )
     add("--reload", action="store_true", help="restart when code changes (for development)")
     add(
@@ -267,7 +268,7 @@ def _check_process_pool(options: Options) -> None:
         raise CommandError("--reload runs one process with threads: leave out --pool.")
     if options["threads"] not in (None, 1) or any(_given_queues(options["queues"]).values()):
         raise CommandError(
-            "--pool processes runs one handler per process: use --processes instead of --threads "
+            "--pool processes runs one task per process: use --processes instead of --threads "
             "and of numbers in --queues."
         )
 

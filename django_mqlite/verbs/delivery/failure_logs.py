@@ -77,10 +77,22 @@ def _printable(text: str | None) -> str | None:
     return None if text is None else printable(text)
 
 
+def _cause(text: str, facts: Mapping[str, Any]) -> str:
+    """Return the error of a signal; for a task, without the prefix that a lost lease adds."""
+    if facts.get("result_id") is not None:
+        text = text.removeprefix(f"delivery {facts['delivery_count']}: ")
+    return printable(text)
+
+
 def _log_abandoned(**facts: Any) -> None:
     # While a mail server is down, all waiting mail is postponed, and the worker logs that once.
     if_requested = logging.DEBUG if is_mail_queue(facts["queue"]) else logging.INFO
     text = "message #%s of %s will be delivered again%s: %s"
+    when = " as its handler requested" if facts["requested"] else ""
+    if facts.get("result_id") is not None:
+        text = "task #%s of %s will be retried%s: %s"
+        attempt = facts["delivery_count"]
+        when = " as it requested" if facts["requested"] else f" after attempt {attempt}"
     if facts.get("content_type") == CELERY:  # the next delivery decides, for example by acks_late
         text = "message #%s of %s is back in its queue, to be retried or dead-lettered%s: %s"
     logger.log(
@@ -88,8 +100,8 @@ def _log_abandoned(**facts: Any) -> None:
         text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
-        " as its handler requested" if facts["requested"] else "",
-        printable(facts["error"]),
+        when,
+        _cause(facts["error"], facts),
         extra=_log_extra(facts),
     )
 
@@ -97,13 +109,16 @@ def _log_abandoned(**facts: Any) -> None:
 def _log_dead_lettered(**facts: Any) -> None:
     extension = extension_for(facts["content_type"])
     is_logged = extension is not None and facts["reason"] in extension.logged_reasons
+    text = "message #%s of %s is a dead letter: %s %s"
+    if facts.get("result_id") is not None:
+        text = "task #%s of %s has failed and is a dead letter: %s %s"
     logger.log(
         logging.WARNING if is_logged else logging.ERROR,
-        "message #%s of %s is a dead letter: %s %s",
+        text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
         printable(facts["reason"]),
-        printable(facts["description"]),
+        _cause(facts["description"], facts),
         extra={**_log_extra(facts), "reason": printable(facts["reason"])},
     )
 

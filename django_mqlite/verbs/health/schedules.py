@@ -210,11 +210,11 @@ def _problem_of(
     name = schedule.name
     if record is None or record.definition != schedule.ticks.text:
         words = {"name": name, "ticks": schedule.ticks.text, "stored": record and record.definition}
-        text = _("Schedule %(name)s is not dispatched: no worker or reaper has loaded it.")
+        text = _("Schedule %(name)s is not dispatched: no worker has loaded it.")
         if record:
             text = _(
-                "Schedule %(name)s is not dispatched as %(ticks)s: the last worker or reaper to "
-                "start has %(stored)s."
+                "Schedule %(name)s is not dispatched as %(ticks)s: the last worker to start has "
+                "%(stored)s."
             )
         return Problem(code=NOT_LOADED, schedule=name, text=text % words, advice=_start_advice())
     if record.error:
@@ -237,9 +237,10 @@ def _cannot_enqueue(name: str, subject: str, error: str) -> Problem:
 
 
 def _overdue(survey: Survey, name: str, subject: str, due: int) -> Problem:
-    text = _(
-        "Schedule %(subject)s has been due for %(time)s, and no worker or reaper has dispatched it."
-    ) % {"subject": subject, "time": survey.age(due)}
+    text = _("Schedule %(subject)s has been due for %(time)s, and no worker has dispatched it.") % {
+        "subject": subject,
+        "time": survey.age(due),
+    }
     advice = _start_advice()
     if any(worker.reaps for worker in survey.live):
         advice = _(

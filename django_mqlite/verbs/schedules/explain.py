@@ -9,7 +9,7 @@ from ...formatting import format_time, state_label
 from ...schedules import Schedule
 from ...timing import iso
 from ...types import Explanation, ScheduleRecord
-from ..inspection.explain.context import ExplainContext, reaper_text
+from ..inspection.explain.context import ExplainContext, worker_hint
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,7 +37,6 @@ def explain_schedule(
         "position": _time(record.position if record else None, context),
         "skipped": _time(record.skipped_tick if record else None, context),
         "state_label": state_label(context.unfinished or ""),
-        **reaper_text(context.reaper_runs),
     }
     text = text % (facts | words)
     del facts["next_ms"]
@@ -54,7 +53,7 @@ def explain_unreadable(name: str, error: str) -> Explanation:
 def _not_started(record: ScheduleRecord | None) -> tuple[str, str]:
     if record is None:
         return "not_started", _(
-            "has not started: it starts with the next worker or reaper that has this code"
+            "has not started: it starts with the next worker that has this code"
         )
     return "changed", _("has changed: the running workers still have “%(stored)s”, so restart them")
 
@@ -66,7 +65,8 @@ def _ticking(
     if due is None:
         return "ended", _("has no tick in the next 50 years")
     if due <= context.now:
-        return "due", _("has been due since %(next)s and waits for a reaper; %(reaper)s")
+        text = _("has been due since %(next)s and waits for a worker")
+        return "due", text + worker_hint(context.reaper_runs)
     if context.unfinished and record.skipped_tick > record.last_tick:
         return "skipping", _(
             "was skipped at %(skipped)s, because #%(last_message)d is %(state_label)s; its next "

@@ -41,7 +41,7 @@ def warn_about_connections(using: str, *, processes: int, threads: int) -> None:
         remedy += f" or the pool's min_size (each process opens {pool_minimum} connections)"
     logger.warning(
         "this worker needs up to %d connections to database %r (%d for itself and %d for its "
-        "handlers), but only %d are left for it, because %s is %d; handlers and other clients may "
+        "tasks), but only %d are left for it, because %s is %d; tasks and other clients may "
         "fail to connect: raise that limit, use a pooler such as PgBouncer, or %s",
         *(needed, using, own, needed - own, left, SETTINGS[limit.scope], limit.maximum, remedy),
     )

@@ -16,7 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from ...handlers.middleware import middleware_with, path_of
-from ...logs import queue_and_task
+from ...logs import log_name
 from ...models import Message
 from ...types import HandlerResult
 from ...utils.foreign_code import call_guarded, get_logger, safe_repr
@@ -95,10 +95,9 @@ class Wrappers:
     def _log_late_error(self, middleware: object, error: BaseException) -> None:
         if error is not self._returned_error:
             logger.error(
-                "%s failed after the handler of message #%s of %s returned; the error is ignored",
+                "%s failed after %s had returned; the error is ignored",
                 path_of(middleware),
-                self._message.pk,
-                queue_and_task(self._message),
+                log_name(self._message),
                 exc_info=error,
             )
 

@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 from ...delivery import Delivery
 from ...exceptions import Discarded, LockLost
-from ...logs import CurrentMessage, queue_and_task
+from ...logs import CurrentMessage, log_name
 from ...models import Message
 from ...utils.foreign_code import get_logger
 from .cancellation import REPEAT_AFTER
@@ -136,7 +136,7 @@ class Watcher:
             limit_ms, error = delivery.soft_limit
             if delivery.elapsed_ms > limit_ms:
                 measures.is_warned = True
-                _log(message, "message #%s of %s is past its soft limit")
+                _log(message, "%s is past its soft limit")
                 interrupt(delivery, error)
 
     def _time_out(self, message: Message) -> None:
@@ -147,14 +147,14 @@ class Watcher:
             cancel(error)
         else:
             delivery.is_lost = True
-            _log(message, "message #%s of %s: %s", error)
+            _log(message, "%s: %s", error)
 
     def _check_grace(self, message: Message, measures: Measures, *, since: int) -> None:
         delivery = message.delivery
         if self._on_stuck and not measures.is_stuck and delivery.clock() >= since + CANCEL_GRACE_MS:
             measures.is_stuck = delivery.is_lost = True
             log = logger.error if delivery.is_overdue else logger.warning
-            log("message %s is stuck; this process will exit after its other handlers", message)
+            log("%s is stuck; this process will exit after its other work", log_name(message))
             self._on_stuck(message)
             interrupt(delivery)
             Thread(target=_roll_back, args=[delivery], name="mqlite-rollback", daemon=True).start()
@@ -177,10 +177,10 @@ def _roll_back(delivery: Delivery) -> None:
 
 
 def _log_lost(message: Message, reason: str) -> None:
-    text = "the lease of message #%s of %s is lost (%s); its handler's outcome will be ignored"
+    text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
     _log(message, text, reason)
 
 
 def _log(message: Message, text: str, *arguments: object) -> None:
     facts = CurrentMessage.of(message)._asdict()
-    logger.warning(text, message.pk, queue_and_task(message), *arguments, extra=facts)
+    logger.warning(text, log_name(message), *arguments, extra=facts)

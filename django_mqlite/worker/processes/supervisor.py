@@ -307,7 +307,7 @@ class Supervisor:
             return ""
         stuck_before = timing.monotonic_ms() - CANCEL_GRACE_MS
         if any((m.delivery.deadline or math.inf) < stuck_before for m in unfinished):
-            return "one of its handlers exceeded its timeout"
+            return "one of its attempts exceeded its timeout"
         if self._options.in_main_thread and any(
             message.claimed_token in child.discarded for message in unfinished
         ):

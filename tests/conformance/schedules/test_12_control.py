@@ -327,7 +327,7 @@ def test_explanation_of_a_schedule_names_the_reason(declare, clock, settings):
     assert f"was skipped at 18:02:00 (0 s ago), because #{last_id()} is ready" in text()
     clock.advance(120)
     assert code() == "due"
-    assert "waits for a reaper; no reaper is running" in text()
+    assert "waits for a worker; start `manage.py runworker`" in text()
     clock.advance(-3_600)
     Message.objects.claim("jobs")[0].complete()
     assert code() == "clock_set_back"
@@ -518,7 +518,7 @@ def test_overdue_schedule_is_a_problem_of_health_and_doctor(declare, clock):
 
     clock.advance(1)
 
-    text = "Schedule s has been due for 16 s, and no worker or reaper has dispatched it."
+    text = "Schedule s has been due for 16 s, and no worker has dispatched it."
     assert problems() == [("overdue", text)]
     assert f"PROBLEM: {text}\n" in failed("health")
     (finding,) = (f for f in diagnose("default", thorough=False).findings if f.text == text)

@@ -230,9 +230,9 @@ def test_health_fails_for_schedules_that_nobody_dispatches():
     run_old()
 
     assert problems() == [
-        "Schedule added is not dispatched: no worker or reaper has loaded it.",
+        "Schedule added is not dispatched: no worker has loaded it.",
         (
-            "Schedule changed is not dispatched as every 60 s: the last worker or reaper to start "
+            "Schedule changed is not dispatched as every 60 s: the last worker to start "
             "has every 3600 s."
         ),
     ]

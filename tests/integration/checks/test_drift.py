@@ -66,6 +66,7 @@ def test_option_that_differs_is_reported_with_both_values(declare, make_queue):
             "dead_letter_on_expire": False,
             "dlq_max_count": 7,
             "max_in_flight": 3,
+            "max_attempts": 4,
             "ordering_mode": "strict_fifo",
         }
     )
@@ -78,7 +79,7 @@ def test_option_that_differs_is_reported_with_both_values(declare, make_queue):
         "ordering_mode is standard instead of strict_fifo, lock_duration is 30 s instead of 90.5 "
         "s, dead_letter_on_expire is True instead of False, dlq_max_age is None instead of "
         "'inherit', dlq_max_count is 'inherit' instead of 7, max_in_flight is None instead of 3, "
-        "rate is 10/s instead of None."
+        "max_attempts is 10 instead of 4, rate is 10/s instead of None."
     )
     assert "`manage.py migrate` applies the settings" in hint
     migrate()

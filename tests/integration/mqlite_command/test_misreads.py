@@ -112,7 +112,7 @@ def test_own_error_named_interrupted_is_a_failure(queue):
 
     enqueue_and_claim("jobs").abandon(error=Interrupted("by the customer"))
 
-    assert "delivery 1 failed" in mqlite("show", "1")
+    assert "attempt 1 failed" in mqlite("show", "1")
 
 
 @pytest.mark.parametrize(

@@ -131,7 +131,7 @@ def test_pool_check_counts_the_threads_of_all_queues(options_of, monkeypatch, ca
 
     options_of("--queues=mail-*:3,jobs:4", skip_checks=False)
 
-    assert "has 8 connections, and a worker runs 10 handlers" in capsys.readouterr().err
+    assert "has 8 connections, and a worker runs 10 tasks" in capsys.readouterr().err
 
 
 # Claims
@@ -299,7 +299,7 @@ def test_each_process_has_the_threads_and_finishes_them_at_shutdown(database):
     database.wait_gone(*[database.enqueue("noop") for _ in range(5)])
     assert states() == ["active", "active", "locked", "locked"]
     worker.terminate()
-    worker.wait_said("no more claims; waiting for 2 running handlers")
+    worker.wait_said("no more claims; waiting for 2 running attempts")
     database.go_on()
 
     assert worker.ended_well()

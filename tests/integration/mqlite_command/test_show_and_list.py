@@ -20,9 +20,9 @@ def test_list_is_a_table_with_the_newest_first(queue):
     dead_letter("jobs", 2, priority=1)
 
     assert mqlite("list").splitlines() == [
-        "id  queue  state          age  tries  group  subject  error",
-        "2   jobs   dead-lettered  0 s      1  -      -        Broken",
-        "1   jobs   ready          0 s      0  a      first    -",
+        "id  queue  state          age  attempts  group  subject  error",
+        "2   jobs   dead-lettered  0 s         1  -      -        Broken",
+        "1   jobs   ready          0 s         0  a      first    -",
     ]
 
 
@@ -139,7 +139,7 @@ def test_show_has_everything_but_the_lock_token(queue):
         "  queue: jobs\n"
     )
     assert '\n  property k: v\nbody, 11 bytes:\n  {\n    "order": 1\n  }\n' in text
-    assert "delivery 1 failed, host-a:4711: builtins.ValueError: boom:\n" in text
+    assert "attempt 1 failed, host-a:4711: builtins.ValueError: boom:\n" in text
     assert document["why"]["code"] == "leased"
     assert document["data"] == {"order": 1}
     assert (document["locked_by"], document["max_delivery_count"]) == ("host-a:4711", 5)

@@ -198,9 +198,10 @@ def test_new_project_logs_first_and_last_traceback_in_one_format(site, debug, op
     lines = output.splitlines()
     errors = ["KeyError: 'total'", "KeyError: 'address'"]
     assert [lines.count(error) for error in errors] == [2, 2]
-    assert len(re.findall("WARNING .* will be delivered again: KeyError", output)) == 4
+    assert len(re.findall("WARNING message .* will be delivered again: KeyError", output)) == 2
+    assert re.findall(r"WARNING task .* retried after attempt (.): KeyError", output) == ["1", "2"]
     records = [line for line in lines if not re.match(r" |Traceback|KeyError|django_mq", line)]
     assert [line for line in records if not re.match(r"[\d-]+ [\d:,]+ [A-Z]+ ", line)] == []
-    assert output.count("the lease of message") == 1
+    assert output.count("the claim on") == 1
     assert ("does not reload" in output) == debug
     assert "secret" not in output

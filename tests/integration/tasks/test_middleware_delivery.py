@@ -1,6 +1,7 @@
 """The hook around_delivery() of MQLITE['MIDDLEWARE'], in a worker and in drain()."""
 
 import asyncio
+import re
 import threading
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -185,7 +186,7 @@ def test_error_after_the_handler_returned_is_only_logged(deliver, caplog):
 
     assert (message.state, message.errors, Group.objects.count()) == ("completed", None, 1)
     assert events == ["enter outer", "exit outer"]
-    assert "Custom failed after the handler of message #" in caplog.text
+    assert re.search("Custom failed after (task|message) #.* had returned", caplog.text)
 
 
 @variations(flavour=["atomic", "async"], runner=RUNNERS)
@@ -256,7 +257,7 @@ def test_middleware_sees_the_error_of_a_refused_return_value(use, perform, caplo
 
     assert events == ["enter outer", "outer saw ReturnValueRefused"]
     assert Message.objects.get().state == "dead_lettered"
-    assert "failed after the handler" not in caplog.text
+    assert "failed after" not in caplog.text
 
 
 @pytest.mark.parametrize(("async_safe", "thread"), [(True, "loop"), (False, "sync")])

@@ -72,4 +72,4 @@ def test_timeout_is_given_up_on_without_a_retry(tasks_queue, run_once, clock, mo
 
     message = Message.objects.get()
     assert (message.dead_letter_reason, message.delivery_count) == ("NotRetried", 1)
-    assert message.dead_letter_description.startswith("TimeoutError: the handler ran longer")
+    assert message.dead_letter_description.startswith("TimeoutError: the attempt ran longer")

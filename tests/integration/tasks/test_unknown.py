@@ -122,7 +122,7 @@ def test_delivery_that_cannot_start_its_task_does_not_count(
     message = Message.objects.get()
     assert (message.state, message.delivery_count, message.errors) == ("scheduled", 0, [])
     assert sent == []
-    assert "will be delivered again: UnknownTask" in caplog.text
+    assert "will be retried after attempt 1: UnknownTask" in caplog.text
     monkeypatch.setitem(globals(), name, calls.note)
     clock.advance(1)
     run_once()

@@ -17,7 +17,7 @@ from tests.support.verbs import state_of
 from .conftest import DRAINS, WORKER
 from .products import sampled_product
 
-OVERDUE = ("builtins.TimeoutError", "the handler ran longer than its timeout, {:g} s")
+OVERDUE = ("builtins.TimeoutError", "the attempt ran longer than its timeout, {:g} s")
 
 
 @pytest.fixture(params=DRAINS)

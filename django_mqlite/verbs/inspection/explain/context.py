@@ -49,6 +49,11 @@ class ExplainContext:
         return is_live(worker, now=self.now)
 
 
+def worker_hint(reaper_runs: bool) -> str:
+    """Return the end of a sentence about a task or a schedule that waits for the reaper."""
+    return "" if reaper_runs else _("; start `manage.py runworker` without `--no-reaper`")
+
+
 def reaper_text(reaper_runs: bool) -> dict[str, Any]:
     if reaper_runs:
         return {"reaper": _("a reaper is running")}

@@ -5,10 +5,11 @@ from typing import Any
 from django.utils.translation import gettext as _
 
 from ....formatting import format_duration, format_time, short_error
+from ....message import CELERY, TASK
 from ....store.rows import MessageStatus
 from ....timing import iso
 from ....types import Explanation, State
-from .context import ExplainContext, explanation_of, reaper_text
+from .context import ExplainContext, explanation_of, reaper_text, worker_hint
 from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
 
 
@@ -32,7 +33,7 @@ def explain_status(message: MessageStatus, context: ExplainContext) -> Explanati
 
 
 def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
-    now = context.now
+    now, is_task = context.now, message.content_type in (TASK, CELERY)
     words: dict[str, Any] = {
         "holder": message.locked_by or _("an unnamed worker"),
         "until": format_time(message.locked_until, now=now),
@@ -43,13 +44,20 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
             "its lease, held by %(holder)s, expired at %(until)s and waits for the reaper; "
             "%(reaper)s"
         )
-        words |= reaper_text(context.reaper_runs)
         runs = context.reaper_runs
+        if is_task:
+            text = _(
+                "its worker %(holder)s missed a heartbeat at %(until)s, so the next worker that "
+                "notices will end attempt %(delivery_count)d"
+            ) + worker_hint(runs)
+        words |= reaper_text(runs)
         return explanation_of(message, "lease_expired", text, words, **facts, reaper_runs=runs)
     text = _(
         "is running on %(holder)s with a lease until %(until)s, delivery %(delivery_count)d of "
         "%(max_delivery_count)d"
     )
+    if is_task:
+        text = _("is running on %(holder)s, attempt %(delivery_count)d of %(max_delivery_count)d")
     workers = {worker.worker: worker for worker in context.workers}
     holder = workers.get(message.locked_by or "")
     if holder is not None:

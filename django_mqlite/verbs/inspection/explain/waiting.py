@@ -14,14 +14,14 @@ from ....formatting import (
     short_error,
     state_label,
 )
-from ....message import CELERY, CELERY_RETRY
+from ....message import CELERY, CELERY_RETRY, TASK
 from ....message.task_properties import CELERY_OWN
 from ....store.rows import Hold, MessageStatus
 from ....store.rules import COUNT_AHEAD_TO
 from ....timing import iso
 from ....types import Explanation
 from ...statistics.slots import slots_for
-from .context import ExplainContext, explanation_of, reaper_text
+from .context import ExplainContext, explanation_of, reaper_text, worker_hint
 from .limit_keys import Reason, debounce_reason
 
 
@@ -119,10 +119,14 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
         return _not_due(message, context.now)
     if message.blocked:
         return _behind_head(message, context)
+    text = _("has been due since %(due)s and waits for the reaper; %(reaper)s")
+    if message.content_type in (TASK, CELERY):
+        text = _("has been due since %(due)s and waits for a worker")
+        text += worker_hint(context.reaper_runs)
     return explanation_of(
         message,
         "due",
-        _("has been due since %(due)s and waits for the reaper; %(reaper)s"),
+        text,
         {
             "due": format_time(message.visible_at, now=context.now),
             **reaper_text(context.reaper_runs),
@@ -182,11 +186,10 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     if context.key:
         return _held_by_key(message, context, context.key)
     text = ngettext(
-        "can be claimed after %(before)s other messages; %(workers)d worker with %(slots)d slots "
-        "serves its queue",
-        "can be claimed after %(before)s other messages; %(workers)d workers with %(slots)d slots "
-        "serve its queue",
-        len(serving),
+        "can be claimed after %(before)s other messages; workers have %(slots)d slot for its queue",
+        "can be claimed after %(before)s other messages; workers have %(slots)d slots for its "
+        "queue",
+        slots,
     )
     if context.ahead is None:
         text = _("can be claimed in its turn; the keys of queue %(queue)s take turns")
@@ -205,11 +208,11 @@ def _waiting_for_slot(message: MessageStatus, context: ExplainContext, slots: in
     workers = len(context.serving(message.queue))
     longest = max(context.held, key=lambda held: held.ran_ms)
     text = ngettext(
-        "waits for a free slot: all %(slots)d slots of the %(workers)d worker that serves its "
-        "queue are busy, the longest with #%(longest)d for %(duration)s",
-        "waits for a free slot: all %(slots)d slots of the %(workers)d workers that serve its "
-        "queue are busy, the longest with #%(longest)d for %(duration)s",
-        workers,
+        "waits for a free slot: its queue has %(slots)d slot, which has been busy with "
+        "#%(longest)d for %(duration)s",
+        "waits for a free slot: all %(slots)d slots for its queue are busy, the longest with "
+        "#%(longest)d for %(duration)s",
+        slots,
     )
     return explanation_of(
         message,
@@ -229,7 +232,7 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
     if message.delivery_count > 0:
         code = "backing_off"
         text = _(
-            "is retried at %(due)s: delivery %(delivery_count)d of %(max_delivery_count)d failed "
+            "is retried at %(due)s: attempt %(delivery_count)d of %(max_delivery_count)d failed "
             "with %(error)s"
         )
         if is_celery and message.reply_to not in CELERY_OWN:
@@ -240,7 +243,7 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
     elif message.uncounted_retries > 0:
         code = "snoozed"
         text = _(
-            "was postponed without counting the delivery, and is due at %(due)s; the worker's log "
+            "was postponed without counting the attempt, and is due at %(due)s; the worker's log "
             "has the cause"
         )
         if is_celery:

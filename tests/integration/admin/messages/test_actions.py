@@ -135,7 +135,7 @@ def test_message_that_backs_off_cannot_be_cancelled(operator, queue):
     press(operator, message, "cancel", confirmed="")
 
     assert state_of(message) == "scheduled"
-    assert "never delivered" in text_after(operator)
+    assert "have never run" in text_after(operator)
 
 
 def test_deleted_message_is_reported(operator, queue):

@@ -83,9 +83,40 @@ def test_log_names_the_task_and_its_result(caplog, django_capture_on_commit_call
     with django_capture_on_commit_callbacks(execute=True):
         drain("default", raise_errors=False)
 
-    for outcome in ("will be delivered again", "is a dead letter"):
+    for outcome in ("will be retried after attempt 1", "has failed and is a dead letter"):
         assert f"of default ({approve.module_path}, id={result.id}) {outcome}" in caplog.text
     assert "hunter22" not in caplog.text
+
+
+def test_task_that_loses_its_worker_is_described_by_its_attempt(
+    viewer, clock, caplog, django_capture_on_commit_callbacks
+):
+    approve.enqueue(7, "hunter22")
+    (message,) = Message.objects.claim("default", worker="w1", lock_duration=30)
+    texts = [Message.objects.explain(message.pk).text]
+    page = text_of(viewer.get(f"{MESSAGES}{message.pk}/change/"))
+    clock.advance(31)
+    texts.append(Message.objects.explain(message.pk).text)
+    with django_capture_on_commit_callbacks(execute=True):
+        Message.objects.release(message.pk, seen=message.lease_fingerprint, reason="it hangs")
+
+    assert texts[0].startswith("is running on w1, attempt 1 of ")
+    assert "held for" not in page
+    assert texts[1].startswith("its worker w1 missed a heartbeat at ")
+    assert texts[1].endswith("end attempt 1; start `manage.py runworker` without `--no-reaper`")
+    assert caplog.messages[-1].startswith(f"task #{message.pk} of default (")
+    assert "will be retried after attempt 1: " in caplog.messages[-1]
+    assert "delivery" not in caplog.messages[-1]
+
+
+def test_due_task_waits_for_a_worker(clock):
+    approve.using(run_after=60).enqueue(7)
+    clock.advance(61)
+
+    why = Message.objects.explain(Message.objects.get().pk)
+
+    assert why.code == "due"
+    assert "and waits for a worker; start `manage.py runworker`" in why.text
 
 
 def row_of(client, name):

@@ -107,7 +107,7 @@ def test_cancelling_all_matching_reports_the_retrying_message(operator, queue):
     answer(operator, ask(operator, "cancel", "state=scheduled"), "state=scheduled")
 
     after = text_after(operator)
-    assert "1 message skipped: it is not scheduled for a first delivery." in after
+    assert "1 message skipped: it is not scheduled for a first attempt." in after
     assert after.count("skipped") == 1
 
 

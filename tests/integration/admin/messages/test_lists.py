@@ -209,13 +209,13 @@ def test_error_equal_to_the_description_is_listed_once(viewer, make_queue, clock
 
 
 COLUMNS_BY_STATE = {
-    "": ["State", "Call or subject", "Group id", "Delivery count", "Enqueued"],
-    "active": ["Call or subject", "Group id", "Behind", "Delivery count", "Due"],
-    "locked": ["Call or subject", "Worker", "Running for", "Progress", "Delivery count"],
-    "scheduled": ["State", "Call or subject", "Due", "Last error", "Delivery count"],
-    "deferred": ["Call or subject", "Waits for", "Group id", "Delivery count", "Enqueued"],
-    "completed": ["Call or subject", "Completed", "Result", "Delivery count"],
-    "dead_lettered": ["Call or subject", "Error", "Dead-letter reason", "Delivery count", "Died"],
+    "": ["State", "Call or subject", "Group id", "Attempts", "Enqueued"],
+    "active": ["Call or subject", "Group id", "Behind", "Attempts", "Due"],
+    "locked": ["Call or subject", "Worker", "Running for", "Progress", "Attempts"],
+    "scheduled": ["State", "Call or subject", "Due", "Last error", "Attempts"],
+    "deferred": ["Call or subject", "Waits for", "Group id", "Attempts", "Enqueued"],
+    "completed": ["Call or subject", "Completed", "Result", "Attempts"],
+    "dead_lettered": ["Call or subject", "Error", "Dead-letter reason", "Attempts", "Died"],
 }
 HEADING = re.compile(r'<div class="text"><span>([A-Z][^<]*)</span></div>')
 

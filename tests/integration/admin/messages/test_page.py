@@ -92,7 +92,7 @@ def test_failed_deliveries_are_shown_with_tracebacks(viewer, queue):
     errors = [page.index(f"builtins.ValueError: {name} trouble") for name in ("second", "first")]
     assert errors == sorted(errors)
     assert page.count("Traceback (most recent call last)") == 2
-    assert "delivery 2, host-b:1" in page
+    assert "attempt 2, host-b:1" in page
 
 
 def test_message_texts_are_escaped(viewer, queue):

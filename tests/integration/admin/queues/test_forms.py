@@ -128,7 +128,7 @@ def test_options_are_collapsed_unless_their_group_has_an_error(editor, queue, ch
 
     groups = collapsed(editor.get(JOBS))
 
-    assert groups == {"Delivery", "Limits", "Expiry and duplicates", "Retention", "Details"}
+    assert groups == {"Processing", "Limits", "Expiry and duplicates", "Retention", "Details"}
     assert collapsed(editor.post(JOBS, OPTIONS | changes)) == groups - {opened}
 
 

@@ -274,11 +274,11 @@ def test_page_of_a_queue_has_its_figures_chart_and_times(viewer, queue, clock, s
     page = text_of(viewer.get(JOBS))
     day = text_of(viewer.get(JOBS, {"chart": "day"}))
 
-    assert "Deliveries per minute: 16 completed, 3 failed" in page
+    assert "Attempts per minute: 16 completed, 3 failed" in page
     assert "<title>00:00: 12 completed, 3 failed</title>" in page
     assert ">20</text>" in page
     assert ">23:30</text>" in page
-    assert "Deliveries per half-hour: 21 completed, 0 failed" in day
+    assert "Attempts per half-hour: 21 completed, 0 failed" in day
     assert "<title>22:00: 1 completed, 0 failed</title>" in day
     assert ">21:00</text>" in day
     assert [texts(row(page, name)) for name in ("Wait time", "Run time")] == [
@@ -291,7 +291,7 @@ def test_page_of_a_queue_has_its_figures_chart_and_times(viewer, queue, clock, s
 def test_page_of_a_queue_without_deliveries_is_shown(viewer, queue):
     page = text_of(viewer.get(JOBS))
 
-    assert "Deliveries per minute: 0 completed, 0 failed" in page
+    assert "Attempts per minute: 0 completed, 0 failed" in page
     assert "95th percentile" not in page
 
 

@@ -78,7 +78,7 @@ def test_refused_settle_is_logged_and_left_to_its_lease(three_ended, caplog):
 
     assert [state_of(message) for message in (rejected, *others)] == ["locked", "gone", "gone"]
     (record,) = caplog.records
-    assert record.getMessage().startswith(f"message #{rejected.pk} of jobs cannot be settled")
+    assert record.getMessage().startswith(f"the outcome of message #{rejected.pk} of jobs cannot")
     assert "\n" not in record.getMessage()
 
 

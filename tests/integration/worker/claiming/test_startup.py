@@ -97,8 +97,8 @@ ABSURD = {
     "--processes=2 --reload": "--reload runs one process: leave out --processes",
     "--pool=gevent": "invalid choice",
     "--pool=processes --reload": "leave out --pool",
-    "--pool=processes --threads=2": "one handler per process",
-    "--pool=processes --queues=jobs:2": "one handler per process",
+    "--pool=processes --threads=2": "one task per process",
+    "--pool=processes --queues=jobs:2": "one task per process",
 }
 
 

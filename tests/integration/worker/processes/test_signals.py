@@ -127,7 +127,7 @@ def test_busy_worker_finishes_its_handlers_on_a_signal(
     waiting = database.enqueue("jobs")
 
     os.killpg(worker.pid, number)
-    worker.wait_said(f"no more claims; waiting for {processes} running handler")
+    worker.wait_said(f"no more claims; waiting for {processes} running attempt")
     assert {database.state(message) for message in held.values()} == {"locked"}
     database.go_on()
 
@@ -180,7 +180,7 @@ def test_second_signal_ends_a_busy_worker_and_keeps_its_leases(
     worker, held = busy_processes(processes, **slow_exit)
     children = worker.children
     worker.terminate()
-    worker.wait_said(f"no more claims; waiting for {processes} running handler")
+    worker.wait_said(f"no more claims; waiting for {processes} running attempt")
 
     def insist() -> bool:
         """Signal again: a signal at nearly the same time as the first one only repeats it."""
@@ -216,7 +216,7 @@ def test_busy_worker_finishes_its_handlers_without_its_parent(database, busy_pro
     waiting = database.enqueue("jobs")
 
     worker.kill()
-    worker.wait_said(f"no more claims; waiting for {processes} running handler")
+    worker.wait_said(f"no more claims; waiting for {processes} running attempt")
     database.go_on()
 
     wait_all_gone(orphans)

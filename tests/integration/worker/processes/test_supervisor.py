@@ -102,7 +102,7 @@ def test_child_that_dies_during_a_shutdown_is_released_at_once(database, busy_pr
     worker, held = busy_processes(2, f"--shutdown-timeout={HOUR}", "--no-reaper")
     victim, message = next(iter(held.items()))
     worker.terminate()
-    worker.wait_said("waiting for 2 running handlers")
+    worker.wait_said("waiting for 2 running attempts")
 
     os.kill(victim, signal.SIGKILL)
 
