@@ -56,6 +56,7 @@ else:
             TaskContext,
             TaskResult,
             TaskResultStatus,
+            checks,  # noqa: F401 - registers the backends' checks, even if it is not an installed app
             signals,
             task,
             task_backends,

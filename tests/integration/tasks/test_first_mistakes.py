@@ -183,6 +183,16 @@ def test_project_without_tasks_setting_is_shown_the_setting(site):
 
 
 @pytest.mark.any_database
+def test_backend_is_checked_without_the_app_django_tasks(site):
+    site.append("mysite/settings.py", f"{BACKEND}\nTASKS['default']['OPTIONS'] = {{'EGER': 1}}\n")
+
+    with site.running("manage.py", "check") as check:
+        assert check.exit_code() == 1
+
+    assert check.output.count("(mqlite.E005)") == 1
+
+
+@pytest.mark.any_database
 @pytest.mark.parametrize(
     ("debug", "options"), [(True, ["--max-messages=7"]), (False, ["--burst", "--pool=processes"])]
 )
