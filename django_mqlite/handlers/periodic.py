@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar, Unpack
+from typing import Any, Never, TypeVar, Unpack
 
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
@@ -69,7 +69,9 @@ def _path_of_task(target: Any) -> str | None:
 _declared: dict[str, Periodic] = {}
 
 
-def periodic(*, name: str | None = None, **options: Unpack[ScheduleOptions]) -> Callable[[T], T]:
+def periodic(
+    *positional: Never, name: str | None = None, **options: Unpack[ScheduleOptions]
+) -> Callable[[T], T]:
     """Declare a recurring schedule for the decorated task or handler.
 
     `options` are those of MQLITE['SCHEDULES']; the task or the queue is known from what is
@@ -79,6 +81,8 @@ def periodic(*, name: str | None = None, **options: Unpack[ScheduleOptions]) -> 
     Write it above or below `@task` or `@handler`. Repeat it, with names, for several schedules.
     Raises ImproperlyConfigured for an invalid option, or if another schedule has the name.
     """
+    if positional:
+        raise TypeError('write @periodic(every="1h") or @periodic(cron="0 3 * * *")')
 
     def declare(target: T) -> T:
         function: Any = getattr(target, "func", target)

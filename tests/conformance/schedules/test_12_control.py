@@ -139,6 +139,13 @@ def test_periodic_with_an_invalid_option_is_refused_at_import(queue):
 
 
 @pytest.mark.rule("12.1")
+@pytest.mark.parametrize("argument", [report, "0 3 * * *"], ids=["no parentheses", "no keyword"])
+def test_periodic_without_options_shows_how_to_write_them(argument):
+    with pytest.raises(TypeError, match=r"write @periodic\(every="):
+        periodic(argument)
+
+
+@pytest.mark.rule("12.1")
 def test_name_of_two_decorators_is_refused(queue):
     periodic(name="twice", every=60)(report)
 
