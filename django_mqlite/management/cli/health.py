@@ -62,11 +62,11 @@ def _health(options: Options, output: Output) -> None:
         f"oldest due message: {_ago(result.oldest_due_age)}",
         f"last poll of a worker: {_ago(result.last_poll_age)}",
         f"live workers: {result.live_workers}",
-        f"queues whose workers are all busy: {', '.join(result.busy_queues) or 'none'}",
+        f"queues whose workers are all busy: {_some(result.busy_queues)}",
         f"paused queues: {_some(result.paused_queues)}",
         f"paused schedules: {_some(result.paused_schedules)}",
-        f"workers that are gone: {printable(', '.join(result.lost_workers)) or 'none'}",
-        f"subscriptions without messages: {', '.join(result.silent_subscriptions) or 'none'}",
+        f"workers that are gone: {printable(_some(result.lost_workers))}",
+        f"subscriptions without messages: {_some(result.silent_subscriptions)}",
         f"retrying messages: {result.retrying:,}",
         f"dead letters in the last hour: {result.recent_dead_letters:,}",
         *([] if result.disk_free is None else [f"free disk space: {result.disk_free:,} bytes"]),
@@ -80,7 +80,7 @@ def _health(options: Options, output: Output) -> None:
 
 
 def _some(names: tuple[str, ...]) -> str:
-    """Return the first names, because a project can create thousands of schedules."""
+    """Return the first names, because there can be thousands; the JSON has all of them."""
     others = f" and {len(names) - MAX_LISTED:,} more" if len(names) > MAX_LISTED else ""
     return ", ".join(names[:MAX_LISTED]) + others or "none"
 

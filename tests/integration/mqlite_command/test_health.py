@@ -105,6 +105,17 @@ def test_max_age_limits_the_age_of_due_messages(queue, clock, start_worker):
     assert answer("health", "--max-age=1s")["last_poll_age"] == 1
 
 
+def test_only_ten_workers_that_are_gone_are_printed(start_worker, clock):
+    for number in range(12):
+        start_worker(f"queue-{number}")
+    clock.advance(LIVE_WITHIN_MS / 1_000 + 1)
+
+    (line,) = [line for line in mqlite("health").splitlines() if "are gone" in line]
+
+    assert (line.count("queue-"), line.endswith(" and 2 more")) == (10, True)
+    assert len(answer("health")["lost_workers"]) == 12
+
+
 def test_waiting_message_is_no_problem(queue, make_queue, clock):
     make_queue("paused").pause()
     Message.objects.enqueue("paused", None)
