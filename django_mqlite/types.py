@@ -275,6 +275,7 @@ class WorkerRecord:
     `memory`: the resident bytes of its largest process; 0 if they are not known.
     `supervisor_pid`: 0, except for a child of `--processes` in version 0.3 or earlier.
     `queue_slots`: how many of the `slots` belong to single queues; the other queues share the rest.
+    `prefetch`: how many messages it may claim beyond its slots.
     `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
     `import_errors`: the errors of the modules with tasks or schedules that it cannot import.
     `alerts`: it can check for problems and announce them.
@@ -302,6 +303,7 @@ class WorkerRecord:
     alerts: bool = False
     retry_errors: Mapping[str, str] = field(default_factory=dict, hash=False)
     succeeded_at: Mapping[str, int] = field(default_factory=dict, hash=False)
+    prefetch: int = 0
 
 
 class LostRun(NamedTuple):

@@ -22,8 +22,8 @@ from .output import (
 from .table import Column, text_column
 
 WORKER_COLUMNS: tuple[Column | str, ...] = (
-    "worker", "state", "seen", Column("busy", is_kept=True), "memory", text_column("queues"),
-    "runs for",
+    "worker", "state", "seen", Column("busy", is_kept=True), "prefetch", "memory",
+    text_column("queues"), "runs for",
 )  # fmt: skip
 DEATH_COLUMNS: tuple[Column | str, ...] = (
     "gone", "child", "seen", "memory", "ended by", Column("was running", is_kept=True),
@@ -36,6 +36,7 @@ def _worker_row(worker: WorkerRecord, state: str, busy: int) -> list[object]:
         Marked(state, "" if state == "live" else ERROR),
         ago(worker.seen_at),
         f"{busy}/{worker.slots}" if worker.queues and state != "dead" else None,
+        worker.prefetch or None,
         format_memory(worker.memory) or None,
         ", ".join(queue_labels(worker.queues, worker.queue_slots)) or "none, reaps only",
         None if state == "dead" else age(worker.started_at),
@@ -51,6 +52,7 @@ def _worker_document(worker: WorkerRecord, state: str, busy: int) -> dict[str, A
         "queues": list(worker.queues),
         "slots": worker.slots,
         "queue_slots": worker.queue_slots,
+        "prefetch": worker.prefetch,
         "in_flight": busy,
         "memory": worker.memory or None,
         "reaps": worker.reaps,

@@ -78,7 +78,7 @@ def _recent_deaths(text: str | None, *, now: int) -> dict[str, tuple[int, str, i
 FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("host", "boot_id"), str),
     **dict.fromkeys(("pid_namespace", "pid", "slots", "in_flight", "started_at", "reaps"), int),
-    **dict.fromkeys(("supervisor_pid", "memory"), int),
+    **dict.fromkeys(("supervisor_pid", "memory", "prefetch"), int),
     "queue_slots": dict,
     "succeeded_at": dict,
     "retry_errors": dict,

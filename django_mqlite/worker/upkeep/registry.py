@@ -201,6 +201,7 @@ class WorkerEntry:
                 process_started_at=self._process.started_at,
                 queues=self._options.queues,
                 slots=slots,
+                prefetch=options.prefetch,
                 queue_slots={q: n * options.processes for q, n in options.queue_threads.items()},
                 in_flight=min(in_flight, slots),  # a slot may just have passed to another message
                 memory=self._written_memory,

@@ -322,6 +322,18 @@ def registered(serve):
 
 
 @in_process
+def test_prefetch_is_logged_and_listed(serve, caplog):
+    serve(lambda message: None)
+    with caplog.at_level(logging.INFO, "django_mqlite.worker"):
+        call_command("runworker", "--burst", "--queues=jobs", "--prefetch=7", "--skip-checks")
+    WorkerEntry(WorkerOptions(using="default", queues=QUEUES, prefetch=7)).refresh(in_flight=0)
+
+    assert "runs with --prefetch 7" in caplog.text
+    assert answer("workers")["workers"][0]["prefetch"] == 7
+    assert "prefetch" in mqlite("workers")
+
+
+@in_process
 @pytest.mark.usefixtures("registered")
 def test_worker_is_listed_with_the_threads_of_its_queues(admin_client):
     (worker,) = answer("workers")["workers"]
