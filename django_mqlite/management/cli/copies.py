@@ -2,13 +2,14 @@
 
 from argparse import ArgumentParser
 
-from django_mqlite.models import Message
+from django_mqlite.models import AccessKey, Message
 from django_mqlite.routers import queue_alias
 from django_mqlite.types import UNFINISHED
 from django_mqlite.verbs.upkeep.copies import (
     adopt_copy,
     check_clearable,
     clear_copy,
+    is_idle_at_home,
     needs_adoption,
 )
 from django_mqlite.verbs.upkeep.homes import location_of
@@ -25,8 +26,13 @@ def _add_clear_arguments(parser: ArgumentParser) -> None:
 
 def _clear(options: Options, output: Output) -> None:
     using = options["database"] or queue_alias()
-    check_clearable(using, force=options["force"])
     address, count = location_of(using).address, Message.objects.using(using).count()
+    has_rows = count or AccessKey.objects.using(using).exists()
+    if not (options["force"] or has_rows) and is_idle_at_home(using):  # as after an earlier call
+        text = f"{cell(address)} does not count as a copy, and has nothing to delete."
+        output.answer({"location": address, "deleted": 0}, text)
+        return
+    check_clearable(using, force=options["force"])
     question = (
         f"Delete {plural(count, 'message')}, all access keys and all schedules created at run time "
         f"from {cell(address)}? This is permanent."

@@ -140,6 +140,13 @@ def check_clearable(using: str, *, force: bool = False) -> None:
         )
 
 
+def is_idle_at_home(using: str) -> bool:
+    """Return whether the database does not count as a copy, and has no unfinished work."""
+    home = _read(using)
+    is_home = home is not None and not home.is_foreign(location_of(using))
+    return is_home and not store.has_work(connections[using])
+
+
 def clear_copy(using: str, *, force: bool = False) -> int:
     """Delete all but the queues and subscriptions, and adopt the copy; count the messages.
 

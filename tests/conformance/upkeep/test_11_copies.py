@@ -426,6 +426,17 @@ def test_clearing_what_may_be_production_needs_force(production, move, settings,
     assert answer("clear-copy", "--yes", "--force")["deleted"] == 1
 
 
+def test_clearing_again_succeeds_while_there_is_nothing_to_delete(copy):
+    mqlite("clear-copy", "--yes")
+    before = home()
+
+    assert answer("clear-copy", "--yes")["deleted"] == 0
+    assert home() == before
+    AccessKey.objects.create_key("partner", send=["jobs"])
+    with pytest.raises(CommandError, match="may be the original"):
+        mqlite("clear-copy", "--yes")
+
+
 def test_force_does_not_clear_under_a_live_worker(production):
     production.enqueue("jobs")
     register_worker()
