@@ -8,12 +8,13 @@ import sys
 from contextlib import closing
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from django import VERSION
 from django.contrib.auth.models import Group
 
-from django_mqlite import LockLost, enqueue_many
+from django_mqlite import LockLost
 from django_mqlite.handlers import Handler, _handlers
 from django_mqlite.models import Message, Subscription
 from django_mqlite.signals import message_dead_lettered
@@ -87,18 +88,44 @@ def test_topic_reaches_subscriptions_whose_filter_matches(make_queue):
     assert Subscription.objects.count() == 2
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.usefixtures("own_handlers")
-def test_documented_rate_lets_through_what_the_page_says(make_queue, mqlite_clock, mqlite_drain):
-    settings: dict = {}
-    exec(python_block("rates.md", "MQLITE = "), settings)
-    for name, options in settings["MQLITE"]["QUEUES"].items():
+@pytest.fixture
+def throttled(make_queue, settings, monkeypatch):
+    """The module of the task in rates.md; the API gives its `answers`, and then succeeds."""
+    tasks = ModuleType("invoice_tasks")
+    exec(python_block("rates.md", "MQLITE = "), vars(tasks))
+    settings.MQLITE = tasks.MQLITE
+    for name, options in tasks.MQLITE["QUEUES"].items():
         make_queue(name, **options)
-    answers = [SimpleNamespace(status_code=429, headers={"Retry-After": "30"})]
-    ok = SimpleNamespace(status_code=200)
-    names = {"post": lambda data: answers.pop() if answers else ok}
-    exec(python_block("rates.md", "status_code == 429"), names)
-    enqueue_many("invoices", range(150))
+
+    def post(url, **options):
+        status, headers = tasks.answers.pop() if tasks.answers else (200, {})
+        check = Mock(side_effect=OSError if status >= 400 else None)
+        return SimpleNamespace(status_code=status, headers=headers, raise_for_status=check)
+
+    monkeypatch.setitem(sys.modules, "requests", SimpleNamespace(post=post))
+    monkeypatch.setitem(sys.modules, tasks.__name__, tasks)
+    exec(python_block("rates.md", "status_code == 429"), vars(tasks))
+    return tasks
+
+
+@pytest.mark.parametrize(
+    ("status", "after", "counts"),
+    [(429, None, 0), (429, "0", 0), (429, "Wed, 21 Oct 2026 07:28:00 GMT", 0), (500, None, 1)],
+)
+def test_refused_call_of_the_api_is_retried(throttled, mqlite_drain, status, after, counts):
+    throttled.answers = [(status, {"Retry-After": after} if after else {})]
+    throttled.send.enqueue(1)
+
+    mqlite_drain(retries=False)
+
+    assert Message.objects.values_list("state", "delivery_count").get() == ("scheduled", counts)
+
+
+@pytest.mark.django_db(transaction=True)
+def test_documented_rate_lets_through_what_the_page_says(throttled, mqlite_clock, mqlite_drain):
+    throttled.answers = [(429, {"Retry-After": "30"})]
+    for number in range(150):
+        throttled.send.enqueue(number)
 
     assert len(mqlite_drain(retries=False)) == 100
     mqlite_clock.advance(6)

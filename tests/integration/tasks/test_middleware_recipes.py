@@ -6,6 +6,7 @@ from contextvars import copy_context
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
+from uuid import uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -107,6 +108,17 @@ def test_unknown_values_leave_the_locale_of_the_worker():
     for properties in (None, *({"language": value, "time_zone": value} for value in values)):
         with delivered(properties):
             assert active_locale() == before
+
+
+def test_request_id_may_be_a_uuid(tasks_queue, settings):
+    recipe, id = run_block("class RequestIdMiddleware"), uuid4()
+    settings.MQLITE = {"MIDDLEWARE": [path_to(recipe["RequestIdMiddleware"])]}
+    request = copy_context()
+    request.run(recipe["request_id"].set, id)
+
+    request.run(calls.perform.enqueue)
+
+    assert Message.objects.get().properties["request_id"] == str(id)
 
 
 def test_request_id_reaches_a_task_that_a_task_enqueues(tasks_queue, settings, perform):
