@@ -63,7 +63,7 @@ def test_limits_are_options_of_a_queue(make_queue):
     [
         ("rate", "100", 'such as "100/min"'),
         ("rate", 60, 'such as "100/min"'),
-        ("rate", "0/s", "1 to 1,000,000 deliveries in .* not 0 in 1 s"),
+        ("rate", "0/s", "1 to 1,000,000 attempts in .* not 0 in 1 s"),
         ("max_in_flight", 0, "None is no limit"),
         ("max_in_flight", "x", "an integer from 1 to 9223372036854775807, not 'x'"),
         (
