@@ -25,7 +25,7 @@ from .output import (
 
 QUEUE_COLUMNS = {
     "queue": "name", "kind": "kind", "order": "ordering_mode", "lease": "lock_duration_ms",
-    "deliveries": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
+    "attempts": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
     "in flight per key": "max_in_flight_per_key", "rate per key": "rate_per_key", "fair": "fair",
     "paused": "paused",
 }  # fmt: skip
@@ -86,7 +86,7 @@ def _value(queue: Queue, name: str) -> object:
 
 
 def _label(name: str) -> str:
-    return name.removesuffix("_ms").replace("_", " ")
+    return name.removesuffix("_ms").replace("delivery_count", "attempts").replace("_", " ")
 
 
 def _shown(queue: Queue, name: str) -> str:
@@ -155,7 +155,7 @@ def _set_paused(options: Options, output: Output, *, paused: bool) -> None:
 SUBCOMMANDS = (
     Subcommand("queues", "List the queues, show the configuration of one, or delete it.",
         _queues, _add_queues_arguments, "mqlite queues orders"),
-    Subcommand("pause", "Stop claims from queues. Enqueueing and running handlers continue.",
+    Subcommand("pause", "Stop claims from queues. Enqueueing and running tasks continue.",
         partial(_set_paused, paused=True), _add_queues, "mqlite pause orders emails"),
     Subcommand("resume", "Resume claims from paused queues.",
         partial(_set_paused, paused=False), _add_queues, "mqlite resume orders"),

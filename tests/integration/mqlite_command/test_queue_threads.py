@@ -131,7 +131,7 @@ def test_pool_check_counts_the_threads_of_all_queues(options_of, monkeypatch, ca
 
     options_of("--queues=mail-*:3,jobs:4", skip_checks=False)
 
-    assert "has 8 connections, and a worker runs 10 handlers" in capsys.readouterr().err
+    assert "has 8 connections, and a worker runs 10 tasks" in capsys.readouterr().err
 
 
 # Claims
@@ -299,7 +299,7 @@ def test_each_process_has_the_threads_and_finishes_them_at_shutdown(database):
     database.wait_gone(*[database.enqueue("noop") for _ in range(5)])
     assert states() == ["active", "active", "locked", "locked"]
     worker.terminate()
-    worker.wait_said("no more claims; waiting for 2 running handlers")
+    worker.wait_said("no more claims; waiting for 2 running attempts")
     database.go_on()
 
     assert worker.ended_well()
@@ -319,6 +319,18 @@ def registered(serve):
     for queue, limit in (("jobs", 2), ("mail-a", 1), ("more", 1)):
         enqueue_many(queue, range(limit))
         Message.objects.claim(queue, limit=limit, worker="w1")
+
+
+@in_process
+def test_prefetch_is_logged_and_listed(serve, caplog):
+    serve(lambda message: None)
+    with caplog.at_level(logging.INFO, "django_mqlite.worker"):
+        call_command("runworker", "--burst", "--queues=jobs", "--prefetch=7", "--skip-checks")
+    WorkerEntry(WorkerOptions(using="default", queues=QUEUES, prefetch=7)).refresh(in_flight=0)
+
+    assert "runs with --prefetch 7" in caplog.text
+    assert answer("workers")["workers"][0]["prefetch"] == 7
+    assert "prefetch" in mqlite("workers")
 
 
 @in_process
