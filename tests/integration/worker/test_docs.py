@@ -1,4 +1,4 @@
-"""The samples of docs/workers.md run against the example project, and its options exist."""
+"""The samples of docs/workers.md and production.md run against the example project."""
 
 import configparser
 import json
@@ -20,13 +20,14 @@ from django_mqlite.logs import MessageFilter
 from django_mqlite.management.commands.runworker import Command
 from django_mqlite.verbs.health.problems import Problem
 from example_project.demo.customers import ACCEPTED, Visit, Wish
-from tests.support.pages import blocks_of
+from tests.support.pages import block_of, blocks_of
 from tests.support.shop import MANAGE, answers, free_port, migrated_shop
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
 
 PAGE = ROOT / "docs" / "workers.md"
 TEXT = PAGE.read_text(encoding="utf-8")
+UNIT = block_of("production.md", "ini").text
 
 
 def blocks(language: str, containing: str = "") -> list[str]:
@@ -42,7 +43,7 @@ def block(language: str, containing: str = "") -> str:
 def unit() -> dict[str, str]:
     parser = configparser.ConfigParser(interpolation=None)
     parser.optionxform = str
-    parser.read_string(block("ini"))
+    parser.read_string(UNIT)
     return dict(parser["Service"])
 
 
@@ -160,7 +161,7 @@ def test_unit_leaves_the_worker_its_shutdown_time():
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="NOT TESTED: no systemd")
 @pytest.mark.usefixtures("subprocesses")
 def test_systemd_accepts_the_unit(tmp_path):
-    text = block("ini").replace(COMMANDS["systemd"][0], sys.executable)
+    text = UNIT.replace(COMMANDS["systemd"][0], sys.executable)
     path = tmp_path / "shop-worker.service"
     path.write_text(text.replace("User=shop\n", "").replace("/srv/shop", str(ROOT)))
 
