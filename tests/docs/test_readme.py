@@ -12,7 +12,8 @@ from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 from tests.support.walk import THIS_ENVIRONMENT, Walk
 
-CREATE_PROJECT, SETTINGS, *STEPS = blocks_of(ROOT / "README.md")
+FIRST_EXAMPLE, CREATE_PROJECT, SETTINGS, *REST = blocks_of(ROOT / "README.md")
+STEPS = [FIRST_EXAMPLE, *REST]
 PRINTED = ("Thank you, Ada!", "Thank you, Alan!", "Thank you, Grace!", "The shop has 3 orders.")
 REPORT = """
 import json

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_readme import PRINTED
+from tests.docs.test_readme import CREATE_PROJECT, PRINTED, SETTINGS, STEPS
 from tests.platforms.console import Console, user_environment
-from tests.support.pages import blocks_of, calls_of
+from tests.support.pages import calls_of
 from tests.support.source import ROOT
 from tests.support.walk import Walk
 
@@ -41,7 +41,7 @@ def test_quick_start_installs_without_a_compiler_and_runs(shell, tmp_path):
     variables = {"PATH": path_with(scripts), "PIP_ONLY_BINARY": ":all:"}
     walk = Walk(directory=tmp_path / "a shop", binaries=scripts)
     walk.directory.mkdir()
-    for block in blocks_of(README):
+    for block in (CREATE_PROJECT, SETTINGS, *STEPS):
         if block.language == "python":
             walk.write(block)
         for call in calls_of(block):
