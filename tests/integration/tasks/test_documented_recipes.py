@@ -187,14 +187,14 @@ def test_workflow_refunds_an_order_that_is_not_packed(shop, clock):
 
 def test_tick_just_after_midnight_has_the_local_date(reader, make_queue, settings):
     settings.TIME_ZONE = "Europe/Berlin"
-    make_queue("reports")
+    make_queue("default")
     reader.create_report = Mock()
     exec(python_block("schedules.md", "scheduled_for"), vars(reader))
 
     with FakeClock(datetime(2026, 1, 1, 12, tzinfo=UTC)) as clock:
-        drain(schedules=True)
+        drain("default", schedules=True)
         clock.advance(timedelta(days=1))
-        (message,) = drain(schedules=True, raise_errors=True)
+        (message,) = drain("default", schedules=True, raise_errors=True)
 
     assert message.properties["scheduled_for"].startswith("2026-01-01T23:30")
     reader.create_report.assert_called_once_with(day=date(2026, 1, 2))

@@ -4,7 +4,6 @@ import os
 import re
 import subprocess
 import sys
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -20,22 +19,19 @@ FILE = re.compile(r"^```python\n# (\S+\.py)\n(.*?)^```$", re.MULTILINE | re.DOTA
 SETTINGS = """
 from pathlib import Path
 
-from django_mqlite.conf import sqlite_options
-
 DIRECTORY = Path(__file__).parent
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": DIRECTORY / "db.sqlite3",
-        "OPTIONS": sqlite_options(),
     }
 }
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+INSTALLED_APPS = ["shop"]
 SECRET_KEY = "not a secret"
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001"]
 USE_TZ = True
 """
-FRAMEWORK_COMES_WITH_DJANGO = find_spec("django.tasks") is not None
 
 
 def documented() -> dict[str, str]:
@@ -48,15 +44,6 @@ def documented() -> dict[str, str]:
     return files
 
 
-def on_this_django(name: str, source: str) -> str:
-    """Apply what the document says in a comment about Django 5.2."""
-    if FRAMEWORK_COMES_WITH_DJANGO:
-        return source
-    if name == "settings.py":
-        return f'{source}\nINSTALLED_APPS.append("django_tasks")\n'
-    return source.replace("from django.tasks import", "from django_tasks import")
-
-
 @pytest.fixture(scope="module")
 def project(subprocesses, tmp_path_factory) -> Path:
     """The project in a directory of its own."""
@@ -67,7 +54,7 @@ def project(subprocesses, tmp_path_factory) -> Path:
     for name, source in files.items():
         path = directory / name
         path.parent.mkdir(exist_ok=True)
-        path.write_text(on_this_django(name, source), encoding="utf-8")
+        path.write_text(source, encoding="utf-8")
     return directory
 
 
