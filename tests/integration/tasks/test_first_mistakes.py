@@ -183,6 +183,16 @@ def test_project_without_tasks_setting_is_shown_the_setting(site):
 
 
 @pytest.mark.any_database
+def test_backend_is_checked_without_the_app_django_tasks(site):
+    site.append("mysite/settings.py", f"{BACKEND}\nTASKS['default']['OPTIONS'] = {{'EGER': 1}}\n")
+
+    with site.running("manage.py", "check") as check:
+        assert check.exit_code() == 1
+
+    assert check.output.count("(mqlite.E005)") == 1
+
+
+@pytest.mark.any_database
 @pytest.mark.parametrize(
     ("debug", "options"), [(True, ["--max-messages=7"]), (False, ["--burst", "--pool=processes"])]
 )
@@ -198,9 +208,10 @@ def test_new_project_logs_first_and_last_traceback_in_one_format(site, debug, op
     lines = output.splitlines()
     errors = ["KeyError: 'total'", "KeyError: 'address'"]
     assert [lines.count(error) for error in errors] == [2, 2]
-    assert len(re.findall("WARNING .* will be delivered again: KeyError", output)) == 4
+    assert len(re.findall("WARNING message .* will be delivered again: KeyError", output)) == 2
+    assert re.findall(r"WARNING task .* retried after attempt (.): KeyError", output) == ["1", "2"]
     records = [line for line in lines if not re.match(r" |Traceback|KeyError|django_mq", line)]
     assert [line for line in records if not re.match(r"[\d-]+ [\d:,]+ [A-Z]+ ", line)] == []
-    assert output.count("the lease of message") == 1
+    assert output.count("the claim on") == 1
     assert ("does not reload" in output) == debug
     assert "secret" not in output
