@@ -18,7 +18,7 @@ from celery.worker import strategy
 from celery.worker.request import Request
 
 from ..formatting import printable
-from ..logs import queue_and_task
+from ..logs import log_name
 from ..store.rules import MAX_UNCOUNTED_RETRIES
 from ..types import Abandonment, Completion, Rejection
 from ..utils.error_text import describe_error, is_error, text_of
@@ -154,9 +154,8 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
         info = super().handle_retry(task, req, store_errors, **options)
         if run and is_error(error):  # Celery logs a retry as INFO, and never with its traceback
             logger.warning(
-                "message #%s of %s will be retried: %s",
-                run.message.pk,
-                queue_and_task(run.message),
+                "%s will be retried: %s",
+                log_name(run.message),
                 printable(describe_error(error).short),
                 exc_info=None if req.retries else error,
             )

@@ -8,6 +8,7 @@ from celery import chord, group
 from django.db import connection
 
 from django_mqlite.celery import store
+from django_mqlite.celery.extension import CeleryExtension
 from django_mqlite.celery.sweep import sweep
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
@@ -140,7 +141,7 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         group(limited.s(), limited.s()).delay()
         drain()
         add.apply_async((1, 1), countdown=600)
-        Queue.objects.stats_of("celery")
+        CeleryExtension().count_retries("default", "celery")
         group(add.s(1, 1)).delay().revoke()
 
     if analyzed == "empty":  # with pages but no rows, the planner expects one row from any index

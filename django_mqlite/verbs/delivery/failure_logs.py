@@ -93,8 +93,8 @@ def _log_abandoned(**facts: Any) -> None:
         text = "task #%s of %s will be retried%s: %s"
         attempt = facts["delivery_count"]
         when = " as it requested" if facts["requested"] else f" after attempt {attempt}"
-    if facts.get("content_type") == CELERY:  # the next delivery decides, for example by acks_late
-        text = "message #%s of %s is back in its queue, to be retried or dead-lettered%s: %s"
+    if facts.get("content_type") == CELERY and not facts["requested"]:  # the next worker decides
+        text = "task #%s of %s has not finished%s: %s. If it had started, only acks_late repeats it"
     logger.log(
         if_requested if facts["requested"] else logging.WARNING,
         text,

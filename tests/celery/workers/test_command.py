@@ -96,7 +96,7 @@ def test_cold_shutdown_fails_the_running_task(start, pool):
     start()
 
     assert isinstance(result.get(PATIENCE, propagate=False), WorkerLostError)
-    assert "to be retried or dead-lettered" in worker.output
+    assert "If it had started, only acks_late repeats it" in worker.output
     assert notes() == ["wait"]
     assert not file("pid").exists()
 
