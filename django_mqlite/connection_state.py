@@ -20,7 +20,7 @@ class DriverCursor(Protocol):
 class RepeatedWrites(Protocol):
     """The interface of PendingWrites in transactions/rollbacks.py."""
 
-    def add(self, key: Hashable, write: Callable[[], object]) -> None: ...
+    def add(self, key: Hashable, write: Callable[[], object], *, only_at_end: bool) -> None: ...
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -17,6 +17,7 @@ from django.http import HttpRequest, HttpResponse
 from django.utils import timezone, translation
 
 from .transactions.django_internals import on_commit_first
+from .transactions.own_connections import own_wrapper
 
 if TYPE_CHECKING:
     from .models import Message
@@ -159,6 +160,7 @@ class FirstViewRun(ExitStack):
         """Defer the next transaction; later ones, such as those of commit hooks, begin as usual."""
         mode, begun = connection.transaction_mode, 0
 
+        @own_wrapper
         def observe(execute: Callable[..., object], sql: str, *arguments: object) -> object:
             nonlocal begun
             if sql.startswith("BEGIN"):

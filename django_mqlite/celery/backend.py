@@ -102,7 +102,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         if run is not None and _is_report(run, state) and run.write_live(task_id, action):
             return
         if run is not None and task_id == run.request["id"]:
-            run.write_state(action)
+            run.write_state(action, is_final=not _is_report(run, state))
         else:
             put("result", task_id, value, self._keep_ms, state)
 

@@ -156,7 +156,7 @@ def _check_limits(app: Any) -> Iterator[CheckMessage]:
         try:
             limit_ms(app.conf[setting], name_of(app, setting))
         except ValueError as error:
-            yield Error(f"{error}.", hint="Until then, no task can run.", id="mqlite.E027")
+            yield Error(f"{error}.", hint="No task can run until you correct it.", id="mqlite.E027")
 
 
 def _check_locks(app: Any) -> Iterator[CheckMessage]:

@@ -114,13 +114,12 @@ def limit_ms(seconds: Any, name: str) -> int | None:
 
     As in Celery, it may be text, which is what a setting from the environment is.
     """
-    try:
-        number = float(seconds or 0)
-        return math.ceil(number * 1000) if number not in (0, math.inf) else None
-    except (OverflowError, TypeError, ValueError):
-        raise ValueError(
-            f"{safe_repr(seconds)} is not a valid {name}: use a number of seconds, such as 300"
-        ) from None
+    with suppress(OverflowError, TypeError, ValueError):
+        if (number := float(seconds or 0)) >= 0:
+            return math.ceil(number * 1000) if 0 < number < math.inf else None
+    raise ValueError(
+        f"{safe_repr(seconds)} is not a valid {name}: use a number of seconds, such as 300"
+    )
 
 
 def _limit_properties(headers: dict[str, Any], app: Any) -> dict[str, str]:

@@ -23,13 +23,13 @@ from ..utils.validation import MAX_TEXT
 from ..verbs.delivery.progress import as_number
 from .project import app_of_task
 from .results import is_storable
+from .runs import records
 
 
 def progress_bar(result: Any, token: ProgressToken) -> ProgressToken | Report | None:
     """Return the token for an AsyncResult or the id of a known task, and otherwise None.
 
-    Its number is 0 if the task has yet to be sent, like a later link of a chain. An eager task has
-    stored nothing, so its report is returned instead.
+    An eager task has stored nothing, so its report is returned instead.
     """
     if isinstance(result, EagerResult):
         return _ended(result.state, result.result, token)
@@ -37,15 +37,23 @@ def progress_bar(result: Any, token: ProgressToken) -> ProgressToken | Report | 
     if not (is_result or isinstance(result, str | UUID)) or not is_storable(id := str(result)):
         return None
     message = _newest_message(id)
-    if message is None and not is_result and _meta(id, None)["status"] == states.PENDING:
-        return None
-    return token._replace(celery_id=id, number=message.pk if message else 0)
+    token = token._replace(celery_id=id, number=message.pk if message else 0)
+    if is_result or message or records().has_predecessor(id) or _newest_message(id):
+        return token
+    return None if _meta(id, None)["status"] == states.PENDING else token
 
 
 def read_report(token: ProgressToken) -> Report:
-    """Return the task's report. The state is read last, so it includes the end of any message."""
-    message = _newest_message(token.celery_id)
-    meta = _meta(token.celery_id, message)
+    """Return the task's report.
+
+    A task is first named by its predecessor in a chain or a chord, then has a message, and then a
+    result. They are read in that order, so that a task that moves on meanwhile is still found.
+    """
+    has_predecessor: bool | None = False
+    message = _newest_message(id := token.celery_id)
+    if message is None or message.state not in UNFINISHED:
+        has_predecessor, message = records().has_predecessor(id), _newest_message(id)
+    meta = _meta(id, message)
     state, info = meta["status"], meta.get("result")
     if state in states.READY_STATES:
         return _ended(state, info, token)
@@ -53,9 +61,9 @@ def read_report(token: ProgressToken) -> Report:
         return _unfinished(message, info if isinstance(info, Mapping) else {})
     if message is not None and message.state == State.DEAD_LETTERED:  # with ignore_result
         return _ended(states.FAILURE, message.dead_letter_reason, token)
-    # A task that has called Ignore or replace(), or stores no result, may have done anything.
-    is_unsent = message is None and not token.number and state == states.PENDING
-    return new_report("waiting" if is_unsent else "unknown")
+    was_sent = message is not None or token.number or state != states.PENDING
+    may_follow = has_predecessor or (has_predecessor is None and not was_sent)
+    return new_report("waiting" if may_follow else "unknown")
 
 
 def _newest_message(task_id: str) -> Message | None:

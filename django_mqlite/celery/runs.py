@@ -6,11 +6,13 @@ transaction, so that none of that code runs inside it. If no hook waits for that
 makes it together with its next claim.
 """
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
+from threading import get_ident
 from typing import Any, TypeVar
 
 from django.db import Error, connections
@@ -72,6 +74,7 @@ class TaskRun:
     has_state: bool = False
     """True if the table may have an earlier state of the task, such as STARTED."""
     live_states: LiveStates | None = None
+    pid: int = field(default_factory=os.getpid)
     outcome: Outcome = field(default_factory=Completion)
     error: BaseException | None = None
     failure: CommitFailed | None = None
@@ -145,11 +148,14 @@ class TaskRun:
 
         if not would_hold_rows(self.using):
             return False
-        self.live_states = self.live_states or LiveStates(self.using, self.message.delivery.thread)
-        return retrying(self.message, partial(self.live_states.write, write_if_committed))
+        live = self.live_states = self.live_states or LiveStates(self.using)
+        is_own_thread = (os.getpid(), get_ident()) == (self.pid, self.message.delivery.thread)
+        return retrying(
+            self.message, lambda: live.write(write_if_committed, may_keep=is_own_thread)
+        )
 
     @as_broker
-    def write_state(self, action: Callable[[Records], object]) -> None:
+    def write_state(self, action: Callable[[Records], object], *, is_final: bool) -> None:
         """Store a state of the task. After a lost lease, it would replace the task's end."""
 
         def write_if_held() -> None:
@@ -161,7 +167,10 @@ class TaskRun:
             write_records(action)
         else:
             # The Ignore that often follows rolls back the task's atomic().
-            write_despite_rollback(self.using, partial(retrying, self.message, write_if_held), self)
+            # Under REPEATABLE READ, a write in it would conflict with the earlier ones beside it.
+            is_later = self.live_states is not None and self.live_states.has_written and is_final
+            write = partial(retrying, self.message, write_if_held)
+            write_despite_rollback(self.using, write, self, only_at_end=is_later)
 
 
 def _is_known(task_id: str) -> bool:

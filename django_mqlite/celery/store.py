@@ -45,6 +45,21 @@ RETRIES = Statement(f"""
      WHERE delivery_count = 0 AND reply_to = '{CELERY_RETRY}'
 """)
 
+MAX_SEARCHED = 300
+"""The messages of each unfinished state that are searched for a task that will follow them."""
+
+# One statement, so that a message cannot escape by changing its state.
+UNFINISHED_BODIES = " UNION ALL ".join(
+    f"""SELECT count(*), count(CASE WHEN {{contains}} > 0 THEN 1 END)
+          FROM (SELECT body FROM mqlite_messages WHERE state = '{state}'
+                 ORDER BY queue LIMIT {MAX_SEARCHED}) AS some_messages"""
+    for state in ("active", "locked", "scheduled")
+)
+PREDECESSORS_ON_SQLITE = Statement(UNFINISHED_BODIES.format(contains="instr(body, %(id)s)"))
+PREDECESSORS_ON_POSTGRESQL = Statement(
+    UNFINISHED_BODIES.format(contains="position(%(id)s IN body)")
+)
+
 RESULT = Statement(f"""
     SELECT id, CAST(result AS TEXT) {OF_TASK} AND result IS NOT NULL AND kept_until + 0 > %(now)s
      UNION ALL
@@ -223,6 +238,16 @@ class Records(NamedTuple):
             batch = zip_longest(BATCH, task_ids[start : start + len(BATCH)], fillvalue="")
             rows += RESULTS.all(self.connection, **values, **dict(batch))
         return {task_id: value for task_id, value in rows if value is not None}
+
+    def has_predecessor(self, task_id: str) -> bool | None:
+        """Return whether an unfinished message names the task; None if there are too many."""
+        is_postgresql = self.connection.vendor == "postgresql"
+        search = PREDECESSORS_ON_POSTGRESQL if is_postgresql else PREDECESSORS_ON_SQLITE
+        option = f'"task_id":{json.dumps(task_id, ensure_ascii=False)}'  # that of a signature
+        rows = search.all(self.connection, id=option.encode())
+        if any(matches for _, matches in rows):
+            return True
+        return None if any(count == MAX_SEARCHED for count, _ in rows) else False
 
     def forget(self, task_id: str) -> None:
         FORGET.run(self.connection, name=task_id, type=CELERY)

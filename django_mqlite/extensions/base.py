@@ -96,7 +96,7 @@ class Extension:
         return 0
 
     def progress_bar(self, result: Any, token: Any) -> Any:
-        """Return what progress.reports.follow() does, or None if the result is not its own."""
+        """Return a ProgressToken or a final Report, or None for the result of another app."""
         return None
 
     def progress_report(self, token: Any) -> Any:

@@ -28,6 +28,7 @@ from .own_connections import (
     own_settings,
     second_connection,
     short_lock_waits,
+    through_wrappers,
     without_query_log,
     without_tracing,
 )
@@ -159,7 +160,7 @@ def after_commit(using: str, callback: Callable[[], object]) -> None:
 
 def _run_callback(connection: BaseDatabaseWrapper, callback: Callable[[], object]) -> None:
     end_short_waits(connection)  # nobody would repeat a write of the project's receivers
-    run_guarded(callback)
+    run_guarded(partial(through_wrappers, connection, callback))
 
 
 def yield_to_other_writers(using: str) -> AbstractContextManager[None]:

@@ -83,27 +83,39 @@ def without_tracing(connection: BaseDatabaseWrapper) -> Iterator[None]:
             del attributes[name]
 
 
+def own_wrapper(wrapper: T) -> T:
+    """Mark an execute wrapper that has to see the statements of past_wrappers() too."""
+    vars(wrapper)["is_mqlite_wrapper"] = True
+    return wrapper
+
+
 class _OwnWrappers(list[Any]):
-    """A connection's execute wrappers, of which Django's cursor calls only this package's.
+    """A connection's execute wrappers. Django's cursor calls those that reversed() yields.
 
     The others stay in the list, or a receiver of connection_created would add its own again.
     """
 
     def __reversed__(self) -> Iterator[Any]:
-        return filter(_is_own, super().__reversed__())
-
-
-def _is_own(wrapper: Any) -> bool:
-    function = getattr(wrapper, "func", wrapper)  # that of a partial
-    return str(getattr(function, "__module__", "")).startswith("django_mqlite.")
+        return (wrapper for wrapper in self[::-1] if hasattr(wrapper, "is_mqlite_wrapper"))
 
 
 def past_wrappers(connection: BaseDatabaseWrapper, query: Callable[[], T]) -> T:
     """Call `query` without the project's execute wrappers, which may forbid unknown statements."""
+    return _with_wrappers(connection, _OwnWrappers, query)
+
+
+def through_wrappers(connection: BaseDatabaseWrapper, function: Callable[[], T]) -> T:
+    """Call the project's code with all its execute wrappers, also inside past_wrappers()."""
+    return _with_wrappers(connection, list, function)
+
+
+def _with_wrappers(
+    connection: BaseDatabaseWrapper, kind: type[list[Any]], call: Callable[[], T]
+) -> T:
     wrappers = connection.execute_wrappers
-    connection.execute_wrappers = _OwnWrappers(wrappers)
+    connection.execute_wrappers = kind(wrappers)
     try:
-        return query()
+        return call()
     finally:
         wrappers[:], connection.execute_wrappers = connection.execute_wrappers, wrappers
 

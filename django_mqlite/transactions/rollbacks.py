@@ -36,10 +36,13 @@ OUTCOME_TIMEOUT = 30
 """Seconds to wait for the end of a transaction whose connection broke during its commit."""
 
 
-def write_despite_rollback(using: str, write: Write, key: Hashable = None) -> None:
+def write_despite_rollback(
+    using: str, write: Write, key: Hashable = None, *, only_at_end: bool = False
+) -> None:
     """Call `write`, and again after each rollback of an atomic() block that undoes it.
 
-    Of several writes with the same `key`, only the last is repeated.
+    Of several writes with the same `key`, only the last is repeated. With `only_at_end`, the first
+    call follows the end of the transaction.
     """
     connection = connections[using]
     is_in_block = connection.in_atomic_block and connection.commit_on_exit  # not without autocommit
@@ -47,7 +50,7 @@ def write_despite_rollback(using: str, write: Write, key: Hashable = None) -> No
         write()
         return
     pending = state_of(connection).pending_writes or PendingWrites(connection)
-    pending.add(object() if key is None else key, write)
+    pending.add(object() if key is None else key, write, only_at_end=only_at_end)
 
 
 def _is_aborted(connection: Any) -> bool:
@@ -77,7 +80,7 @@ class PendingWrites:
         self._connection = connection
         self._writes: dict[Hashable, tuple[int, Write]] = {}
         self._unwritten: set[Hashable] = set()
-        """The writes that even a commit would not store, because the transaction has failed."""
+        """The writes that even a commit would not store, because they have not been made."""
         self._is_in_test_case = is_in_test_case(connection)
         is_remote = connection.vendor == "postgresql" or is_libsql(connection)
         self._receipt = f"commit:{uuid4().hex}" if is_remote and not self._is_in_test_case else None
@@ -96,10 +99,10 @@ class PendingWrites:
         if not self._is_in_test_case:
             on_commit_first(connection, self._remove_hooks)
 
-    def add(self, key: Hashable, write: Write) -> None:
+    def add(self, key: Hashable, write: Write, *, only_at_end: bool) -> None:
         """Make the write, unless the transaction has failed, and remember it."""
         savepoints = self._connection.savepoint_state
-        if self._connection.needs_rollback or _is_aborted(self._connection):
+        if only_at_end or self._connection.needs_rollback or _is_aborted(self._connection):
             self._unwritten.add(key)
         else:
             write()
@@ -185,6 +188,6 @@ class PendingWrites:
 
         self._unwritten.discard(key)
         try:
-            past_wrappers(self._connection, write)
+            past_wrappers(connections[self._connection.alias], write)
         except Exception:  # the error that has caused the rollback must reach the caller
             logger.exception("a task or its state was rolled back and could not be stored again")

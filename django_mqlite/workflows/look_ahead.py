@@ -12,6 +12,7 @@ from typing import Any
 from django.db import connections
 
 from ..task_backend.value_errors import Missing
+from ..transactions.own_connections import own_wrapper
 from .exceptions import UnknownVersion
 from .history import History
 from .journal import Journal
@@ -114,6 +115,7 @@ class LookAhead:
             self._end()
         self.skipped.append(name)
 
+    @own_wrapper
     def _refuse_writes(self, execute: Any, sql: Any, *arguments: Any) -> Any:
         """Stop before a write between steps, which may rely on the work of a skipped step."""
         is_read = str(sql).lstrip().upper().startswith("SELECT") and "mqlite_enqueue" not in sql

@@ -8,6 +8,7 @@ from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
 
 from django_mqlite.models import Message
+from django_mqlite.signals import message_dead_lettered
 from django_mqlite.testing import drain
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -75,6 +76,20 @@ def test_wrapper_sees_the_queries_around_a_call(add):
 
     assert len(statements) == 1
     assert connection.execute_wrappers == []
+
+
+def test_wrapper_sees_the_query_of_a_receiver_during_a_call(add):
+    def receive(**_):
+        Message.objects.count()
+
+    message_dead_lettered.connect(receive)
+    try:
+        with watched() as statements:
+            add.delay(1, 2).revoke()
+    finally:
+        message_dead_lettered.disconnect(receive)
+
+    assert len(statements) == 1
 
 
 def test_wrapper_around_a_task_sees_neither_its_states_nor_its_end(task, add):

@@ -285,7 +285,7 @@ def test_task_that_may_not_run_again_is_not_promised_a_delivery(
     drain()
 
     assert [letter.dead_letter_reason for letter in DeadLetter.objects.all()] == ["WorkerLost"] * 2
-    assert caplog.text.count("If it had started, only acks_late repeats it") == 2
+    assert caplog.text.count("it runs again only with acks_late") == 2
 
 
 def test_check_lists_a_receiver_of_a_signal_that_is_never_sent(app, connect):

@@ -3,8 +3,10 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
+from types import SimpleNamespace
 
 import pytest
+from celery.exceptions import Ignore
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
 
@@ -165,3 +167,80 @@ def test_state_joins_the_transaction_if_no_connection_is_left(task, seen, monkey
 
     assert (result.get(), attempts) == (["PROGRESS", 2], ["default"])
     assert caplog.text.count("invisible until its transaction ends: too many clients") == 1
+
+
+def test_broken_second_connection_is_replaced(task, opened, seen, monkeypatch):
+    monkeypatch.setattr(live_states, "FREQUENT", 3_600)
+
+    @task(bind=True)
+    def report(self):
+        with transaction.atomic(), connection.cursor() as cursor:
+            for number in range(2):
+                self.update_state(state="PROGRESS", meta=number)
+            pid = opened[-1].connection.info.backend_pid
+            cursor.execute("SELECT pg_terminate_backend(%s, 60000)", [pid])
+            self.update_state(state="PROGRESS", meta=2)
+            return seen(self.request.id)
+
+    result = report.delay()
+    drain()
+
+    assert result.get() == ["PROGRESS", 2]
+
+
+def test_fork_does_not_use_the_second_connection_of_its_task(task, opened, monkeypatch):
+    monkeypatch.setattr(live_states, "FREQUENT", 3_600)
+
+    @task(bind=True)
+    def report(self):
+        with transaction.atomic(), monkeypatch.context() as patch:
+            for number in range(2):
+                self.update_state(state="PROGRESS", meta=number)
+            before = len(opened)
+            patch.setattr("django_mqlite.celery.runs.os", SimpleNamespace(getpid=lambda: 0))
+            self.update_state(state="PROGRESS", meta=2)
+            return [wrapper.connection for wrapper in opened[before:]]
+
+    result = report.delay()
+    drain()
+
+    assert result.get() == [None]
+
+
+def test_final_state_follows_a_repeatable_read_that_has_reported(task):
+    @task(bind=True)
+    def finish(self):
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+            self.update_state(state="PROGRESS")
+            self.update_state(state="SUCCESS", meta="saved")
+        raise Ignore
+
+    result = finish.delay()
+    drain()
+
+    assert (result.state, result.result) == ("SUCCESS", "saved")
+
+
+def test_wrapper_of_every_connection_does_not_see_a_state(task, seen):
+    def forbid(execute, sql, *_):
+        raise AssertionError(sql)
+
+    def install(connection, **_):
+        connection.execute_wrappers.append(forbid)
+
+    @task(bind=True)
+    def report(self):
+        with transaction.atomic():
+            connection_created.connect(install)
+            try:
+                for number in range(3):
+                    self.update_state(state="PROGRESS", meta=number)
+            finally:
+                connection_created.disconnect(install)
+            return seen(self.request.id)
+
+    result = report.delay()
+    drain()
+
+    assert result.get() == ["PROGRESS", 2]

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from celery import chord, group
-from django.db import connection
+from django.db import connection, connections
 
 from django_mqlite.celery import store
 from django_mqlite.celery.extension import CeleryExtension
@@ -60,6 +60,7 @@ EXPECTED = {
     "PARTS": {BY_NAME, BY_MEMBER},
     "RESULT": {BY_MEMBER, BY_TASK},
     "RESULTS": {BY_MEMBER, BY_TASK},
+    "PREDECESSORS_ON_SQLITE": {"SCAN"},  # of the first entries of three partial indexes
     "RETRIES": {"INDEX mqlite_messages_scheduled (queue=?)"},
     "TAKE": {BY_MEMBER},
 }
@@ -68,7 +69,7 @@ EXPECTED = {
 @pytest.mark.sqlite_only("reads the plans of SQLite")
 def test_statements_use_their_indexes_on_sqlite():
     statements = {name: sql for name, sql in STATEMENTS.items() if "SKIP LOCKED" not in sql}
-    del statements["ADD_PARTS_ON_POSTGRESQL"]
+    del statements["ADD_PARTS_ON_POSTGRESQL"], statements["PREDECESSORS_ON_POSTGRESQL"]
 
     def ways(database):
         return {
@@ -141,6 +142,7 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         group(limited.s(), limited.s()).delay()
         drain()
         add.apply_async((1, 1), countdown=600)
+        store.Records(connections["default"], 0).has_predecessor("id")
         CeleryExtension().count_retries("default", "celery")
         group(add.s(1, 1)).delay().revoke()
 
@@ -162,4 +164,4 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
     checked = [read for read in statements if read.sql in own or "dead_lettered" in read.sql]
     assert {own.get(read.sql, read.sql) for read in checked if read.rows > 300} == set()
     unused = set(STATEMENTS) - {own.get(read.sql) for read in statements}
-    assert unused == {"ADD_PARTS_ON_SQLITE", "EXPIRE", "TAKE"}
+    assert unused == {"ADD_PARTS_ON_SQLITE", "EXPIRE", "PREDECESSORS_ON_SQLITE", "TAKE"}

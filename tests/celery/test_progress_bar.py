@@ -3,9 +3,10 @@
 from datetime import UTC, datetime
 
 import pytest
-from celery import group
+from celery import chord, group
 from celery.exceptions import Ignore
 
+from django_mqlite.celery.store import MAX_SEARCHED
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.integration.tasks.test_progress_bar import poll, render, url_of
@@ -79,16 +80,45 @@ def test_result_and_error_are_sent_only_on_request(task, fail):
     )
 
 
-def test_bar_waits_for_the_last_task_of_a_chain(add, fail):
-    urls = [url_of((first | add.si(1, 2)).delay()) for first in (add.s(1, 2), fail.s())]
-    assert [poll(url, "finished") for url in urls] == [("waiting", False)] * 2
+def test_bar_waits_for_the_last_task_of_a_canvas(task, add, total, fail):
+    quiet = task(ignore_result=True)(lambda: None)
+    canvases = [
+        add.s(1, 2) | add.si(1, 2),
+        chord([add.s(1, 2), add.s(3, 4)], total.s()),
+        fail.s() | add.si(1, 2),
+        add.s(1, 2) | quiet.si(),
+    ]
+    urls = [url_of(canvas.delay().id) for canvas in canvases]
+    assert [poll(url, "finished") for url in urls] == [("waiting", False)] * 4
 
     drain()
 
-    assert list(map(poll, urls)) == ["successful", "failed"]
+    assert list(map(poll, urls)) == ["successful", "successful", "failed", "unknown"]
 
 
-def test_bar_claims_no_outcome_that_was_not_stored(task):
+def test_bar_waits_for_the_chain_that_replaces_its_task(task, add):
+    @task(bind=True)
+    def delegate(self):
+        raise self.replace(add.s(1, 2).set(queue="later") | add.s(3))
+
+    url = url_of(delegate.delay())
+    drain("celery")
+    assert poll(url) == "waiting"
+
+    drain("later", "celery")
+    assert poll(url) == "successful"
+
+
+def test_task_that_is_not_found_waits_only_behind_a_large_backlog(app, add):
+    assert poll(url_of(app.AsyncResult("expired")), "finished") == ("unknown", True)
+
+    group([add.s(1, 2)] * MAX_SEARCHED).delay()
+
+    assert poll(url_of(app.AsyncResult("far behind"))) == "waiting"
+    assert 'data-status="unknown"' in render("only an id")
+
+
+def test_bar_claims_no_outcome_that_was_not_stored(task, add):
     @task(bind=True)
     def give_up(self):
         self.update_state(state="PROGRESS", meta={"progress": 50})
@@ -96,10 +126,11 @@ def test_bar_claims_no_outcome_that_was_not_stored(task):
 
     @task(ignore_result=True)
     def quiet(is_broken):
+        add.apply_async((1, 2), queue="later")  # it names this task as its parent
         assert not is_broken
 
     urls = list(map(url_of, [give_up.delay(), quiet.delay(False), quiet.delay(True)]))
-    drain()
+    drain("celery")
 
     assert [poll(url, "finished") for url in urls] == [("unknown", True)] * 2 + [("failed", True)]
 

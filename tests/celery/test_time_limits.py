@@ -100,7 +100,7 @@ def test_task_with_a_limit_as_text_retries_and_succeeds(task, option, text):
 
 
 @pytest.mark.parametrize("option", ["soft_time_limit", "time_limit"])
-@pytest.mark.parametrize("text", ["5m", "nan"])
+@pytest.mark.parametrize("text", ["5m", "nan", "-5"])
 def test_call_with_an_invalid_limit_is_refused(add, option, text):
     with pytest.raises(ValueError, match=f"'{text}' is not a valid {option}: use a number"):
         add.apply_async((1, 2), **{option: text})

@@ -11,6 +11,9 @@ from celery.app.task import Context, Task
 from celery.backends.base import BaseBackend
 from celery.utils.dispatch import Signal
 from celery.utils.functional import _regen, arity_greater, regen
+from django.apps.registry import Apps
+from django.db.backends.utils import CursorWrapper
+from kombu.messaging import Producer
 from kombu.transport import TRANSPORT_ALIASES, resolve_transport
 
 
@@ -164,3 +167,26 @@ def test_group_keeps_a_generator_lazy(app, monkeypatch):
 
 def test_generator_of_a_header_becomes_a_regen():
     assert isinstance(regen(iter([])), _regen)
+
+
+# transport.py, tracer.py, probes.py and transactions/own_connections.py
+
+
+def test_producer_takes_its_declarations_and_its_retry_by_name():
+    assert {"declare", "retry"} <= set(parameters(Producer.publish))
+
+
+def test_text_for_a_received_task_takes_a_mapping():
+    assert trace.LOG_RECEIVED % {"name": "add", "id": "7"} == "Task add[7] received"
+
+
+def test_registry_can_be_populated_again():
+    registry = Apps([])
+
+    registry.set_installed_apps(["json"])
+
+    assert registry.is_installed("json")
+
+
+def test_cursor_reads_the_execute_wrappers_with_reversed():
+    assert "reversed(self.db.execute_wrappers)" in inspect.getsource(CursorWrapper)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from django.db import connection
 
+from django_mqlite.transactions.own_connections import own_wrapper
 from tests.support.engines import execute
 
 COUNTERS = """
@@ -29,6 +30,7 @@ def reads() -> Iterator[list[Read]]:
     counters = COUNTERS % ",".join(str(oid) for (oid,) in relations)
     collected: list[Read] = []
 
+    @own_wrapper
     def count(run, sql, *arguments):
         driver = connection.connection
         with driver.transaction() if driver.autocommit else nullcontext():  # keeps the counters
@@ -38,7 +40,6 @@ def reads() -> Iterator[list[Read]]:
         collected.append(Read(rows_after - rows, pages_after - pages, " ".join(sql.split())))
         return result
 
-    count.__module__ = "django_mqlite.reads"  # Celery's statements bypass the wrappers of others
     with connection.execute_wrapper(count):
         yield collected
 

@@ -8,6 +8,7 @@ from django.db.backends.signals import connection_created
 
 from ...exceptions import TransactionRefused
 from ...transactions.django_internals import is_in_test_case
+from ...transactions.own_connections import own_wrapper
 from ...worker.claiming.startup import check_writable
 
 LOCK_TIMEOUT, RETRY_INTERVAL = 30.0, 0.002
@@ -33,6 +34,7 @@ def _wait_for_tables(connection: Any, **_: Any) -> None:
         connection.execute_wrappers.insert(0, _retry)
 
 
+@own_wrapper
 def _retry(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
     deadline = time.monotonic() + LOCK_TIMEOUT
     while True:

@@ -127,7 +127,7 @@ class Find(PostgreSQL, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_scheduled (queue, visible_at, id), which includes delivery_count.
+    # Served by mqlite_messages_scheduled (queue, visible_at, id), but `reply_to` is in the row.
     RETRYING_IDS = Statement(f"""
         SELECT id FROM mqlite_messages
          WHERE (%(queue)s::text IS NULL OR queue = %(queue)s)

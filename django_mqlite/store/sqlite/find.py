@@ -113,7 +113,8 @@ class Find(SQLite, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_scheduled (queue, visible_at, id, state, delivery_count).
+    # Served by mqlite_messages_scheduled (queue, visible_at, id, state, delivery_count), but
+    # `reply_to` is read from the row.
     RETRYING_IDS = Statement(f"""
         SELECT m.id
           FROM mqlite_queues AS q

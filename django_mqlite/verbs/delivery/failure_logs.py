@@ -94,7 +94,8 @@ def _log_abandoned(**facts: Any) -> None:
         attempt = facts["delivery_count"]
         when = " as it requested" if facts["requested"] else f" after attempt {attempt}"
     if facts.get("content_type") == CELERY and not facts["requested"]:  # the next worker decides
-        text = "task #%s of %s has not finished%s: %s. If it had started, only acks_late repeats it"
+        text = "task #%s of %s has not finished%s: %s. If it has started, it runs again only with "
+        text += "acks_late or retry_on_worker_lost"
     logger.log(
         if_requested if facts["requested"] else logging.WARNING,
         text,

@@ -17,6 +17,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...delivery import Delivery
+from ...transactions.own_connections import own_wrapper
 from ..subprocesses import kill, with_descendants
 
 T = TypeVar("T")
@@ -60,6 +61,7 @@ class Activity:
                 wrappers.enter_context(connection.execute_wrapper(self._execute))
             yield
 
+    @own_wrapper
     def _execute(self, execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
         if "SAVEPOINT" in str(sql):  # atomic() must be able to roll back
             return execute(sql, params, many, context)

@@ -12,6 +12,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...transactions import VENDORS, is_in_transaction
+from ...transactions.own_connections import own_wrapper
 
 SAVEPOINT = "mqlite_worker"
 
@@ -123,6 +124,7 @@ class _Nested(_Shared):
             self.connection.execute(f"{verb} {SAVEPOINT}")
 
 
+@own_wrapper
 def _in_savepoint(
     execute: Callable[..., object], sql: str, params: object, many: bool, context: dict[str, Any]
 ) -> object:

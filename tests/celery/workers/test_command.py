@@ -96,7 +96,7 @@ def test_cold_shutdown_fails_the_running_task(start, pool):
     start()
 
     assert isinstance(result.get(PATIENCE, propagate=False), WorkerLostError)
-    assert "If it had started, only acks_late repeats it" in worker.output
+    assert "it runs again only with acks_late" in worker.output
     assert notes() == ["wait"]
     assert not file("pid").exists()
 
