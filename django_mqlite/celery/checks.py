@@ -31,11 +31,10 @@ from .settings import ineffective_settings, name_of
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
 
-FAILED_TASKS_ID = "mqlite.I004"
 KEEPS_FAILED_TASKS = "Failed Celery tasks are kept as dead letters until you delete them."
 LIMIT_FAILED_TASKS = (
     "Set MQLITE['DLQ_MAX_AGE'], for example to '30d'. To keep them, add "
-    f"{FAILED_TASKS_ID!r} to SILENCED_SYSTEM_CHECKS."
+    "'mqlite.I004' to SILENCED_SYSTEM_CHECKS."
 )
 
 LOCKING_BASES = ("QueueOnce", "Singleton")
@@ -78,13 +77,13 @@ def _notes(app: Any) -> Iterator[CheckMessage]:
         )
     settings = get_settings()
     if max(settings.dlq_max_age_ms, settings.dlq_max_count, settings.dlq_max_bytes) <= 0:
-        yield Info(KEEPS_FAILED_TASKS, hint=LIMIT_FAILED_TASKS, id=FAILED_TASKS_ID)
+        yield Info(KEEPS_FAILED_TASKS, hint=LIMIT_FAILED_TASKS, id="mqlite.I004")
 
 
 def unlimited_failures(using: str, queues: Collection[str]) -> str | None:
     """Return a warning for a worker's start if these queues have failed tasks that never expire."""
     names = sorted(set(queues).intersection(queues_without_bounds(using)))
-    if not names or FAILED_TASKS_ID in django_settings.SILENCED_SYSTEM_CHECKS:
+    if not names or "mqlite.I004" in django_settings.SILENCED_SYSTEM_CHECKS:
         return None
     return f"{KEEPS_FAILED_TASKS} These queues have some: {', '.join(names)}. {LIMIT_FAILED_TASKS}"
 

@@ -46,19 +46,26 @@ RETRIES = Statement(f"""
 """)
 
 MAX_SEARCHED = 300
-"""The messages of each unfinished state that are searched for a task that will follow them."""
+"""The unfinished messages that are searched for a task that will follow them."""
+
+FIRST = f"ORDER BY queue LIMIT {MAX_SEARCHED}"
 
 # One statement, so that a message cannot escape by changing its state.
-UNFINISHED_BODIES = " UNION ALL ".join(
-    f"""SELECT count(*), count(CASE WHEN {{contains}} > 0 THEN 1 END)
-          FROM (SELECT body FROM mqlite_messages WHERE state = '{state}'
-                 ORDER BY queue LIMIT {MAX_SEARCHED}) AS some_messages"""
-    for state in ("active", "locked", "scheduled")
-)
-PREDECESSORS_ON_SQLITE = Statement(UNFINISHED_BODIES.format(contains="instr(body, %(id)s)"))
-PREDECESSORS_ON_POSTGRESQL = Statement(
-    UNFINISHED_BODIES.format(contains="position(%(id)s IN body)")
-)
+UNFINISHED_BODIES = f"""(
+    SELECT body FROM (SELECT body FROM mqlite_messages WHERE state = 'active' {FIRST}) AS active
+     UNION ALL
+    SELECT body FROM (SELECT body FROM mqlite_messages WHERE state = 'locked' {FIRST}) AS running
+     UNION ALL
+    SELECT body FROM (SELECT body FROM mqlite_messages WHERE state = 'scheduled' {FIRST}) AS later
+) AS unfinished"""
+
+PREDECESSORS_ON_SQLITE = Statement(f"""
+    SELECT count(*), max(instr(body, %(id)s)) FROM {UNFINISHED_BODIES}
+""")
+
+PREDECESSORS_ON_POSTGRESQL = Statement(f"""
+    SELECT count(*), max(position(%(id)s IN body)) FROM {UNFINISHED_BODIES}
+""")
 
 RESULT = Statement(f"""
     SELECT id, CAST(result AS TEXT) {OF_TASK} AND result IS NOT NULL AND kept_until + 0 > %(now)s
@@ -244,10 +251,8 @@ class Records(NamedTuple):
         is_postgresql = self.connection.vendor == "postgresql"
         search = PREDECESSORS_ON_POSTGRESQL if is_postgresql else PREDECESSORS_ON_SQLITE
         option = f'"task_id":{json.dumps(task_id, ensure_ascii=False)}'  # that of a signature
-        rows = search.all(self.connection, id=option.encode())
-        if any(matches for _, matches in rows):
-            return True
-        return None if any(count == MAX_SEARCHED for count, _ in rows) else False
+        ((count, position),) = search.all(self.connection, id=option.encode())
+        return None if count >= MAX_SEARCHED and not position else bool(position)
 
     def forget(self, task_id: str) -> None:
         FORGET.run(self.connection, name=task_id, type=CELERY)

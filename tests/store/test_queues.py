@@ -8,7 +8,9 @@ from django.db import DataError, IntegrityError, connection
 
 from django_mqlite import enqueue
 from django_mqlite.conf import QUEUE_OPTIONS, queue_columns
+from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
+from tests.support.extensions import without_tasks
 from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
@@ -174,7 +176,10 @@ def test_pause_and_resume_return_whether_they_changed_the_queue(clock, queue):
     assert (queue.resume(), queue.paused, queue.resume()) == (True, False, False)
 
 
-def test_stats_count_each_state_of_each_queue(clock, make_queue, django_assert_num_queries):
+def test_stats_count_each_state_of_each_queue(
+    clock, make_queue, django_assert_num_queries, monkeypatch
+):
+    without_tasks(monkeypatch, CELERY)  # that app counts its retries with a query of its own
     make_queue("empty")
     make_queue("jobs", retain_completed=60)
     make_queue("paused").pause()

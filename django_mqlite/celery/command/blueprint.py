@@ -16,6 +16,7 @@ from kombu.utils.compat import detect_environment
 from ...platforms import system
 from ...utils.foreign_code import get_logger
 from ...worker.options import MAX_PROCESSES, MAX_THREADS
+from ..envelope import TIME_LIMITS, limit_ms
 from ..exceptions import NotSupported
 from ..project import SCHEME, is_broker_of
 from .consumer import Consumer
@@ -63,12 +64,22 @@ class Blueprint(WorkController.Blueprint):  # type: ignore[misc]
         if parent.task_events:
             parent.task_events = False
             logger.warning("-E (worker_send_task_events) has no effect: mqlite:// has no events")
+        _check_time_limits(parent)
         pool, pool_class = _checked_pool(parent), parent.pool_cls
         parent.pool_cls, parent.consumer_cls = IdlePool, partial(Consumer, pool_name=pool)
         try:
             return super().apply(parent, **{**options, "beat": False})  # the consumer runs beat
         finally:
             parent.pool_cls = pool_class
+
+
+def _check_time_limits(worker: Any) -> None:
+    """Refuse a limit that would fail every task, also if the project skips the system checks."""
+    for name in TIME_LIMITS:
+        try:
+            limit_ms(seconds := getattr(worker, name), name)
+        except ValueError:
+            _refuse(worker, f"The {name} {seconds!r}", "use a number of seconds, such as 300")
 
 
 def _checked_pool(worker: Any) -> str:

@@ -159,6 +159,15 @@ def test_beat_beside_an_embedded_beat_doubles_no_tick(celery, start, configure):
     assert len(ticks) == len(set(ticks)) > 3
 
 
+def test_worker_refuses_an_invalid_limit_even_without_checks(celery, configure):
+    configure(task_soft_time_limit="5m")
+
+    worker = celery("--skip-checks", "worker", "-c1")
+
+    assert worker.exit_code() == 1
+    assert "The soft_time_limit '5m' is not supported" in worker.output
+
+
 def test_commands_call_purge_and_status(celery):
     assert celery("call", "add", "--args=[1,2]").ended_well()
 
