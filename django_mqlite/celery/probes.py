@@ -28,6 +28,7 @@ def set_up_for_probe() -> None:
         vars(config)["ready"] = lambda: None
     try:
         apps.populate(configs)
+        apps.get_app_config("mqlite_celery")  # fails if the project has its own AppConfig for it
         from ..models import Message  # noqa: PLC0415 - these need the registry
         from .models import Record  # noqa: PLC0415
 
