@@ -160,7 +160,9 @@ def after_commit(using: str, callback: Callable[[], object]) -> None:
 
 def _run_callback(connection: BaseDatabaseWrapper, callback: Callable[[], object]) -> None:
     end_short_waits(connection)  # nobody would repeat a write of the project's receivers
-    run_guarded(partial(through_wrappers, connection, callback))
+    if connection.execute_wrappers:
+        callback = partial(through_wrappers, connection, callback)
+    run_guarded(callback)
 
 
 def yield_to_other_writers(using: str) -> AbstractContextManager[None]:

@@ -70,12 +70,14 @@ def test_wrapper_does_not_see_a_send_that_is_repeated_after_a_rollback(add):
 
 
 def test_wrapper_sees_the_queries_around_a_call(add):
+    before = list(connection.execute_wrappers)
+
     with watched() as statements:
         add.delay(1, 2)
         Message.objects.count()
 
     assert len(statements) == 1
-    assert connection.execute_wrappers == []
+    assert connection.execute_wrappers == before
 
 
 def test_wrapper_sees_the_query_of_a_receiver_during_a_call(add):
@@ -119,12 +121,12 @@ def test_wrapper_around_a_task_sees_neither_its_states_nor_its_end(task, add):
 
 
 @pytest.mark.postgresql_only("closes the connection")
-def test_wrapper_that_is_added_at_the_connect_of_a_send_is_kept_once(add):
+def test_wrapper_that_is_added_at_the_connect_of_a_send_is_kept_once(add, monkeypatch):
     def install(connection, **_):
         if forbid not in connection.execute_wrappers:
             connection.execute_wrappers.append(forbid)
 
-    wrappers = connections["default"].execute_wrappers
+    monkeypatch.setattr(connections["default"], "execute_wrappers", wrappers := [])
     connection_created.connect(install)
     try:
         for _ in range(2):
@@ -133,4 +135,4 @@ def test_wrapper_that_is_added_at_the_connect_of_a_send_is_kept_once(add):
         assert (connection.execute_wrappers is wrappers, wrappers) == (True, [forbid])
     finally:
         connection_created.disconnect(install)
-        connection.execute_wrappers.clear()
+        wrappers.clear()

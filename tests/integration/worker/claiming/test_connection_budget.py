@@ -66,8 +66,8 @@ def test_other_database_is_not_queried(warn):
 def test_warning_names_both_numbers_the_limit_and_the_remedies(role, warn):
     assert warn(processes=2, threads=4) == (
         "this worker needs up to 11 connections to database 'limited' (3 for itself and 8 for its "
-        "handlers), but only 10 are left for it, because the role's CONNECTION LIMIT is 10; "
-        "handlers and other clients may fail to connect: raise that limit, use a pooler such as "
+        "tasks), but only 10 are left for it, because the role's CONNECTION LIMIT is 10; "
+        "tasks and other clients may fail to connect: raise that limit, use a pooler such as "
         "PgBouncer, or lower the worker's concurrency"
     )
 
