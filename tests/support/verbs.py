@@ -71,7 +71,8 @@ def activate(limit: int = 1_000) -> int:
 def poll_until_idle(using: str) -> None:
     """Poll a new reaper until it has no batch left."""
     reaper = Reaper(using)
-    with patch("django_mqlite.worker.upkeep.reaper.SLOW_BATCH", math.inf):  # on any machine
+    # On a busy machine, the longer pause after a slow batch or a slow search would end the loop.
+    with patch.multiple("django_mqlite.worker.upkeep.reaper", SLOW_BATCH=math.inf, BATCHES_APART=1):
         while reaper.poll() == BATCH_PAUSE:
             pass
 
