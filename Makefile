@@ -48,8 +48,8 @@ lint: $(INSTALLED) ## Check style, types and layers
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
-	$(MYPY_ON)darwin django_mqlite/platforms/macos.py django_mqlite/platforms/posix.py
-	$(MYPY_ON)win32 django_mqlite/platforms/windows.py
+	$(MYPY_ON)darwin django_mqlite/utils/platforms/macos.py django_mqlite/utils/platforms/posix.py
+	$(MYPY_ON)win32 django_mqlite/utils/platforms/windows.py
 	$(BIN)/lint-imports --no-cache
 
 docs: $(INSTALLED) ## Build the manual as a website; warnings and broken internal links are errors
@@ -76,7 +76,7 @@ crash: $(INSTALLED) ## Run the tests that kill real processes, with 200 kills ea
 	@MQLITE_TEST_CRASH_ROUNDS=$${ROUNDS:-200} MQLITE_TEST_IDLE_LOOKS=240 MQLITE_TEST_MANY=10000 \
 	MQLITE_TEST_SCHEDULE_DAYS=7 \
 	$(PYTEST) -n 2 --dist loadgroup tests/crash tests/http/test_faults.py tests/concurrency/test_limits.py tests/concurrency/test_schedules.py \
-		tests/integration/worker/upkeep/test_registry.py tests/integration/worker/delivery/test_event_loop.py \
+		tests/integration/worker/upkeep/test_registry.py tests/integration/worker/running/test_event_loop.py \
 		-o faulthandler_timeout=0
 
 soak: $(INSTALLED) ## Run a producer and a worker for MINUTES=30, and measure their growth

@@ -19,17 +19,17 @@ from .extensions import optional_apps
 from .extensions.mail import register_mail
 from .logs import escape_tracebacks
 from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
-from .schema import (
+from .sqlite3.introspection import skip_collations
+from .store import VENDORS
+from .transactions.ids import advance_ids
+from .transactions.pools import track_cursors
+from .transactions.schema_check import (
     migrating,
     needs_migration,
     package_migrations,
     start_migrating,
     upgrade_if_migrating,
 )
-from .sqlite3.introspection import skip_collations
-from .store import VENDORS
-from .transactions.ids import advance_ids
-from .transactions.pools import track_cursors
 from .verbs.delivery.failure_logs import connect_logging
 from .verbs.upkeep.copies import note_loaded_row, record_first_home
 from .verbs.upkeep.loaddata import keep_ids, reserve_original_id

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from django.conf import settings
 from django.utils.log import RequireDebugTrue
 
-from .formatting import printable
 from .message import CELERY, TASK
+from .utils.formatting import printable
 
 if TYPE_CHECKING:
     from .models import Message

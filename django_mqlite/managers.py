@@ -21,7 +21,7 @@ from .verbs.schedules.control import SCHEDULE_ROWS, ScheduleVerbs
 from .verbs.sending.enqueue import EnqueueVerbs
 from .verbs.sending.topics import TopicVerbs
 from .verbs.support.base import M, MessageT
-from .verbs.upkeep.deletion import DeletionVerbs
+from .verbs.upkeep.empty_and_prune import DeletionVerbs
 
 __all__ = [
     "AccessKeyManager",

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 from django.db import connections
 from django.dispatch import Signal
 
-from .doorbell import ring_after_commit
 from .logs import result_id_of
-from .store.rows import Released
+from .store.base.rows import Released
 from .timing import moment
 from .transactions import after_commit
+from .transactions.doorbell import ring_after_commit
 from .types import State
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import Self
 
 import psutil
 
-from django_mqlite.platforms import system
+from django_mqlite.utils.platforms import system
 
 ROOT = Path(__file__).resolve().parent.parent
 TAIL_LINES = 30

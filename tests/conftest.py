@@ -76,8 +76,8 @@ ON_BOTH_DATABASES = (
     "integration/worker/claiming/test_refused_settles",
     "integration/worker/claiming/test_wakeup",
     "integration/worker/claiming/test_prefetch", "integration/worker/processes/test_prefetch",
-    "plans/counted_calls", "integration/worker/delivery/test_awaited_commits",
-    "integration/worker/delivery/test_handler_connections",
+    "plans/counted_calls", "integration/worker/running/test_awaited_commits",
+    "integration/worker/running/test_handler_connections",
     "integration/worker/processes/test_children", "integration/worker/processes/test_supervisor",
 )  # fmt: skip
 """The beginnings of the paths whose tests also run on PostgreSQL."""

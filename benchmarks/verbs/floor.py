@@ -9,8 +9,10 @@ from contextlib import contextmanager
 
 from django.db import connection
 
-from django_mqlite.store.sqlite import claim, enqueue, settle
-from django_mqlite.store.statement import Statement
+from django_mqlite.store.base.statement import Statement
+from django_mqlite.store.claim import sqlite as claim
+from django_mqlite.store.enqueue import sqlite as enqueue
+from django_mqlite.store.settle import sqlite as settle
 from django_mqlite.types import NewMessage
 
 NAMED = re.compile(r"%\((\w+)\)s")

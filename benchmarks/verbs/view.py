@@ -23,8 +23,8 @@ from django.urls import path
 from benchmarks.handlers import nothing
 from benchmarks.measure import ROUNDS, Row
 from django_mqlite import enqueue
-from django_mqlite.doorbell import open_doorbell
 from django_mqlite.models import Queue
+from django_mqlite.transactions.doorbell import open_doorbell
 
 CONNECTIONS = 30
 CALLS = 300

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from django.core.management import execute_from_command_line
 
-from django_mqlite.store.statement import Statement
+from django_mqlite.store.base.statement import Statement
 
 
 def counted(method: Callable[..., object], descriptor: int) -> Callable[..., object]:

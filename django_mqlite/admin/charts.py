@@ -10,9 +10,9 @@ from django.utils.safestring import SafeString
 from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
-from ..formatting import DAY, HOUR, MINUTE, SECOND, format_precise_duration
 from ..timing import EPOCH, moment
 from ..types import PeriodTally, QueueOverview
+from ..utils.formatting import DAY, HOUR, MINUTE, SECOND, format_precise_duration
 
 BARS = 20
 BAR_WIDTH = 5

@@ -14,9 +14,9 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
 from .. import message, timing
-from ..formatting import escape_bidi, format_duration, format_time
 from ..timing import epoch_ms, moment
 from ..utils.error_text import format_error
+from ..utils.formatting import escape_bidi, format_duration, format_time
 
 if TYPE_CHECKING:
     from django_stubs_ext import StrOrPromise

@@ -26,7 +26,8 @@ class CeleryConfig(AppConfig):
 
     def ready(self) -> None:
         # These modules need models.
-        from . import beat, callers, checks, extension, groups, loaddata, transport  # noqa: PLC0415
+        from . import beat, callers, checks, extension, loaddata, transport  # noqa: PLC0415
+        from .sending import groups  # noqa: PLC0415
 
         groups.send_groups_together()
         transport.skip_declarations()

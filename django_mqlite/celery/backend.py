@@ -26,13 +26,13 @@ from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
 from ..verbs.inspection.waiting import next_ring, poll_pause
-from . import chords
 from .callers import as_broker
 from .envelope import CONTINUATION_FACTOR, as_text
 from .exceptions import NotSupported
-from .groups import collecting_group
-from .results import forget, put, stored_group, stored_results
+from .results import chords
+from .results.storage import forget, put, stored_group, stored_results
 from .runs import TaskRun, current_run, write_records
+from .sending.groups import collecting_group
 
 logger = get_logger("django_mqlite")
 

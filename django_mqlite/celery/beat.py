@@ -28,7 +28,7 @@ from ..utils.validation import NAME
 from .callers import reconnecting
 from .exceptions import NotSupported
 from .project import celery_app, celery_apps, import_tasks, is_broker_of
-from .sending import sender_of
+from .sending.by_name import sender_of
 from .settings import is_set
 
 

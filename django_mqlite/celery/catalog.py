@@ -10,7 +10,7 @@ from ..handlers.known_tasks import Enqueue, KnownTask
 from ..message import CELERY
 from ..utils.foreign_code import signature_of
 from .project import celery_app, import_tasks, is_broker_of, queue_of
-from .sending import sender_of
+from .sending.by_name import sender_of
 
 BUILT_IN = "celery."
 """The prefix of Celery's own tasks. Some of them call any task that an argument names."""

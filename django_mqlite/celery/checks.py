@@ -14,10 +14,9 @@ from ..checks.settings import handlers_can_be_read
 from ..conf import get_settings
 from ..handlers.discovery import broken_modules
 from ..utils.foreign_code import safe_repr
-from ..verbs.upkeep.retention import queues_without_bounds
+from ..verbs.upkeep.dead_letter_limits import queues_without_bounds
 from .beat import read_entries, runs_own_beat
 from .envelope import limit_ms
-from .hooks import uncalled_hooks
 from .project import (
     SCHEME,
     celery_app,
@@ -27,6 +26,7 @@ from .project import (
     named_queues,
     sends_on_rollback,
 )
+from .running.hooks import uncalled_hooks
 from .settings import ineffective_settings, name_of
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))

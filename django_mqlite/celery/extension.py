@@ -15,9 +15,9 @@ from ..schedules import Schedule
 from .beat import beat_schedules
 from .catalog import known_tasks, signature_named
 from .envelope import request_of
-from .progress import progress_bar, read_report
 from .project import celery_apps, import_tasks, routed_queues
-from .queues import created_queues
+from .results.progress import progress_bar, read_report
+from .sending.queues import created_queues
 from .store import RETRIES
 
 
@@ -38,7 +38,7 @@ class CeleryExtension(Extension):
     progress_report = staticmethod(read_report)
 
     def handler_of(self, message: Message) -> Handler:
-        from .handler import handler_of  # noqa: PLC0415 - it imports both workers
+        from .running.handler import handler_of  # noqa: PLC0415 - it imports both workers
 
         return handler_of(message)
 
@@ -67,11 +67,11 @@ class CeleryExtension(Extension):
         messages.discard_many(list(running.values_list("pk", flat=True)))
 
     def sweep(self, using: str, *, limit: int) -> int:
-        from .sweep import sweep  # noqa: PLC0415 - it imports both workers
+        from .results.sweep import sweep  # noqa: PLC0415 - it imports both workers
 
         return sweep(using, limit=limit)
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
-        from .lifecycle import serving  # noqa: PLC0415 - it imports both workers
+        from .running.worker_signals import serving  # noqa: PLC0415 - it imports both workers
 
         return serving(worker, shutdown)

@@ -46,7 +46,7 @@ def __getattr__(name: str) -> Any:
     if not (settings.configured or os.environ.get(ENVIRONMENT_VARIABLE)):
         raise (SystemExit if subcommand else ImproperlyConfigured)(NO_SETTINGS)
     if not apps.loading and subcommand in PROBES:
-        from .probes import set_up_for_probe  # noqa: PLC0415 - it imports much of Django
+        from .monitoring.probes import set_up_for_probe  # noqa: PLC0415 - it imports much of Django
 
         set_up_for_probe()
     if not apps.loading:

@@ -36,11 +36,11 @@ from ..verbs.delivery.settle import Settlement
 from ..verbs.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
 from .callers import as_broker, reconnecting
 from .envelope import without_continuations
-from .groups import collecting_group
-from .live_states import LiveStates
 from .project import celery_app, sends_on_rollback
+from .results.live_states import LiveStates
+from .sending.groups import collecting_group
+from .sending.writes import Send, Write, hand_over, is_making_writes, make_writes
 from .store import Records
-from .writes import Send, Write, hand_over, is_making_writes, make_writes
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from itertools import zip_longest
 from typing import Any, NamedTuple
 
 from ..message import CELERY, CELERY_RETRY
-from ..store.statement import Connection, Statement
+from ..store.base.statement import Connection, Statement
 from ..types import NewMessage
 
 INSERT = "INSERT INTO mqlite_celery"

@@ -19,7 +19,7 @@ from kombu.utils.json import dumps
 from .callers import from_anywhere
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
-from .publishing import bound_queue, publish
+from .sending.publishing import bound_queue, publish
 
 POOL_SIZE = 1_000
 """Kombu's producers. With Celery's ten, threads that wait for SQLite's write lock would take them

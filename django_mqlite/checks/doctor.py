@@ -11,9 +11,9 @@ from typing import Any
 from django.core.checks import run_checks
 
 from ..conf import Settings
-from ..formatting import printable
 from ..sqlite3.driver import has_wal_reset_bug
 from ..types import TaskWarning
+from ..utils.formatting import printable
 from ..verbs.health import LOW_DISK, health, refusal_problems
 from ..verbs.health.problems import (
     BROKEN_CODE,

@@ -15,8 +15,8 @@ from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
 from ..libsql import is_libsql
 from ..migrations._0002_format_1 import is_format_1
-from ..schema import missing_app_table, needs_migration, schema_differences
 from ..store import VENDORS, for_connection
+from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig
 from ..utils.validation import suggestion
 from ..verbs.schedules.control import stored_definitions

@@ -10,11 +10,11 @@ from django.db import connections
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
-from ..doorbell.postgresql import Listener
-from ..schema import uses_psycopg2
 from ..store import for_connection
+from ..store.base.rows import ServerFacts
 from ..store.postgresql.storage import Storage
-from ..store.rows import ServerFacts
+from ..transactions.doorbell.postgresql import Listener
+from ..transactions.schema_check import uses_psycopg2
 from . import checked_connection, queried_connection, without_opening_pool
 
 if TYPE_CHECKING:

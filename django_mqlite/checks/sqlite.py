@@ -13,12 +13,12 @@ from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
-from ..doorbell import database_path
 from ..libsql import is_libsql
-from ..platforms import system
 from ..sqlite3.driver import has_wal_reset_bug
 from ..store import for_connection
 from ..store.sqlite.storage import Storage
+from ..transactions.doorbell import database_path
+from ..utils.platforms import system
 from . import checked_connection, libsql, queried_connection
 from .settings import imported_handlers
 

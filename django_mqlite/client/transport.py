@@ -12,7 +12,7 @@ from email.utils import parsedate_to_datetime
 from typing import Any
 
 from ..exceptions import Restorable
-from ..tracing import current_trace
+from ..utils.tracing import current_trace
 
 try:
     import urllib3

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from django.db.models import Q
 
 from ..schedules import Schedule
-from ..store.rows import MessageStatus
+from ..store.base.rows import MessageStatus
 from ..types import Explanation, RunWait, TaskWarning
 
 if TYPE_CHECKING:

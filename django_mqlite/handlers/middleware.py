@@ -4,7 +4,7 @@ A middleware has one or both of these methods:
 
 - `on_enqueue(message)` gets a NewMessage, and returns the properties to add, or None.
 - `around_delivery(message)` gets the claimed Message, and returns a context manager. See
-  worker/delivery/middleware.py.
+  worker/running/middleware.py.
 
 With `separates_unique_keys = True`, messages with different properties from that middleware never
 have the same unique key.

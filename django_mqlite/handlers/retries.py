@@ -6,8 +6,9 @@ from random import random
 from typing import TYPE_CHECKING
 
 from ..exceptions import MqliteError, Reject, Retry
-from ..timing import Duration, backoff_ms, milliseconds
+from ..timing import Duration, milliseconds
 from ..types import Abandonment, Completion, Outcome, Rejection
+from ..utils.backoff import backoff_ms
 from ..utils.error_text import text_of
 from ..utils.foreign_code import call_guarded, get_logger, safe_repr
 

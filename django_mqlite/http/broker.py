@@ -11,9 +11,9 @@ from django.conf import settings
 
 from .. import __version__
 from ..conf import get_settings
-from ..formatting import printable
 from ..routers import queue_alias
 from ..utils.foreign_code import get_logger
+from ..utils.formatting import printable
 from . import wire
 from .access_keys import Key, Keyring, configured_keyring
 from .errors import Refusal, invalid_argument, refusal_of

@@ -5,8 +5,8 @@ import math
 import time
 from typing import Any
 
-from ..platforms import system
 from ..utils.foreign_code import get_logger
+from ..utils.platforms import system
 
 logger = get_logger("django_mqlite.http")
 

@@ -14,9 +14,9 @@ from threading import Lock, Thread
 
 from django.db import Error, connections
 
-from ..doorbell.wakeup import Wakeup
 from ..models import Message
 from ..transactions import close_broken_connection, service_connection
+from ..transactions.doorbell.wakeup import Wakeup
 from ..worker.database_errors import FIRST_RETRY_DELAY
 
 RECHECK_INTERVAL = 1.0

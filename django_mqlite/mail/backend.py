@@ -20,13 +20,13 @@ from django.utils.module_loading import import_string
 from ..exceptions import MqliteError, PriorityRefused
 from ..extensions.mail import MAIL_BACKEND, uses_mail
 from ..extensions.tasks import extension_for
-from ..formatting import printable
 from ..libsql import OutcomeUnknown
 from ..message.mail import MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
 from ..models import Message
-from ..shortcuts import enqueue_many
+from ..models.shortcuts import enqueue_many
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
+from ..utils.formatting import printable
 from ..utils.validation import MAX_TEXT
 from .mailers import (
     PRIORITY,

@@ -12,7 +12,7 @@ from django.db import OperationalError
 from django.db.migrations import RunSQL
 
 from ..exceptions import UnsupportedDatabase
-from ..lock_waits import (
+from ._lock_waits import (
     DEADLOCK,
     LOCK_NOT_AVAILABLE,
     LONG_WAIT,

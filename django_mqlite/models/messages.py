@@ -9,7 +9,6 @@ from django.utils.functional import cached_property
 from django.utils.translation import gettext_lazy as _
 
 from .. import message
-from ..delivery import Delivery
 from ..exceptions import LeaseVerb, LockLost
 from ..fields import (
     ComputedTextField,
@@ -35,6 +34,7 @@ from ..types import (
     fingerprint,
 )
 from ..verbs.delivery.progress import as_number, as_progress
+from ..verbs.delivery.state import Delivery
 from ..verbs.delivery.under_lease import report_progress, retrying
 from ..verbs.support.decorator import async_twin, verb
 from .base import GuardedModel

@@ -9,13 +9,13 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from ..extensions import workflow_extensions
 from ..extensions.tasks import extension_for
-from ..formatting import escape_bidi
 from ..message import CELERY, TASK
 from ..message.typed_json import plain_value
 from ..models import Message
 from ..timing import epoch_ms
 from ..types import State
 from ..utils.error_text import stored_failures
+from ..utils.formatting import escape_bidi
 from ..utils.validation import checked_text
 from .tokens import ProgressToken
 

@@ -9,7 +9,7 @@ from typing import Any
 from django.db.backends.sqlite3 import base
 from django.utils.asyncio import async_unsafe
 
-from ..cursor_instrumentation import is_unobserved
+from ..utils.cursor_observers import is_unobserved
 from .chunks import ReadsAhead
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation

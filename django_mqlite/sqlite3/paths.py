@@ -3,7 +3,7 @@
 from pathlib import Path
 from urllib.parse import parse_qs, quote, unquote, urlsplit
 
-from ..platforms import system
+from ..utils.platforms import system
 
 URI = "file:"
 SERVERS = ("libsql://", "https://", "http://")

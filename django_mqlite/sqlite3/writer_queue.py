@@ -13,7 +13,7 @@ from typing import Protocol
 from urllib.parse import parse_qs, urlsplit
 from weakref import ReferenceType, WeakValueDictionary, ref
 
-from ..platforms import system
+from ..utils.platforms import system
 from .paths import URI, file_of
 
 CHECK_INTERVAL = 0.05

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from ..connection_state import state_of
 from ..exceptions import UnsupportedDatabase
+from .base.connection_state import state_of
+from .base.statement import Connection
 from .common import Store
 from .postgresql import PostgreSQLStore
 from .sqlite import SQLiteStore
-from .statement import Connection
 
 __all__ = ["VENDORS", "for_connection"]
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ..types import Completion, NewMessage
-from .statement import Connection
+from .base.statement import Connection
 
 
 class BatchedWrite(NamedTuple):

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from ..utils.validation import MAX_INTEGER
-from .rows import MessageRow
+from .base.rows import MessageRow
 
 
 class Lane(NamedTuple):

@@ -8,13 +8,13 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from ..conf import get_settings
-from ..doorbell import ring_after_commit
 from ..exceptions import DuplicateConflict
 from ..handlers.middleware import with_middleware_properties
-from ..tracing import current_trace, traced, with_trace
 from ..transactions import after_commit, write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
+from ..utils.tracing import current_trace, traced, with_trace
 from ..verbs.sending.enqueue import instance_of
 from ..verbs.sending.enqueue_rows import Enqueued, store_many
 from ..verbs.support.decorator import verb

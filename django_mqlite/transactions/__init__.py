@@ -13,10 +13,10 @@ from typing import Any
 from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..connection_state import state_of
 from ..libsql import is_libsql
 from ..libsql.errors import TransactionTooLarge
 from ..store import VENDORS
+from ..store.base.connection_state import state_of
 from ..utils.foreign_code import run_guarded
 from .conflicts import TransactionConflict
 from .django_internals import is_only_in_test_case

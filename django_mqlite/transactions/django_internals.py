@@ -9,7 +9,7 @@ from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
-from ..connection_state import state_of
+from ..store.base.connection_state import state_of
 
 
 def is_only_in_test_case(connection: BaseDatabaseWrapper) -> bool:

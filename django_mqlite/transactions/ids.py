@@ -9,9 +9,10 @@ from typing import NamedTuple
 from django.db import InternalError, ProgrammingError, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..schema import check_schema, migrating
-from ..store import for_connection, ids
+from ..store import for_connection
+from ..store.database import ids
 from ..utils.foreign_code import get_logger
+from .schema_check import check_schema, migrating
 
 ADVICE = "Run `manage.py migrate` as the owner of the tables, which advances the sequence."
 

@@ -6,8 +6,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from django.db import Error, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..connection_state import state_of
 from ..libsql.errors import OutcomeUnknown, RequestFailed, TransactionTooLarge
+from ..store.base.connection_state import state_of
 from ..utils.foreign_code import get_logger
 from . import can_commit, close_broken_connection, engine_module, is_lock_conflict, vendor_module
 from .own_connections import own_settings

@@ -11,7 +11,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
-from ..connection_state import state_of
+from ..store.base.connection_state import state_of
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from weakref import WeakSet
 
 from django.db import Error, connections
 
-from ..connection_state import state_of
+from ..store.base.connection_state import state_of
 from ..store.postgresql.transactions import has_session_state
 
 

@@ -17,9 +17,8 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from .. import timing
-from ..connection_state import state_of
-from ..cursor_instrumentation import is_unobserved
-from ..lock_waits import sqlstate_of
+from ..migrations._lock_waits import sqlstate_of
+from ..store.base.connection_state import state_of
 from ..store.postgresql.transactions import (
     extend_idle,
     limit_idle,
@@ -28,6 +27,7 @@ from ..store.postgresql.transactions import (
     sample_time,
     set_time,
 )
+from ..utils.cursor_observers import is_unobserved
 from .conflicts import TransactionConflict
 from .reused_cursor import ReusedCursor
 

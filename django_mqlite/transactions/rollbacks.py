@@ -18,9 +18,9 @@ from uuid import uuid4
 from django.db import Error, connections, transaction
 
 from .. import timing
-from ..connection_state import state_of
 from ..libsql import is_libsql
 from ..store import for_connection
+from ..store.base.connection_state import state_of
 from ..store.postgresql.transactions import limit_wait_for_commit, sample_time
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction

@@ -1,1 +1,1 @@
-"""Small tools that every layer uses. None of them imports Django."""
+"""Tools that several layers use. They have no queue logic and run no queries."""

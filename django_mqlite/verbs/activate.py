@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Sequence
 
-from ..doorbell import ring_after_commit
 from ..store import for_connection
 from ..transactions import write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..types import UNFINISHED, State
 from ..utils.validation import optional_text
 from .discard import change_unfinished

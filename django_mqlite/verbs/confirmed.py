@@ -21,7 +21,7 @@ from .discard import DiscardVerbs
 from .support.base import M, Verbs, get_model, require_queue
 from .support.batches import BATCH, Change, Progress, change_ids
 from .support.references import referenced
-from .upkeep.deletion import DeletionVerbs
+from .upkeep.empty_and_prune import DeletionVerbs
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,16 +11,16 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals, timing
 from ..conf import get_settings
-from ..doorbell import ring_after_commit
 from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
 from ..extensions import extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
 from ..signals import send_count_after_commit
 from ..store import for_connection
-from ..store.rows import Finish, Redelivery
+from ..store.base.rows import Finish, Redelivery
 from ..timing import Duration, milliseconds, moment
 from ..transactions import write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..types import BulkCount, ErrorCount, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import (

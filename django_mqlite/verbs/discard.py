@@ -6,10 +6,10 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..doorbell import ring_after_commit
 from ..signals import send_dead_letter_after_commit
 from ..store import for_connection
 from ..transactions import write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text, optional_error_class, optional_text

@@ -11,7 +11,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..conf import check_consistent, declared_config, get_settings, queue_columns, queue_config
-from ..doorbell import ring_after_commit
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..extensions import extensions
 from ..extensions.tasks import (
@@ -19,9 +18,10 @@ from ..extensions.tasks import (
     required_queues,
 )
 from ..limits import QueueLimits, Rate
-from ..lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
+from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
 from ..transactions import write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..types import (
     BlockingHead,
     KeyStats,

@@ -11,13 +11,13 @@ from django.db.models import QuerySet
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import PriorityRefused
-from ..formatting import format_duration
 from ..message import check_body_size, encode_json
 from ..message.mail import MAIL, MAX_MAIL_BYTES
 from ..store import for_connection
-from ..store.rules import BATCH_BYTES
+from ..store.base.rules import BATCH_BYTES
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import NewMessage, OrderingMode, State
+from ..utils.formatting import format_duration
 from .support.base import get_model
 from .support.batches import BATCH, Progress
 from .support.decorator import verb

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from ..logs import flush_streams
-from ..platforms import system
+from ..utils.platforms import system
 
 SIGNALS = (signal.SIGTERM, *system.CONSOLE_SIGNALS)
 DEFAULTS: Mapping[signal.Signals, Any] = {

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 import psutil
 
-from ..platforms import system
+from ..utils.platforms import system
 
 MARK = "MQLITE_WORKER"
 """The environment variable that names the worker, and its session, in the programs it starts."""

@@ -10,16 +10,16 @@ if typing.TYPE_CHECKING:
     from .batches import Batch, abatch, batch
     from .events import acancel, asend, cancel, send
     from .flow import Flow
-    from .resuming import aresume, resume
+    from .recovery.resuming import aresume, resume
     from .runs import workflow
-    from .waits import Event
+    from .steps.waits import Event
 else:
     _MODULES = {
         **dict.fromkeys(("Batch", "abatch", "batch"), ".batches"),
         **dict.fromkeys(("acancel", "asend", "cancel", "send"), ".events"),
-        **dict.fromkeys(("aresume", "resume"), ".resuming"),
+        **dict.fromkeys(("aresume", "resume"), ".recovery.resuming"),
         "Call": "..task_backend",
-        "Event": ".waits",
+        "Event": ".steps.waits",
         "Flow": ".flow",
         "workflow": ".runs",
     }

@@ -19,10 +19,10 @@ from ..transactions import write_transaction
 from ..types import NewMessage
 from ..verbs.delivery.under_lease import retrying
 from ..verbs.support.decorator import verb
-from .children import Children, drafts_of, listed
 from .exceptions import Cancelled, StepOutcome
-from .gathers import join
 from .journal import Journal, retrying_database_errors
+from .steps.children import Children, drafts_of, listed
+from .steps.gathers import join
 from .store import BATCH, Counts, Row, steps_of
 from .validation import require_app
 from .values import outcome_of

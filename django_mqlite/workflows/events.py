@@ -14,10 +14,10 @@ from ..task_backend.runner import encoded_value
 from ..transactions import after_commit, write_transaction
 from ..utils.foreign_code import safe_repr
 from ..verbs.support.decorator import verb
-from .cancellation import store_cancel
-from .inbox import add_event
-from .redrives import has_ended
+from .recovery.cancellation import store_cancel
+from .recovery.redrives import has_ended
 from .runs import is_run
+from .steps.inbox import add_event
 from .store import steps_of
 from .sweep import sweep_promptly
 from .validation import checked_name, require_app

@@ -1,8 +1,9 @@
 """The hooks through which the core runs, redrives and explains workflows and batches."""
 
-from . import batches, redrives, runs
+from . import batches, runs
 from .display import waiting_runs
 from .display.explain import explain
+from .recovery import redrives
 from .sweep import StepsExtension
 
 

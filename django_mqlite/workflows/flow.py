@@ -16,17 +16,17 @@ from ..task_backend.compat import Task
 from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
 from ..utils.validation import checked_integer
-from .attempts import Attempts
-from .children import Children, listed
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
-from .gathers import check_same_calls, digests_of, join, record_gather
-from .look_ahead import STAND_IN, unknown_version
-from .replay import Replay
-from .restarts import restart_with
+from .replaying.look_ahead import STAND_IN, unknown_version
+from .replaying.replay import Replay
+from .replaying.restarts import restart_with
+from .steps.attempts import Attempts
+from .steps.children import Children, listed
+from .steps.gathers import check_same_calls, digests_of, join, record_gather
+from .steps.waits import Event, deadline_of, event_of, record_wait
 from .store import Row
 from .validation import as_misuse, checked_events, checked_name
 from .values import outcome_of, value_of
-from .waits import Event, deadline_of, event_of, record_wait
 
 P = ParamSpec("P")
 R = TypeVar("R")

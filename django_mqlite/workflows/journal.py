@@ -10,23 +10,23 @@ from django.db import Error, connections
 from django.db.models import QuerySet
 
 from .. import timing
-from ..doorbell import ring_after_commit
 from ..exceptions import LockLost, MqliteError
 from ..handlers import retries
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..store import for_connection
-from ..store.rules import MAX_UNCOUNTED_RETRIES
+from ..store.base.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..types import Abandonment, Lease, State
 from ..verbs.delivery.progress import keep_newest_progress
 from ..verbs.delivery.under_lease import holds_lease, retrying
 from .exceptions import Cancelled
-from .inbox import oldest_event, renew_first_events
-from .run_state import UNKNOWN_STEP, RunState
+from .replaying.run_state import UNKNOWN_STEP, RunState
+from .steps.inbox import oldest_event, renew_first_events
 from .store import CANCEL, STATE, Row, Steps, steps_of
 
 P = ParamSpec("P")

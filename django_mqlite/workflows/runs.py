@@ -18,16 +18,16 @@ from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
 from .batches import may_call_back
-from .doubts import interruption_marker
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
-from .members import as_member
 from .models import Step
-from .replay import Replay
-from .source import source_of
+from .recovery.doubts import interruption_marker
+from .replaying.replay import Replay
+from .replaying.timeouts import accept_late_return
+from .replaying.try_blocks import source_of
+from .steps.child_delivery import as_member
 from .store import steps_of
-from .timeouts import accept_late_return
 from .validation import require_app
 
 P = ParamSpec("P")

@@ -9,10 +9,10 @@ from typing import Any
 
 from django.db import connections
 
-from ..doorbell import ring_after_commit
 from ..extensions import Extension
 from ..models import Message
 from ..transactions import one_statement, write_lock, write_transaction
+from ..transactions.doorbell import ring_after_commit
 from ..transactions.outages import limited_waits
 from ..verbs.support.decorator import verb
 from .store import steps_of

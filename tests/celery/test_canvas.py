@@ -10,8 +10,9 @@ from celery.signals import after_task_publish, task_received
 from django.db import transaction
 from kombu.exceptions import EncodeError
 
-from django_mqlite.celery import backend, chords
+from django_mqlite.celery import backend
 from django_mqlite.celery.models import Record
+from django_mqlite.celery.results import chords
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 

@@ -10,7 +10,7 @@ from django.db import DatabaseError, connection
 
 from django_mqlite.celery import envelope
 from django_mqlite.celery.models import Record
-from django_mqlite.celery.sweep import RETRY_MS, sweep
+from django_mqlite.celery.results.sweep import RETRY_MS, sweep
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 from django_mqlite.worker.inline.worker import deliver

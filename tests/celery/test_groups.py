@@ -8,7 +8,7 @@ from celery import Task, chord, group, signals
 from django.db import connection, transaction
 from kombu.exceptions import EncodeError
 
-from django_mqlite.celery import groups
+from django_mqlite.celery.sending import groups
 from django_mqlite.exceptions import GroupRequired
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain

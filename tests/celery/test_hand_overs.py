@@ -7,14 +7,15 @@ from celery import chain, chord, group
 from django.db import connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
 
-from django_mqlite.celery import backend, envelope, writes
+from django_mqlite.celery import backend, envelope
 from django_mqlite.celery.models import Record
-from django_mqlite.doorbell import BY_VENDOR
+from django_mqlite.celery.sending import writes
 from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.managers import MessageManager
 from django_mqlite.migrations import _0005_postgresql
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
+from django_mqlite.transactions.doorbell import BY_VENDOR
 from django_mqlite.verbs.inspection import waiting
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.startup import check_writable

@@ -10,7 +10,7 @@ from celery.exceptions import Ignore
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
 
-from django_mqlite.celery import live_states
+from django_mqlite.celery.results import live_states
 from django_mqlite.testing import drain
 
 pytestmark = [

@@ -9,7 +9,7 @@ from django.contrib.auth.models import Permission
 
 from django_mqlite.admin.messages.content import ContentView
 from django_mqlite.admin.messages.masking import MASK
-from django_mqlite.celery.sweep import sweep
+from django_mqlite.celery.results.sweep import sweep
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message
 from django_mqlite.testing import drain

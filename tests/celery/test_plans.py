@@ -9,7 +9,7 @@ from django.db import connection, connections
 
 from django_mqlite.celery import store
 from django_mqlite.celery.extension import CeleryExtension
-from django_mqlite.celery.sweep import sweep
+from django_mqlite.celery.results.sweep import sweep
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 from tests.support.engines import execute

@@ -8,7 +8,7 @@ from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, Retry
 from django.db import connection, transaction
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.rules import MAX_UNCOUNTED_RETRIES
+from django_mqlite.store.base.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.testing import drain
 from tests.support.engines import execute
 

@@ -155,7 +155,7 @@ def test_created_queue_of_another_project_is_not_served(app):
 
 
 def test_number_of_created_queues_is_limited(add, monkeypatch):
-    monkeypatch.setattr("django_mqlite.celery.queues.MAX_QUEUES", 1)
+    monkeypatch.setattr("django_mqlite.celery.sending.queues.MAX_QUEUES", 1)
 
     with pytest.raises(NotSupported, match="'mail' was not created"):
         add.apply_async((1, 2), queue="mail")

@@ -268,7 +268,9 @@ def test_waiting_senders_cannot_exhaust_the_producers(app, add):
 
 
 def test_migration_can_send_a_task_before_the_apps_own(add, monkeypatch):
-    monkeypatch.setattr("django_mqlite.celery.publishing.migrating", {connections["default"]})
+    monkeypatch.setattr(
+        "django_mqlite.celery.sending.publishing.migrating", {connections["default"]}
+    )
     table = " ON mqlite_messages" if connections["default"].vendor == "postgresql" else ""
     with connections["default"].cursor() as cursor:
         cursor.execute(f"DROP TRIGGER mqlite_celery_sent{table}")

@@ -77,7 +77,7 @@ def test_async_task_is_cancelled_by_a_discard(database, messages, files, setting
 def test_process_of_a_handler_that_ignores_the_discard_is_replaced(
     database, messages, set_constants
 ):
-    set_constants({"worker.delivery.watcher.CANCEL_GRACE_MS": 100})
+    set_constants({"worker.running.watcher.CANCEL_GRACE_MS": 100})
     steps = {"started": database.file("started"), "wait_for": database.file("never")}
     message = database.enqueue("jobs", steps)
     worker = database.start("--processes=2", "--threads=1")

@@ -16,11 +16,11 @@ from django.db import connections
 
 from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import check_server
-from django_mqlite.doorbell.postgresql import FAST_POLL, SLOW_POLL
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message
-from django_mqlite.store.postgresql.locks import LISTENERS
+from django_mqlite.store.base.postgresql_locks import LISTENERS
 from django_mqlite.transactions import service_connection
+from django_mqlite.transactions.doorbell.postgresql import FAST_POLL, SLOW_POLL
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.worker.claiming.connection_budget import warn_about_connections
@@ -225,7 +225,7 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
 @pytest.mark.parametrize("pooler", ["transaction", "session"], indirect=True)
 def test_handlers_keep_no_spare_session_behind_a_pooler(database, pooler, monkeypatch):
     """A reset would reach another client's session, or undo the settings of the pooler."""
-    monkeypatch.setattr("django_mqlite.worker.delivery.spare_sessions.MAX_IDLE", HOUR)
+    monkeypatch.setattr("django_mqlite.worker.running.spare_sessions.MAX_IDLE", HOUR)
     settings = {"HOST": "127.0.0.1", "PORT": pooler, "OPTIONS": {"application_name": "shop"}}
     monkeypatch.setitem(connections.settings, "pooled", connections.settings[ALIAS] | settings)
     for app in ("mqlite_workflows", "mqlite_celery"):  # this process has them
@@ -259,7 +259,10 @@ def test_connection_limit_is_not_reported_behind_a_pooler(database, pooler, capl
 @pytest.mark.rule("25.3")
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
 def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constants):
-    polls = [f"doorbell.postgresql.{name}" for name in ("SLOW_POLL", "FAST_POLL", "FIRST_PAUSE")]
+    polls = [
+        f"transactions.doorbell.postgresql.{name}"
+        for name in ("SLOW_POLL", "FAST_POLL", "FIRST_PAUSE")
+    ]
     set_constants(dict.fromkeys((*polls, "worker.claiming.consumer.MAX_POLL_INTERVAL"), HOUR))
     listen = {"HOST": postgresql.socket_directory(), "PORT": 5432}
     worker = database.start(
@@ -282,7 +285,7 @@ def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constant
 )
 def test_listener_behind_a_pooler_is_never_muted(database, pooler, listens, settings, monkeypatch):
     """Its next statement may reach a session that does not hold the lock."""
-    monkeypatch.setattr("django_mqlite.doorbell.postgresql.MUTE_AFTER", 0)
+    monkeypatch.setattr("django_mqlite.transactions.doorbell.postgresql.MUTE_AFTER", 0)
     settings.MQLITE = {"LISTEN": {"HOST": "127.0.0.1", "PORT": pooler}}
 
     with closing(Wakeup(ALIAS)) as wakeup:

@@ -10,7 +10,7 @@ from django.core.management import CommandError, call_command
 from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
-from django_mqlite.store import move as store
+from django_mqlite.store.database import move as store
 from django_mqlite.types import Completion
 from django_mqlite.verbs.upkeep.database_file import NotPossible
 from django_mqlite.verbs.upkeep.move import Move

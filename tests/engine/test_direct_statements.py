@@ -12,7 +12,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.store.statement import Statement
+from django_mqlite.store.base.statement import Statement
 from django_mqlite.transactions.sqlite import write_transaction
 from tests.support.engines import database
 

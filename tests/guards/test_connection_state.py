@@ -13,10 +13,10 @@ from django.db.backends.postgresql.base import DatabaseWrapper as PostgreSQL
 from django.db.backends.signals import connection_created
 
 from django_mqlite import enqueue
-from django_mqlite.connection_state import state_of
 from django_mqlite.libsql.base import DatabaseWrapper as LibSQL
 from django_mqlite.models import Message
 from django_mqlite.sqlite3.base import DatabaseWrapper as SQLite
+from django_mqlite.store.base.connection_state import state_of
 from django_mqlite.transactions import group_commit, service_connection, short_lock_waits
 from django_mqlite.transactions.outages import limited_waits
 from django_mqlite.transactions.rollbacks import write_despite_rollback

@@ -91,7 +91,7 @@ def test_annotations_do_not_point_upwards(imports):
     [
         (
             "verbs/delivery/claim.py",
-            "django_mqlite.worker.delivery.pool",
+            "django_mqlite.worker.running.pool",
             "Imports only go downwards",
         ),
         ("admin/access_keys.py", "django_mqlite.store", "The edges use the verbs, never the store"),

@@ -8,7 +8,7 @@ from django.db import OperationalError, connection
 from django_mqlite.http import wire
 from django_mqlite.http.rpcs.send import SendRequest
 from django_mqlite.models import Message, Subscription
-from django_mqlite.store.postgresql.enqueue import Enqueue
+from django_mqlite.store.enqueue.postgresql import Enqueue
 from django_mqlite.transactions import service_connection, write_transaction
 from tests.http.test_writer import send_all
 

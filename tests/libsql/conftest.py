@@ -4,7 +4,7 @@ import pytest
 from django.db import connections
 
 from django_mqlite.libsql import base, connection, stream
-from django_mqlite.schema import check_schema
+from django_mqlite.transactions.schema_check import check_schema
 from tests.libsql.relay import relaying
 from tests.settings import ENGINE
 from tests.support.engines import database

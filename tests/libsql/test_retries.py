@@ -7,13 +7,13 @@ from contextlib import suppress
 import pytest
 from django.db import IntegrityError, transaction
 
-from django_mqlite import schema
 from django_mqlite.admin.base import nothing_changed
 from django_mqlite.http.errors import refusal_of
 from django_mqlite.libsql import OutcomeUnknown, ServerUnavailable, TransactionLost, stream
 from django_mqlite.libsql.connection import RETRY_FOR, kind_of
 from django_mqlite.libsql.errors import TransactionTooLarge
 from django_mqlite.transactions import libsql as transactions
+from django_mqlite.transactions import schema_check
 from django_mqlite.transactions.rollbacks import write_despite_rollback
 from django_mqlite.verbs.support.decorator import verb
 from tests.libsql.relay import (
@@ -89,7 +89,7 @@ def test_write_that_may_have_run_is_not_repeated(remote, stub, fault):
 def test_commit_that_may_have_run_is_unknown_and_runs_no_hook(
     remote, stub, fault, is_committed, monkeypatch
 ):
-    monkeypatch.setattr(schema, "_known", {("remote", stub.url)})
+    monkeypatch.setattr(schema_check, "_known", {("remote", stub.url)})
     stub.fail("COMMIT", fault)
     if is_committed:
         stub.fail("mqlite_settlement_receipts", NO_ROW_WRITTEN)

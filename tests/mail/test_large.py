@@ -10,7 +10,7 @@ import pytest
 from django.core.mail import EmailMessage
 
 from django_mqlite.message.mail import MAIL_QUEUE
-from django_mqlite.store.rules import LARGE_BYTES
+from django_mqlite.store.base.rules import LARGE_BYTES
 from django_mqlite.worker.claiming import large_messages
 from tests.support.stepped_worker import make_worker  # noqa: F401
 
@@ -22,8 +22,8 @@ pytestmark = pytest.mark.django_db(transaction=True)
 MEASURE = """
 import threading, psutil
 from django_mqlite.models import Message
-from django_mqlite.worker.delivery.result import DeliveryResult
-from django_mqlite.worker.delivery.thread_pool import ThreadPool
+from django_mqlite.worker.running.result import DeliveryResult
+from django_mqlite.worker.running.thread_pool import ThreadPool
 
 def run(message):
     started.wait()

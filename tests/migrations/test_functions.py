@@ -6,9 +6,10 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
 
-from django_mqlite import enqueue, schema
+from django_mqlite import enqueue
 from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.models import Message, Queue
+from django_mqlite.transactions import schema_check
 from example_project.postgresql import find_binaries
 from tests.store.postgresql.round_trips import round_trip, states
 from tests.support import postgresql
@@ -25,7 +26,7 @@ def migrate(transactional_db, monkeypatch):
     """Migrate the package as another process would; restore the schema after the test."""
 
     def migrate(*target):
-        monkeypatch.setattr(schema, "_known", set())
+        monkeypatch.setattr(schema_check, "_known", set())
         call_command("migrate", "django_mqlite", *target, verbosity=0)
 
     yield migrate
@@ -59,16 +60,16 @@ def test_doctor_names_a_missing_function_and_migrating_again_restores_it(queue, 
 def test_overload_of_a_later_release_requires_no_migration(db):
     execute(connection, "CREATE FUNCTION mqlite_enqueue(later TEXT) RETURNS TEXT RETURN later")
 
-    assert not schema.needs_migration(connection)
+    assert not schema_check.needs_migration(connection)
 
 
 def test_functions_use_the_tables_on_the_search_path(queue, migrate):
     enqueue("jobs", "public")
     (public,) = round_trip()[1]
-    migrations = schema.package_migrations("django_mqlite")
+    migrations = schema_check.package_migrations("django_mqlite")
     execute(connection, "CREATE SCHEMA other; SET search_path = other")
     try:
-        for statement in schema._statements("postgresql", migrations):
+        for statement in schema_check._statements("postgresql", migrations):
             execute(connection, statement)
         Queue.objects.create_queue("jobs")
         enqueue("jobs", "other")

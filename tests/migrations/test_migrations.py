@@ -14,7 +14,7 @@ from django_mqlite import enqueue
 from django_mqlite.migrations._0002_format_1 import UpgradeFormat1
 from django_mqlite.migrations._vendor_sql import RunVendorSQL
 from django_mqlite.models import Message, Queue
-from django_mqlite.schema import package_migrations
+from django_mqlite.transactions.schema_check import package_migrations
 from tests.support.schema import APP_TABLES, golden, schema_of
 from tests.support.source import ROOT
 

@@ -11,7 +11,7 @@ from django.db import connection, models
 
 from django_mqlite.fields import EpochMillisecondsField
 from django_mqlite.models import Message
-from django_mqlite.store.rows import MessageRow
+from django_mqlite.store.base.rows import MessageRow
 from django_mqlite.workflows.models import Step
 from tests.support.schema import golden, schema_of
 

@@ -78,7 +78,7 @@ class KeysMachine(Keys, QueueMachine):
 @pytest.fixture
 def run(transactional_db, clock, caplog, monkeypatch):
     """Return a function that runs a machine and returns the situations that it has reached."""
-    monkeypatch.setattr("django_mqlite.store.common.settle.MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
+    monkeypatch.setattr("django_mqlite.store.settle.common.MAX_UNCOUNTED_RETRIES", MAX_UNCOUNTED)
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every dead letter is logged
     if connection.vendor == "sqlite":
         with connection.cursor() as cursor:

@@ -7,7 +7,7 @@ import pytest
 from django.db import connection
 
 from django_mqlite import enqueue, task
-from django_mqlite.store.postgresql.enqueue import FIRST_ENQUEUES
+from django_mqlite.store.enqueue.postgresql import FIRST_ENQUEUES
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry

@@ -14,7 +14,7 @@ from django_mqlite import Draft
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
+from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

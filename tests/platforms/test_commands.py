@@ -10,7 +10,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from django_mqlite.platforms import system
+from django_mqlite.utils.platforms import system
 from tests.support.shop import answers, free_port
 from tests.support.waiting import PATIENCE, wait_until
 

@@ -10,8 +10,8 @@ import psutil
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.platforms import system
 from django_mqlite.types import WorkerRecord
+from django_mqlite.utils.platforms import system
 from django_mqlite.verbs.statistics.workers import register
 from django_mqlite.worker.upkeep import identity
 from django_mqlite.worker.upkeep.registry import other_machine, release_dead_workers
@@ -62,7 +62,7 @@ class Mac:
 
 @pytest.fixture
 def mac(monkeypatch, clock):
-    from django_mqlite.platforms import macos  # noqa: PLC0415 - not on Windows
+    from django_mqlite.utils.platforms import macos  # noqa: PLC0415 - not on Windows
 
     mac = Mac()
     monkeypatch.setattr(system, "kernel", macos)

@@ -14,16 +14,18 @@ import psutil
 import pytest
 from packaging.requirements import Requirement
 
-from django_mqlite.platforms import system
 from django_mqlite.sqlite3.driver import Database
 from django_mqlite.sqlite3.paths import absolute_name, file_of
+from django_mqlite.utils.platforms import system
 from tests.support.source import PACKAGE, ROOT, python_files, tree_of
 from tests.support.waiting import PATIENCE
 
 SYSTEM_CHECK = re.compile(
     r"sys\.platform|os\.name\b|platform\.system|psutil\.[A-Z]{3,7}\b|(has|get)attr\((os|signal)\b"
 )
-IDENTITY = "from django_mqlite.platforms import system as s; print(s.boot_id(), s.pid_namespace())"
+IDENTITY = (
+    "from django_mqlite.utils.platforms import system as s; print(s.boot_id(), s.pid_namespace())"
+)
 
 
 def test_only_one_package_checks_the_system():
@@ -35,7 +37,7 @@ def test_only_one_package_checks_the_system():
 @pytest.mark.sample
 def test_windows_has_every_name_of_posix():
     def names(module):
-        body = tree_of(PACKAGE / "platforms" / module).body
+        body = tree_of(PACKAGE / "utils/platforms" / module).body
         functions = {node.name for node in body if isinstance(node, ast.FunctionDef)}
         return functions | {node.target.id for node in body if isinstance(node, ast.AnnAssign)}
 

@@ -1,4 +1,4 @@
-"""The private and undocumented APIs of celery/tracer.py, lifecycle.py and time_limits.py."""
+"""The private APIs of tracer.py, worker_signals.py and time_limits.py in celery/running/."""
 
 import inspect
 import sys

@@ -30,7 +30,7 @@ def wrapper(tmp_path, django_db_blocker):
         yield wrapper
 
 
-# worker/delivery/context.py
+# worker/running/context.py
 
 
 def test_asgiref_context_to_thread_executor_chooses_the_thread():
@@ -47,7 +47,7 @@ def test_asgiref_context_to_thread_executor_chooses_the_thread():
         assert Context().run(run, executor).startswith("chosen")
 
 
-# worker/delivery/cleanup.py
+# worker/running/cleanup.py
 
 
 def test_only_a_frame_that_has_ended_refers_to_its_code():
@@ -164,7 +164,7 @@ def test_child_arguments_end_with_the_arguments_of_the_command(monkeypatch):
     assert not inspect.signature(autoreload.ensure_echo_on).parameters
 
 
-# worker/delivery/cancellation.py and worker/subprocesses.py
+# worker/running/cancellation.py and worker/subprocesses.py
 
 
 @pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
@@ -192,7 +192,7 @@ def test_opentelemetry_keeps_its_provider_in_tracer_provider(monkeypatch):
     assert trace.get_tracer_provider() is provider
 
 
-# worker/delivery/spare_sessions.py
+# worker/running/spare_sessions.py
 
 
 def test_psycopg_connection_can_be_built_around_a_connection_of_libpq():

@@ -8,7 +8,7 @@ from django.db import connections
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
-from django_mqlite.schema import needs_migration
+from django_mqlite.transactions.schema_check import needs_migration
 from tests.releases.project.produce import produce
 from tests.releases.releases import FORMAT_1, RELEASES, check_out, manage, restored
 from tests.support.waiting import PATIENCE, wait_until
@@ -69,7 +69,7 @@ def test_worker_of_a_release_works_during_and_after_migrate(commit, tmp_path):
 
 RUN_WITHOUT_POLLS = """
 from django.core.management import call_command
-from django_mqlite.doorbell import postgresql
+from django_mqlite.transactions.doorbell import postgresql
 from django_mqlite.worker import consumer
 postgresql.SLOW_POLL = postgresql.FAST_POLL = consumer.MAX_POLL_INTERVAL = 3600
 call_command("runworker", "--no-reaper", "--queues=jobs")

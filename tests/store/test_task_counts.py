@@ -15,8 +15,8 @@ from django_mqlite.verbs.statistics.task_counter import OTHER, TaskCounter
 from django_mqlite.verbs.statistics.task_counts import DAY, HOUR, LAST_RUNS
 from django_mqlite.verbs.statistics.task_stats import counted_runs, task_stats
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
-from django_mqlite.worker.delivery.result import DeliveryResult
 from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.running.result import DeliveryResult
 from tests.integration.admin.pages import read_only
 from tests.support.task_runs import deliver, enqueue_call, new_entry, record, record_jump, write
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from types import ModuleType
 
 from django_mqlite.store import VENDORS, sqlite
-from django_mqlite.store.statement import Statement
+from django_mqlite.store.base.statement import Statement
 
 PARAMETER = re.compile(r"%\((\w+)\)s")
 

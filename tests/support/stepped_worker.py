@@ -9,11 +9,11 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.doorbell import postgresql
+from django_mqlite.transactions.doorbell import postgresql
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
-from django_mqlite.worker.delivery.executor import Executor
-from django_mqlite.worker.delivery.thread_pool import ThreadPool
 from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.running.executor import Executor
+from django_mqlite.worker.running.thread_pool import ThreadPool
 from django_mqlite.worker.shutdown import Shutdown
 
 

@@ -437,7 +437,7 @@ def set_constants(monkeypatch) -> Callable[[dict[str, float]], None]:
     return set_constants
 
 
-GRACES = ["worker.delivery.watcher.CANCEL_GRACE_MS", "worker.processes.supervisor.CANCEL_GRACE_MS"]
+GRACES = ["worker.running.watcher.CANCEL_GRACE_MS", "worker.processes.supervisor.CANCEL_GRACE_MS"]
 
 
 @pytest.fixture

@@ -2,8 +2,8 @@
 
 import pytest
 
-from django_mqlite.formatting import format_duration, format_progress, format_time
 from django_mqlite.testing.fake_clock import START_MS
+from django_mqlite.utils.formatting import format_duration, format_progress, format_time
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
 

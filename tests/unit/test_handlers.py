@@ -10,9 +10,9 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 from django_mqlite import handler, handlers
-from django_mqlite.delivery import Delivery
 from django_mqlite.exceptions import HandlersNotImported, NoHandler
 from django_mqlite.extensions import Extension, extensions, tasks
+from django_mqlite.verbs.delivery.state import Delivery
 from tests.support.extensions import without_tasks
 
 

@@ -3,7 +3,7 @@
 import pytest
 from rich.cells import cell_len
 
-from django_mqlite.management.cli.table import (
+from django_mqlite.management.terminal.table import (
     Cell,
     Column,
     TableStyle,

@@ -10,7 +10,8 @@ import pytest
 
 from django_mqlite import timing
 from django_mqlite.testing.fake_clock import START_MS, FakeClock
-from django_mqlite.timing import MAX_DURATION_MS, backoff_ms, epoch_ms, milliseconds, moment
+from django_mqlite.timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
+from django_mqlite.utils.backoff import backoff_ms
 
 # Durations
 

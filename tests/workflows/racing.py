@@ -11,7 +11,7 @@ from django.db import connection
 
 from django_mqlite import Reject
 from django_mqlite.models import Message
-from django_mqlite.store.statement import Statement
+from django_mqlite.store.base.statement import Statement
 from django_mqlite.task_backend.compat import task
 from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, workflow

@@ -27,10 +27,10 @@ from django_mqlite.workflows import (
     WorkflowError,
     batch,
     cancel,
-    children,
     send,
     workflow,
 )
+from django_mqlite.workflows.steps import children
 from tests.support.runs import (
     any_task,
     any_workflow,

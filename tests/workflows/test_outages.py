@@ -8,7 +8,7 @@ from django.db import connection
 
 from django_mqlite.models import Message
 from django_mqlite.verbs.delivery import under_lease
-from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.worker.running.executor import Executor
 from django_mqlite.workflows import Cancelled, batch, cancel, send
 from django_mqlite.workflows.sweep import sweep
 from tests.support.runs import (

@@ -9,9 +9,12 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.postgresql.dead_letters import DeadLetters
-from django_mqlite.store.postgresql.locks import LOCK_MESSAGES_TO_DELETE, LOCK_MESSAGES_TO_UPDATE
-from django_mqlite.store.postgresql.settle import Settle
+from django_mqlite.store.base.postgresql_locks import (
+    LOCK_MESSAGES_TO_DELETE,
+    LOCK_MESSAGES_TO_UPDATE,
+)
+from django_mqlite.store.dead_letters.postgresql import DeadLetters
+from django_mqlite.store.settle.postgresql import Settle
 from django_mqlite.testing import drain
 from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion

@@ -9,7 +9,7 @@ from django_mqlite import LockLost
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.types import Completion
-from django_mqlite.verbs.upkeep.sweeps import prune_completed
+from django_mqlite.verbs.upkeep.retention import prune_completed
 from django_mqlite.workflows import StepFailed, WaitTimeout, batch, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.sweep import sweep
@@ -97,7 +97,9 @@ def test_members_that_end_together_make_the_callback_due_once():
 
 def test_batch_ends_although_no_member_woke_it(monkeypatch):
     """rails/solid_queue#142: a few batches never finished, because each member saw another open."""
-    monkeypatch.setattr("django_mqlite.workflows.members.wake_parents", lambda *args: None)
+    monkeypatch.setattr(
+        "django_mqlite.workflows.steps.child_delivery.wake_parents", lambda *args: None
+    )
     result = batch([noted("a"), noted("b")], then=counting())
     deliver(), deliver()
     assert message_of(result).state == "deferred"

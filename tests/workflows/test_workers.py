@@ -37,8 +37,8 @@ def without_polls(set_constants):
     """Let a worker notice only the commits that ring its doorbell."""
     set_constants(
         {
-            "doorbell.sqlite.SLOW_POLL": HOUR,
-            "doorbell.postgresql.SLOW_POLL": HOUR,
+            "transactions.doorbell.sqlite.SLOW_POLL": HOUR,
+            "transactions.doorbell.postgresql.SLOW_POLL": HOUR,
             "worker.upkeep.reaper.MAX_POLL_INTERVAL": HOUR,
             "worker.claiming.consumer.MAX_POLL_INTERVAL": HOUR,
         }

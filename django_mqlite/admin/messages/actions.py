@@ -14,9 +14,9 @@ from django.http import HttpRequest, QueryDict
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
-from ...formatting import state_label
 from ...models import DeadLetter, Message
 from ...types import UNFINISHED, BulkCount, State
+from ...utils.formatting import state_label
 from ...verbs.support.batches import BATCH
 from ...verbs.support.references import referenced
 from ..base import BaseAdmin

@@ -13,11 +13,11 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...conf import get_settings
-from ...formatting import format_duration, short_error
 from ...message.mail import MAIL
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
+from ...utils.formatting import format_duration, short_error
 from ...verbs.inspection.find import PARTS, LastErrorText
 from ...verbs.inspection.plain_states import NOT_DUE, WAITING, attach_waits
 from ...verbs.inspection.shown_calls import format_call, has_small_body, is_call, load_small_calls

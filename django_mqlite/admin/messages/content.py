@@ -23,7 +23,6 @@ from django.db.models import Model
 from django.utils.translation import gettext
 
 from ...conf import get_settings
-from ...formatting import format_progress
 from ...message import CELERY, decode
 from ...message.mail import MAIL, masked_mail, recipients_of
 from ...message.task_properties import CELERY_OWN
@@ -31,6 +30,7 @@ from ...message.typed_json import plain_value
 from ...models import Message
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
+from ...utils.formatting import format_progress
 from ..formatting import readable_body, readable_json
 from .masking import MASK, KeyMask
 

@@ -15,10 +15,10 @@ from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
-from ...formatting import STATES
 from ...models import Message
 from ...timing import moment
 from ...types import State
+from ...utils.formatting import STATES
 from ...verbs.inspection.find import BLOCKED, PARTS, RETRYING
 from ...verbs.inspection.plain_states import NOT_DUE, WAITING, plain_condition
 from ...verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition

@@ -1,4 +1,4 @@
-"""The rows of a message's page. formatting/message_fields.py lists the fields that it shows."""
+"""The rows of a message's page. message/shown_fields.py lists the fields that it shows."""
 
 import json
 from collections.abc import Callable
@@ -15,7 +15,15 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...fields import EpochMillisecondsField
-from ...formatting import (
+from ...message import CELERY, TASK
+from ...message.shown_fields import Section, View, shown_fields
+from ...message.typed_json import plain_value
+from ...models import Message, Queue
+from ...task_facts import NotATask, is_task, task_facts
+from ...timing import epoch_ms
+from ...types import State
+from ...utils.error_text import stored_failures
+from ...utils.formatting import (
     debounce_limit,
     format_duration,
     format_time,
@@ -23,14 +31,6 @@ from ...formatting import (
     is_retrying,
     listed_state_label,
 )
-from ...formatting.message_fields import Section, View, shown_fields
-from ...message import CELERY, TASK
-from ...message.typed_json import plain_value
-from ...models import Message, Queue
-from ...task_facts import NotATask, is_task, task_facts
-from ...timing import epoch_ms
-from ...types import State
-from ...utils.error_text import stored_failures
 from ..base import BaseAdmin
 from ..formatting import (
     badge,

@@ -8,9 +8,9 @@ from django.utils.text import get_text_list
 from django.utils.translation import gettext
 
 from ...exceptions import MqliteError
-from ...formatting import state_label
 from ...models import Message
 from ...transactions import write_transaction
+from ...utils.formatting import state_label
 from ..base import BaseAdmin, log, nothing_changed
 from ..formatting import printable
 from .action_feedback import confirmation, is_confirmed, report, warn_of_gone

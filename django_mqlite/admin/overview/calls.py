@@ -6,9 +6,9 @@ from typing import Any
 from django.http import HttpRequest
 from django.utils.translation import gettext, ngettext
 
-from ...formatting import format_duration
 from ...models import Message
 from ...types import State, TaskWarning
+from ...utils.formatting import format_duration
 from ...verbs.inspection.shown_calls import load_small_calls
 from ...verbs.inspection.task_warnings import longest_running, task_warnings
 from ...verbs.statistics.workers import split_by_life

@@ -7,15 +7,15 @@ from typing import NamedTuple
 from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext
 
-from ...formatting import (
+from ...limits import KeyLimits
+from ...types import DeliveryTimes, KeyStats, QueueOverview, State
+from ...utils.formatting import (
     format_duration,
     format_key_limits,
     format_precise_duration,
     printable,
     state_label,
 )
-from ...limits import KeyLimits
-from ...types import DeliveryTimes, KeyStats, QueueOverview, State
 from ...verbs.health.problems import (
     CRASHING,
     HUNG,

@@ -6,10 +6,9 @@ from typing import Any
 from django.http import HttpRequest
 from django.utils.translation import gettext
 
-from ...formatting import format_duration
-from ...formatting.workers import queue_labels
 from ...models import Queue
 from ...types import Death, State, WorkerRecord
+from ...utils.formatting import format_duration, queue_labels
 from ...verbs.statistics.deaths import format_memory, recent_deaths, signal_name
 from ..charts import grouped
 from ..formatting import printable

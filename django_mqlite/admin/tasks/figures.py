@@ -8,9 +8,9 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext, ngettext
 
 from ... import timing
-from ...formatting import format_precise_duration, format_share
 from ...timing import EPOCH, moment
 from ...types import DeliveryTimes, PeriodTally
+from ...utils.formatting import format_precise_duration, format_share
 from ...verbs.statistics.task_counts import HOUR, Period, Window
 from ...verbs.statistics.task_jumps import Jump
 from ...verbs.statistics.task_stats import TaskStats

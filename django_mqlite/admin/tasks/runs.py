@@ -14,11 +14,11 @@ from django.db.models.lookups import LessThanOrEqual
 from django.http import HttpRequest
 from django.utils.translation import gettext, gettext_lazy
 
-from ...formatting import format_precise_duration, state_label
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...timing import moment
 from ...utils.error_text import stored_failures
+from ...utils.formatting import format_precise_duration, state_label
 from ...verbs.statistics.task_counts import EndedAttempt
 from ...verbs.statistics.task_stats import TaskStats
 from ..formatting import age, failed_deliveries, printable

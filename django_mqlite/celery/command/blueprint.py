@@ -13,8 +13,8 @@ from celery.fixups.django import DjangoWorkerFixup
 from celery.worker import WorkController
 from kombu.utils.compat import detect_environment
 
-from ...platforms import system
 from ...utils.foreign_code import get_logger
+from ...utils.platforms import system
 from ...worker.options import MAX_PROCESSES, MAX_THREADS
 from ..envelope import TIME_LIMITS, limit_ms
 from ..exceptions import NotSupported

@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 from billiard.process import ORIGINAL_DIR
 
 from ...logs import flush_streams
-from ...platforms import system
+from ...utils.platforms import system
 
 RESTARTED = "MQLITE_CELERY_RESTARTED"
 """The environment variable that keeps a restarted worker from repeating --purge."""

@@ -21,15 +21,15 @@ from ...models import Message
 from ...types import State, WorkerRecord
 from ...utils.foreign_code import get_logger
 from .. import envelope
-from ..control import request_revocation
 from ..exceptions import NotSupported
-from ..probes import load_project
 from ..project import celery_app, import_tasks, stored_name
-from ..results import is_storable
+from ..results.storage import is_storable
 from ..runs import read, write_records
 from ..store import Records
 from .backlog import delayed_in, tasks, waiting_in
 from .nodes import KEEP_MS, Description, custom_commands, live_nodes, queues_of
+from .probes import load_project
+from .revoke import request_revocation
 
 logger = get_logger("django_mqlite")
 

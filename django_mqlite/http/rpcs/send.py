@@ -17,7 +17,7 @@ from ...exceptions import (
 )
 from ...message import FROM_OUTSIDE, LAST_VISIBLE_AT, ORIGIN, Draft, MessageOptions
 from ...models import Message
-from ...tracing import has_provider
+from ...utils.tracing import has_provider
 from ...utils.validation import checked_text
 from ...verbs.sending.enqueue import new_messages_of
 from ...verbs.sending.routing import Publication, routes_of

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from types import NoneType
 from typing import Any, Literal, TypeVar, get_type_hints
 
-from ...tracing import within_trace
 from ...types import Right
+from ...utils.tracing import within_trace
 from ..access_keys import Key
 from ..limits import MAX_ITEMS
 from ..rights import check_right, check_sent_tasks

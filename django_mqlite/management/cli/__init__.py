@@ -1,5 +1,6 @@
 """The subcommands of `manage.py mqlite`: one entry each in a table."""
 
+from ..terminal.arguments import Subcommand
 from . import (
     access_keys,
     copies,
@@ -22,7 +23,6 @@ from . import (
     worker,
     worker_list,
 )
-from .arguments import Subcommand
 
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,

@@ -10,9 +10,9 @@ from django_mqlite.managers import AccessKeyManager
 from django_mqlite.models import AccessKey
 from django_mqlite.types import RIGHTS, patterns_of
 
-from .arguments import Options, Subcommand, duration, names
-from .output import WARNING, Marked, Output, age, ago, as_command_error
-from .table import Column, text_column
+from ..terminal.arguments import Options, Subcommand, duration, names
+from ..terminal.output import WARNING, Marked, Output, age, ago, as_command_error
+from ..terminal.table import Column, text_column
 
 NO_KEYS = "There are no access keys. Create one with `manage.py mqlite keys create NAME`."
 COLUMNS: tuple[Column | str, ...] = (

@@ -14,8 +14,8 @@ from django_mqlite.verbs.upkeep.copies import (
 )
 from django_mqlite.verbs.upkeep.homes import location_of
 
-from .arguments import Options, Subcommand, add_yes
-from .output import Output, cell, plural
+from ..terminal.arguments import Options, Subcommand, add_yes
+from ..terminal.output import Output, cell, plural
 
 
 def _add_clear_arguments(parser: ArgumentParser) -> None:

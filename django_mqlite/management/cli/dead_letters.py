@@ -12,7 +12,7 @@ from django_mqlite.types import BulkCount
 from django_mqlite.verbs.confirmed import PendingChange, prepare_purge, prepare_redrive
 from django_mqlite.verbs.support.references import format_ids
 
-from .arguments import (
+from ..terminal.arguments import (
     Options,
     Subcommand,
     add_selection,
@@ -23,7 +23,7 @@ from .arguments import (
     sequence_numbers,
     with_task_path,
 )
-from .output import Output, plural, require_terminal
+from ..terminal.output import Output, plural, require_terminal
 
 SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 

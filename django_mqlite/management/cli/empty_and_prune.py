@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from django.core.management.base import CommandError
 
 from django_mqlite import timing
-from django_mqlite.formatting import state_label
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import State
+from django_mqlite.utils.formatting import state_label
 from django_mqlite.verbs.confirmed import prepare_empty, prepare_prune
 
-from .arguments import Options, Subcommand, add_yes, count, duration
+from ..terminal.arguments import Options, Subcommand, add_yes, count, duration
+from ..terminal.output import Output, plural, require_terminal
 from .dead_letters import kept_lines
-from .output import Output, plural, require_terminal
 
 DELETED = (State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED)
 

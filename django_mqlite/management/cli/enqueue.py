@@ -13,8 +13,8 @@ from django_mqlite.exceptions import DuplicateConflict, GroupRequired, MessageTo
 from django_mqlite.message import encode
 from django_mqlite.models import Message
 
-from .arguments import Options, Subcommand, duration, message_property
-from .input import (
+from ..terminal.arguments import Options, Subcommand, duration, message_property
+from ..terminal.input import (
     STDIN,
     add_encoding,
     filled_lines,
@@ -24,7 +24,7 @@ from .input import (
     parse_json_line,
     read_lines,
 )
-from .output import Output, as_command_error, plural
+from ..terminal.output import Output, as_command_error, plural
 
 ENQUEUE_OPTIONS = (
     "delay", "ttl", "priority", "group_id", "subject", "message_id", "unique_key", "correlation_id",

@@ -9,10 +9,17 @@ from django.core.management.base import CommandError
 from django_mqlite.models import DeadLetter
 from django_mqlite.verbs.transfer import Import, export_dead_letters
 
-from .arguments import Options, Subcommand, add_selection, check_selection
+from ..terminal.arguments import Options, Subcommand, add_selection, check_selection
+from ..terminal.input import (
+    add_encoding,
+    filled_lines,
+    naming_line,
+    open_text,
+    parse_json_line,
+    read_lines,
+)
+from ..terminal.output import Output, as_command_error, plural
 from .dead_letters import checked_ids, filters
-from .input import add_encoding, filled_lines, naming_line, open_text, parse_json_line, read_lines
-from .output import Output, as_command_error, plural
 
 
 def _export(options: Options, output: Output) -> None:

@@ -5,15 +5,15 @@ from collections.abc import Iterator
 from dataclasses import asdict
 
 from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bug
-from django_mqlite.formatting import format_duration, format_time, printable
 from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
+from django_mqlite.utils.formatting import format_duration, format_time, printable
 from django_mqlite.verbs.health import health
 from django_mqlite.verbs.health.schedules import MAX_LISTED
 from django_mqlite.verbs.upkeep.storage import DatabaseFile, DatabaseServer
 
-from .arguments import Options, Subcommand, seconds
-from .output import ERROR, SUCCESS, WARNING, Output, lines
+from ..terminal.arguments import Options, Subcommand, seconds
+from ..terminal.output import ERROR, SUCCESS, WARNING, Output, lines
 from .tasks import jump_document
 
 HEALTH = (

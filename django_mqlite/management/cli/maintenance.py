@@ -15,8 +15,8 @@ from django_mqlite.verbs.upkeep.database_file import (
 )
 from django_mqlite.verbs.upkeep.move import Move
 
-from .arguments import Options, Subcommand, add_yes
-from .output import Output, cell
+from ..terminal.arguments import Options, Subcommand, add_yes
+from ..terminal.output import Output, cell
 
 
 def _add_backup_arguments(parser: ArgumentParser) -> None:

@@ -4,13 +4,13 @@ from argparse import ArgumentParser
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from django_mqlite.formatting import printable, state_label
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import UNFINISHED, Explanation, State
+from django_mqlite.utils.formatting import printable, state_label
 from django_mqlite.verbs.confirmed import PendingChange, prepare_activate, prepare_discard
 
-from .arguments import (
+from ..terminal.arguments import (
     Options,
     Subcommand,
     add_ids,
@@ -21,7 +21,7 @@ from .arguments import (
     sequence_numbers,
     with_task_path,
 )
-from .output import Output, plural, require_terminal
+from ..terminal.output import Output, plural, require_terminal
 
 WAITS_AGAIN = ", but this does not end the wait of its workflow"
 

@@ -7,19 +7,24 @@ from io import BytesIO
 from typing import Any
 
 from django_mqlite.conf import get_settings
-from django_mqlite.formatting import is_debounced, is_retrying, listed_state_label, short_error
-from django_mqlite.formatting.message_fields import View, shown_fields
 from django_mqlite.message import encode_json
 from django_mqlite.message.mail import MAIL, masked_mail, recipients_of
+from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
+from django_mqlite.utils.formatting import (
+    is_debounced,
+    is_retrying,
+    listed_state_label,
+    short_error,
+)
 from django_mqlite.verbs.inspection.shown_calls import format_call, has_small_body, is_call
 from django_mqlite.verbs.inspection.shown_mail import format_recipients
 
-from .output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
-from .table import Column
+from ..terminal.output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
+from ..terminal.table import Column
 
 FIRST_KEYS = (
     "queue", "state", "priority", "blocked", "delivery_count", "interruptions",

@@ -19,10 +19,10 @@ from django_mqlite.verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_cond
 from django_mqlite.verbs.inspection.shown_calls import load_small_calls
 from django_mqlite.verbs.inspection.shown_mail import load_envelopes
 
-from .arguments import TASK, Options, Subcommand, count, state
+from ..terminal.arguments import TASK, Options, Subcommand, count, state
+from ..terminal.output import Output, shortened
+from ..terminal.table import text_column
 from .message_formats import SUMMARY, columns, document, row
-from .output import Output, shortened
-from .table import text_column
 
 LIST_COLUMNS = (
     "id", "queue", "state", "age", "due", "debounced", "attempts", "group", "limit key", "subject",

@@ -8,20 +8,12 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from django_mqlite import timing
-from django_mqlite.formatting import format_duration, format_limits
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import QueueConfig
+from django_mqlite.utils.formatting import format_duration, format_limits
 
-from .arguments import Options, Subcommand, add_yes
-from .output import (
-    NO_QUEUES,
-    WARNING,
-    Marked,
-    Output,
-    cell,
-    plural,
-    require_terminal,
-)
+from ..terminal.arguments import Options, Subcommand, add_yes
+from ..terminal.output import NO_QUEUES, WARNING, Marked, Output, cell, plural, require_terminal
 
 QUEUE_COLUMNS = {
     "queue": "name", "kind": "kind", "order": "ordering_mode", "lease": "lock_duration_ms",

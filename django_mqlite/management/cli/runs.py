@@ -11,9 +11,9 @@ from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message
 from django_mqlite.types import State
 
-from .arguments import Options, Subcommand, add_yes, sequence_number
+from ..terminal.arguments import Options, Subcommand, add_yes, sequence_number
+from ..terminal.output import Output, as_command_error
 from .hooks import CommandHooks, command_hooks
-from .output import Output, as_command_error
 
 QUESTIONS = {
     "done": "Treat {} as done, and go on?",

@@ -6,16 +6,16 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from django_mqlite.formatting import printable, state_label
 from django_mqlite.handlers.periodic import all_schedules, import_errors
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
 from django_mqlite.types import Explanation, ScheduleStatus
+from django_mqlite.utils.formatting import printable, state_label
 
-from .arguments import Options, Subcommand, count
+from ..terminal.arguments import Options, Subcommand, count
+from ..terminal.output import ERROR, WARNING, Marked, Output, age, ago, as_command_error, cell
+from ..terminal.table import text_column
 from .message_formats import explanation_document
-from .output import ERROR, WARNING, Marked, Output, age, ago, as_command_error, cell
-from .table import text_column
 
 NO_SCHEDULES = (
     "There are no recurring schedules. Declare them in MQLITE['SCHEDULES'] or with @periodic."

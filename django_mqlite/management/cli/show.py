@@ -13,7 +13,16 @@ from django.db.models import QuerySet
 
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.extensions import workflow_extensions
-from django_mqlite.formatting import (
+from django_mqlite.handlers.periodic import import_errors
+from django_mqlite.message.mail import MAIL, masked_mail
+from django_mqlite.message.shown_fields import View, shown_fields
+from django_mqlite.models import Message, Schedule
+from django_mqlite.routers import queue_alias
+from django_mqlite.task_facts import shown_result
+from django_mqlite.timing import iso, now_ms
+from django_mqlite.types import Explanation, ScheduleStatus, State
+from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
+from django_mqlite.utils.formatting import (
     debounce_limit,
     format_progress,
     format_time,
@@ -21,26 +30,17 @@ from django_mqlite.formatting import (
     listed_state_label,
     printable,
 )
-from django_mqlite.formatting.message_fields import View, shown_fields
-from django_mqlite.handlers.periodic import import_errors
-from django_mqlite.message.mail import MAIL, masked_mail
-from django_mqlite.models import Message, Schedule
-from django_mqlite.routers import queue_alias
-from django_mqlite.task_facts import shown_result
-from django_mqlite.timing import iso, now_ms
-from django_mqlite.types import Explanation, ScheduleStatus, State
-from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
 from django_mqlite.utils.validation import MAX_TEXT, checked_id
 from django_mqlite.verbs.health import find_problems
 from django_mqlite.verbs.health.problems import BROKEN_CODE, COPY, Problem
 from django_mqlite.verbs.inspection.plain_states import attach_waits
 from django_mqlite.verbs.statistics.workers import Stack, stack_of
 
+from ..terminal.arguments import Options, Subcommand, add_id, sequence_number
+from ..terminal.output import Output, cell, lines
 from . import schedules
-from .arguments import Options, Subcommand, add_id, sequence_number
 from .hooks import command_hooks
 from .message_formats import document, explanation_document
-from .output import Output, cell, lines
 
 MAX_BODY = 4_000
 

@@ -7,13 +7,10 @@ from django.core.management.base import CommandError
 from django_mqlite.models import Subscription
 from django_mqlite.verbs.sending.match_counts import match_counts
 
-from .arguments import Options, Subcommand, add_yes
-from .output import (
-    Output,
-    cell,
-)
+from ..terminal.arguments import Options, Subcommand, add_yes
+from ..terminal.output import Output, cell
+from ..terminal.table import text_column
 from .queues import confirm_deletion
-from .table import text_column
 
 
 def _add_subscribe_arguments(parser: ArgumentParser) -> None:

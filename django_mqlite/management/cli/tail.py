@@ -4,14 +4,14 @@ from argparse import ArgumentParser
 from collections.abc import Iterator
 from contextlib import suppress
 
-from django_mqlite.formatting import state_label
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.types import State
+from django_mqlite.utils.formatting import state_label
 
-from .arguments import Options, Subcommand
+from ..terminal.arguments import Options, Subcommand
+from ..terminal.output import Output, cell, repeat, shortened
 from .message_formats import body_preview, document, recipients_or_subject
-from .output import Output, cell, repeat, shortened
 
 POLL_INTERVAL = 0.2
 """Seconds. Messages that are enqueued, handled and deleted between two polls are not shown."""

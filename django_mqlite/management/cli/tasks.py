@@ -6,19 +6,19 @@ from dataclasses import asdict
 from typing import Any
 
 from django_mqlite import timing
-from django_mqlite.formatting import format_precise_duration, format_share, short_error
 from django_mqlite.models import Message
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
+from django_mqlite.utils.formatting import format_precise_duration, format_share, short_error
 from django_mqlite.verbs.inspection.find import LastErrorText
 from django_mqlite.verbs.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
 from django_mqlite.verbs.statistics.task_jumps import Jump
 from django_mqlite.verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
 from django_mqlite.verbs.statistics.unfinished_calls import CallCounts, call_counts
 
-from .arguments import Options, Subcommand
-from .output import ERROR, Marked, Output, ago, shortened
-from .table import Column, text_column
+from ..terminal.arguments import Options, Subcommand
+from ..terminal.output import ERROR, Marked, Output, ago, shortened
+from ..terminal.table import Column, text_column
 
 COLUMNS: tuple[Column | str, ...] = (
     "task", Column("runs", is_kept=True), "failed", "run", "run p95", "wait", "wait p95",

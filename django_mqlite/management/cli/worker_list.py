@@ -4,22 +4,16 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django_mqlite import timing
-from django_mqlite.formatting.workers import queue_labels
 from django_mqlite.models import Queue
 from django_mqlite.timing import iso
 from django_mqlite.types import Death, WorkerRecord
+from django_mqlite.utils.formatting import queue_labels
 from django_mqlite.verbs.statistics.deaths import format_memory, recent_deaths, signal_name
 from django_mqlite.verbs.statistics.workers import busy_slots, is_live, registered_workers
 
-from .arguments import Options, Subcommand
-from .output import (
-    ERROR,
-    Marked,
-    Output,
-    age,
-    ago,
-)
-from .table import Column, text_column
+from ..terminal.arguments import Options, Subcommand
+from ..terminal.output import ERROR, Marked, Output, age, ago
+from ..terminal.table import Column, text_column
 
 WORKER_COLUMNS: tuple[Column | str, ...] = (
     "worker", "state", "seen", Column("busy", is_kept=True), "prefetch", "memory",

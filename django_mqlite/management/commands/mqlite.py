@@ -15,12 +15,12 @@ from django.core.management.base import (
 from django.db import connections
 
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
-from django_mqlite.management.cli.arguments import add_database, check_text
 from django_mqlite.management.cli.help_texts import DETAILS
-from django_mqlite.management.cli.output import as_command_error, lines
-from django_mqlite.management.cli.shell_command import ShellCommand
+from django_mqlite.management.terminal.arguments import add_database, check_text
+from django_mqlite.management.terminal.output import as_command_error, lines
+from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
-from django_mqlite.schema import check_migrated
+from django_mqlite.transactions.schema_check import check_migrated
 
 
 class HelpFormatter(RawDescriptionHelpFormatter, DjangoHelpFormatter):

@@ -16,9 +16,14 @@ from django.db import Error, connections
 
 from django_mqlite.checks import checking
 from django_mqlite.logs import configure_default_logging
-from django_mqlite.management.cli.arguments import add_database, add_skip_checks, count, seconds
-from django_mqlite.management.cli.output import as_command_error
-from django_mqlite.management.cli.shell_command import ShellCommand
+from django_mqlite.management.terminal.arguments import (
+    add_database,
+    add_skip_checks,
+    count,
+    seconds,
+)
+from django_mqlite.management.terminal.output import as_command_error
+from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
 from django_mqlite.utils.foreign_code import get_logger
 from django_mqlite.worker.claiming.startup import check_writable

@@ -6,10 +6,10 @@ from typing import Any
 
 from django_mqlite.checks import checking
 from django_mqlite.logs import configure_default_logging
-from django_mqlite.management.cli.arguments import add_database, add_skip_checks
 from django_mqlite.management.cli.metrics import add_metrics, check_metrics_extra, serve_metrics
-from django_mqlite.management.cli.output import as_command_error
-from django_mqlite.management.cli.shell_command import ShellCommand
+from django_mqlite.management.terminal.arguments import add_database, add_skip_checks
+from django_mqlite.management.terminal.output import as_command_error
+from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
 from django_mqlite.worker.claiming.startup import check_writable
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import psutil
 
-from django_mqlite.platforms import system
+from django_mqlite.utils.platforms import system
 
 KILL_AFTER = 10.0
 """Seconds between TERM and KILL."""

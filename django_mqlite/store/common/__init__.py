@@ -8,36 +8,36 @@ A method performs one complete operation. The verbs choose the transaction and t
 
 from typing import Protocol
 
-from ..statement import Connection
+from ..base.statement import Connection
+from ..claim.common import Claim
+from ..dead_letters.common import DeadLetters
+from ..enqueue.common import Enqueue
+from ..find.common import Find
+from ..leases.common import Leases
+from ..queues.common import Queues
+from ..settle.common import Settle
+from ..turns.common import Turns
 from .access_keys import AccessKeys
 from .activate import Activate
 from .calls import Calls
-from .claim import Claim
-from .dead_letters import DeadLetters
 from .debounce import Debounce
 from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
-from .enqueue import Enqueue
 from .explain import Explain
-from .find import Find
 from .health import Health
 from .holds import Holds
 from .key_usage import KeyUsage
-from .leases import Leases
 from .limits import Limits
 from .lines import Lines
-from .queues import Queues
 from .references import References
 from .retention import Retention
 from .round_trip import RoundTrip
 from .schedules import Schedules
 from .schema import Schema
-from .settle import Settle
 from .storage import Storage
 from .sweeps import Sweeps
 from .topics import Topics
-from .turns import Turns
 from .workers import Workers
 
 

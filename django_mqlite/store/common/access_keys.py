@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
-from ..statement import Statement
-from .subject import Subject
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class AccessKeys(Subject, Protocol):

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from ..rules import FREE_DEBOUNCED_KEY
-from ..statement import Statement
-from .subject import Subject
+from ..base.rules import FREE_DEBOUNCED_KEY
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Activate(Subject, Protocol):

@@ -8,10 +8,10 @@ from typing import NamedTuple, Protocol
 from ...message.mail import MAIL
 from ...message.task_properties import CELERY_OWN, WORKFLOW_ROLE
 from ...utils.validation import MAX_INTEGER
-from ..rows import CallGroup, MessageStatus, RunningMessage
-from ..rules import COUNT_AHEAD_TO, IS_HELD, TASK_TYPES
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import CallGroup, MessageStatus, RunningMessage
+from ..base.rules import COUNT_AHEAD_TO, IS_HELD, TASK_TYPES
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 ORDERS = {
     "active": "blocked, priority DESC, id",

@@ -13,10 +13,10 @@ from typing import Protocol
 from ...message import TASK
 from ...message.former_names import original_path
 from ...types import NewMessage
-from ..rows import MessageRow, QueueLine, Stored
-from ..statement import Statement
+from ..base.rows import MessageRow, QueueLine, Stored
+from ..base.statement import Statement
+from ..base.subject import Subject
 from .lines import Lines
-from .subject import Subject
 
 SERIES_LIFE_MS = 30 * 24 * 3_600_000
 """The lifetime of both kinds of rows."""

@@ -5,10 +5,10 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Protocol
 
-from ..rows import Released
-from ..statement import Statement
+from ..base.rows import Released
+from ..base.statement import Statement
+from ..base.subject import Subject
 from .holds import Holds
-from .subject import Subject
 
 
 class Discard(Subject, Protocol):

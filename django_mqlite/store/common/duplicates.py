@@ -12,9 +12,9 @@ from typing import Any, Protocol
 from ...exceptions import DuplicateConflict
 from ...message import TASK
 from ...types import NewMessage
-from ..rows import MessageRow
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import MessageRow
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Duplicates(Subject, Protocol):

@@ -5,10 +5,10 @@ Each statement finds its rows by id or through one index, so its cost does not g
 
 from typing import Protocol
 
-from ..rows import LastSettlement, MessageStatus
-from ..rules import COUNT_AHEAD_TO
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import LastSettlement, MessageStatus
+from ..base.rules import COUNT_AHEAD_TO
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Explain(Subject, Protocol):

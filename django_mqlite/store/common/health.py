@@ -9,13 +9,13 @@ from typing import Any, Protocol
 from ...limits import QueueLimits
 from ...message import CELERY_RETRY
 from ...message.task_properties import WORKFLOW_ROLE
-from ..rows import DueQueue, FailedMessage
-from ..statement import Statement
+from ..base.meta import MetaRows
+from ..base.rows import DueQueue, FailedMessage
+from ..base.statement import Statement
+from ..queues.common import due_behind_keys
 from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
 from .key_usage import KeyUsage
 from .limits import LIMIT_COLUMNS, queue_limits
-from .meta import MetaRows
-from .queues import due_behind_keys
 
 HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
                   OR m.reply_to = '{CELERY_RETRY}')"""

@@ -10,10 +10,10 @@ from abc import abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
-from ..rows import Hold, MessageRow
-from ..statement import Statement
-from .leases import NO_LEASE
-from .meta import MetaRows
+from ..base.meta import MetaRows
+from ..base.rows import Hold, MessageRow
+from ..base.statement import Statement
+from ..leases.common import NO_LEASE
 
 # A key is 'hold:', the queue, a space and the lock token. `updated_at` is the deadline.
 IS_HOLD = "key > 'hold:' AND key < 'hold;'"

@@ -8,11 +8,11 @@ from typing import Protocol
 
 from ...limits import KeyLimits
 from ...types import KeyStats
-from ..rows import KeyStatus, MessageStatus
-from ..rules import COUNT_KEY_AHEAD_TO, IS_HELD
-from ..statement import Statement
-from .subject import Subject
-from .turns import IN_KEY_INDEX, KEY, Turns
+from ..base.rows import KeyStatus, MessageStatus
+from ..base.rules import COUNT_KEY_AHEAD_TO, IS_HELD
+from ..base.statement import Statement
+from ..base.subject import Subject
+from ..turns.common import IN_KEY_INDEX, KEY, Turns
 
 OLDEST_KEYS = 100
 """The number of keys whose tokens backlog() reads."""

@@ -5,10 +5,10 @@ from collections.abc import Iterable
 from typing import Any, Protocol
 
 from ...limits import Bucket, KeyLimits, QueueLimits, Rate
-from ..rules import IS_HELD
-from ..statement import Statement
+from ..base.rules import IS_HELD
+from ..base.statement import Statement
+from ..base.subject import Subject
 from .holds import HOLDS_OF_QUEUE
-from .subject import Subject
 
 OPTION_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
            max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""

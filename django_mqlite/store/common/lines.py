@@ -4,8 +4,8 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ..rows import QueueLine
-from .subject import Subject
+from ..base.rows import QueueLine
+from ..base.subject import Subject
 
 
 class Lines(Subject, Protocol):

@@ -4,8 +4,8 @@ from abc import abstractmethod
 from collections.abc import Collection
 from typing import Protocol
 
-from ..statement import Statement
-from .subject import Subject
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class References(Subject, Protocol):

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from ..rows import Bounds, Finish
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import Bounds, Finish
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Retention(Subject, Protocol):

@@ -10,8 +10,8 @@ from typing import Protocol
 
 from ...limits import QueueLimits
 from ...types import Completion, Lease
+from ..base.subject import Subject
 from ..lanes import ClaimRequest, Declined, Lane, RoundTripResult
-from .subject import Subject
 
 
 class RoundTrip(Subject, Protocol):

@@ -17,9 +17,9 @@ Only the first row decides what is enqueued. It is locked before the others are 
 from abc import abstractmethod
 from typing import Protocol
 
-from ..rules import RUNTIME_PREFIX
-from ..statement import Statement
-from .meta import MetaRows
+from ..base.meta import MetaRows
+from ..base.rules import RUNTIME_PREFIX
+from ..base.statement import Statement
 
 FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
                      WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""

@@ -5,10 +5,10 @@ from types import ModuleType
 from typing import Protocol
 
 from ...exceptions import MoveUnfinished
-from ..rows import Fact
-from ..rules import SCHEMA
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import Fact
+from ..base.rules import SCHEMA
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Schema(Subject, Protocol):

@@ -3,9 +3,9 @@
 from abc import abstractmethod
 from typing import Protocol
 
-from ..rows import FileFacts, ServerFacts
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import FileFacts, ServerFacts
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Storage(Subject, Protocol):

@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from ...utils.validation import MAX_INTEGER
-from ..rows import NextEvents, Released
-from ..statement import Statement
-from .leases import released_rows
+from ..base.rows import NextEvents, Released
+from ..base.statement import Statement
+from ..base.subject import Subject
+from ..leases.common import released_rows
 from .schedules import time_of
-from .subject import Subject
 
 
 class Sweeps(Subject, Protocol):

@@ -2,9 +2,9 @@
 
 from typing import Protocol
 
-from ..rows import Route
-from ..statement import Statement
-from .subject import Subject
+from ..base.rows import Route
+from ..base.statement import Statement
+from ..base.subject import Subject
 
 
 class Topics(Subject, Protocol):

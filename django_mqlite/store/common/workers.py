@@ -8,8 +8,8 @@ from abc import abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from ..statement import Statement
-from .meta import MetaRows
+from ..base.meta import MetaRows
+from ..base.statement import Statement
 
 
 class Workers(MetaRows, Protocol):

@@ -9,37 +9,37 @@ Many poolers reject prepared statements, so the most frequent operations call th
 migration 0005, whose plans the server keeps.
 """
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Connection
+from ..claim.postgresql import Claim
 from ..common import Store, access_keys
-from ..statement import Connection
+from ..dead_letters.postgresql import DeadLetters
+from ..enqueue.postgresql import Enqueue
+from ..find.postgresql import Find
+from ..leases.postgresql import Leases
+from ..queues.postgresql import Queues
+from ..settle.postgresql import Settle
+from ..turns.postgresql import Turns
 from .activate import Activate
-from .base import PostgreSQL
 from .calls import Calls
-from .claim import Claim
-from .dead_letters import DeadLetters
 from .debounce import Debounce
 from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
-from .enqueue import Enqueue
 from .explain import Explain
-from .find import Find
 from .health import Health
 from .holds import Holds
 from .key_usage import KeyUsage
-from .leases import Leases
 from .limits import Limits
 from .lines import Lines
-from .queues import Queues
 from .references import References
 from .retention import Retention
 from .round_trip import RoundTrip
 from .schedules import Schedules
 from .schema import Schema
-from .settle import Settle
 from .storage import Storage
 from .sweeps import Sweeps
 from .topics import Topics
-from .turns import Turns
 from .workers import Workers
 
 

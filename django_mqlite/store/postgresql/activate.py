@@ -1,8 +1,8 @@
 """Make messages claimable ahead of their time: scheduled ones, and deferred ones."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import activate as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class Activate(PostgreSQL, common.Activate):

@@ -1,8 +1,8 @@
 """Count the unfinished calls of tasks."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import calls as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 # The inner LIMIT changes no result. Without it, the planner expects to read a tenth of a large
 # backlog, and that estimate triggers JIT compilation.

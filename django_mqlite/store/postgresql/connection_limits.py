@@ -2,7 +2,7 @@
 
 from typing import Literal, NamedTuple
 
-from ..statement import Connection, Statement
+from ..base.statement import Connection, Statement
 
 # Without pg_read_all_stats, the backend_type of other roles' sessions is NULL. Their database and
 # role are visible, and the server's own processes lack one or both.

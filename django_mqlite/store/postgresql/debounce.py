@@ -1,10 +1,10 @@
 """Debounced messages, which are replaced by each repeat until they are due."""
 
 from ...types import NewMessage
+from ..base.postgresql import MESSAGE_COLUMNS, PostgreSQL
+from ..base.postgresql_locks import GATE, LINES
+from ..base.statement import Statement
 from ..common import debounce as common
-from ..statement import Statement
-from .base import MESSAGE_COLUMNS, PostgreSQL
-from .locks import GATE, LINES
 
 DIALECT = {"properties": "%(properties)s::json", "least": "least", "columns": MESSAGE_COLUMNS}
 REPLACE = common.REPLACE.format(**DIALECT)

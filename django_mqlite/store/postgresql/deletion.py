@@ -1,8 +1,8 @@
 """Find and delete messages that an operator no longer wants."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import deletion as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class Deletion(PostgreSQL, common.Deletion):

@@ -1,11 +1,11 @@
 """End unfinished messages without running them: cancel and discard."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.rules import OF_WORKER, TASK_TYPES, UNFINISHED
+from ..base.statement import Statement
 from ..common import discard as common
-from ..common.leases import NO_LEASE
-from ..rules import OF_WORKER, TASK_TYPES, UNFINISHED
-from ..statement import Statement
-from .base import PostgreSQL
-from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
+from ..leases.common import NO_LEASE
+from ..leases.postgresql import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
 
 
 class Discard(PostgreSQL, common.Discard):

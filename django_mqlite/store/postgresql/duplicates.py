@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 
 from ...types import NewMessage
+from ..base.postgresql import M_COLUMNS, PostgreSQL
+from ..base.postgresql_locks import GATE, UNIQUE_KEYS, lock_names
+from ..base.rows import MessageRow
+from ..base.rules import UNFINISHED
+from ..base.statement import Statement
 from ..common import duplicates as common
 from ..common.duplicates import checked_original, data_sha256, possible_keys
-from ..rows import MessageRow
-from ..rules import UNFINISHED
-from ..statement import Statement
-from .base import M_COLUMNS, PostgreSQL
-from .locks import GATE, UNIQUE_KEYS, lock_names
 
 
 class Duplicates(PostgreSQL, common.Duplicates):

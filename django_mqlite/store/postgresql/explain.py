@@ -3,10 +3,10 @@
 import json
 
 from ...message.task_properties import WORKFLOW_ROLE
+from ..base.postgresql import PostgreSQL
+from ..base.rows import MessageStatus
+from ..base.statement import Statement
 from ..common import explain as common
-from ..rows import MessageStatus
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class Explain(PostgreSQL, common.Explain):

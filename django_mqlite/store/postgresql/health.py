@@ -1,8 +1,8 @@
 """Find the messages that have failed."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import health as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 FAILURES_TEXT = common.failures_text(
     """CROSS JOIN LATERAL (

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
+from ..base.postgresql import PostgreSQL
+from ..base.rows import Hold
+from ..base.rules import OF_WORKER
+from ..base.statement import Statement
 from ..common import holds as common
 from ..common.holds import HOLD_COLUMNS, key_of, parsed_hold
-from ..rows import Hold
-from ..rules import OF_WORKER
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class Holds(PostgreSQL, common.Holds):

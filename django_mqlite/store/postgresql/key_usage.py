@@ -1,8 +1,8 @@
 """Read what the keys of a queue hold and what waits for them."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import key_usage as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 BUSIEST = common.BUSIEST.format(blocked="blocked")
 

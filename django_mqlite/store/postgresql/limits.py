@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 from ...limits import UNLIMITED, QueueLimits
+from ..base.postgresql import PostgreSQL
+from ..base.rules import IS_LIMITED, OF_WORKER
+from ..base.statement import Statement
 from ..common import limits as common
 from ..common.holds import HOLDS_OF_QUEUE
 from ..common.limits import LIMIT_COLUMNS, OPTION_COLUMNS, queue_limits
-from ..rules import IS_LIMITED, OF_WORKER
-from ..statement import Statement
-from .base import PostgreSQL
 
 # NO KEY, because storing a message locks the key of its queue. After a wait, the inner query has
 # the newest row, and the outer one reads the time. The snapshot is too old to count the leases.

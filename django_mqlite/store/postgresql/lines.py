@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
+from ..base.postgresql import PostgreSQL
+from ..base.postgresql_locks import LINES, lock_names
+from ..base.rows import QueueLine
+from ..base.rules import RECEIPT_LIFE_MS, UNFINISHED
+from ..base.statement import Statement
 from ..common import lines as common
-from ..rows import QueueLine
-from ..rules import RECEIPT_LIFE_MS, UNFINISHED
-from ..statement import Statement
-from .base import PostgreSQL
-from .locks import LINES, lock_names
 
 PASSED_LINE = "'passed ' || mqlite_lock_key(%(kind)s, %(queue)s, %(line)s)"
 

@@ -2,9 +2,9 @@
 
 from collections.abc import Collection
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import references as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class References(PostgreSQL, common.References):

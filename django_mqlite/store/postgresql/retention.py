@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
+from ..base.postgresql import PostgreSQL
+from ..base.postgresql_locks import lock_rows
+from ..base.rules import BATCH_ROWS
+from ..base.statement import Statement
 from ..common import retention as common
-from ..rules import BATCH_ROWS
-from ..statement import Statement
-from .base import PostgreSQL
-from .locks import lock_rows
 
 # Served by each table's index on `expires_at`. An open transaction may be using an expired key
 # again: the sweep must neither wait for it nor delete the key afterwards.

@@ -8,13 +8,13 @@ from typing import Any
 
 from ...limits import QueueLimits
 from ...types import Completion, Lease
+from ..base.postgresql import MESSAGE_COLUMNS, PostgreSQL
+from ..base.rows import MessageRow, in_claim_order
+from ..base.rules import IS_LARGE
+from ..base.statement import Statement
 from ..common import round_trip as common
 from ..hand_overs import HandOver
 from ..lanes import ClaimRequest, Declined, Lane, RoundTripResult
-from ..rows import MessageRow, in_claim_order
-from ..rules import IS_LARGE
-from ..statement import Statement
-from .base import MESSAGE_COLUMNS, PostgreSQL
 
 REPORT = MessageRow._fields.index("errors")
 

@@ -8,9 +8,9 @@ import re
 from collections.abc import Iterator
 from types import ModuleType
 
+from ..base.postgresql import PostgreSQL
+from ..base.rows import Fact
 from ..common import schema as common
-from ..rows import Fact
-from .base import PostgreSQL
 
 OBJECTS = r"""
     SELECT 'table ' || c.relname, 'exists'

@@ -1,9 +1,9 @@
 """Facts about the server and the space that the queue's tables use."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.rows import ServerFacts
+from ..base.statement import Statement
 from ..common import storage as common
-from ..rows import ServerFacts
-from ..statement import Statement
-from .base import PostgreSQL
 from .connection_limits import CLIENTS
 
 # A snapshot or a write of an older transaction keeps vacuum from removing the rows that have been

@@ -1,13 +1,13 @@
 """Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
 
+from ..base.postgresql import IN_ANY_QUEUE, PostgreSQL
+from ..base.postgresql_locks import LINE_IS_FREE
+from ..base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
+from ..base.statement import Statement
 from ..common import sweeps as common
 from ..common.holds import IS_HOLD
 from ..common.schedules import FIRST_DUE_KEY
-from ..rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
-from ..statement import Statement
-from .base import IN_ANY_QUEUE, PostgreSQL
-from .leases import RELEASED_COLUMNS
-from .locks import LINE_IS_FREE
+from ..leases.postgresql import RELEASED_COLUMNS
 
 
 class Sweeps(PostgreSQL, common.Sweeps):

@@ -1,8 +1,8 @@
 """Topics and their subscriptions. A topic is the set of its subscriptions and stores nothing."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.statement import Statement
 from ..common import topics as common
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class Topics(PostgreSQL, common.Topics):

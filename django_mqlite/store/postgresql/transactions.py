@@ -1,7 +1,7 @@
 """The settings of a transaction, the time of the server, and the notification of a commit."""
 
-from ..statement import Connection, Statement
-from .locks import LISTENERS
+from ..base.postgresql_locks import LISTENERS
+from ..base.statement import Connection, Statement
 
 READ_COMMITTED = Statement("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
 

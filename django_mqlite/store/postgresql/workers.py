@@ -1,9 +1,9 @@
 """The register of live workers, and the leases that they hold."""
 
+from ..base.postgresql import PostgreSQL
+from ..base.rules import IS_HELD
+from ..base.statement import Statement
 from ..common import workers as common
-from ..rules import IS_HELD
-from ..statement import Statement
-from .base import PostgreSQL
 
 
 class Workers(PostgreSQL, common.Workers):

@@ -5,36 +5,36 @@ Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated st
 planner would otherwise walk a partial index for each id.
 """
 
+from ..base.sqlite import SQLite
+from ..base.statement import Connection
+from ..claim.sqlite import Claim
 from ..common import Store, access_keys
-from ..statement import Connection
+from ..dead_letters.sqlite import DeadLetters
+from ..enqueue.sqlite import Enqueue
+from ..find.sqlite import Find
+from ..leases.sqlite import Leases
+from ..queues.sqlite import Queues
+from ..settle.sqlite import Settle
+from ..turns.sqlite import Turns
 from .activate import Activate
-from .base import SQLite
 from .calls import Calls
-from .claim import Claim
-from .dead_letters import DeadLetters
 from .debounce import Debounce
 from .deletion import Deletion
 from .discard import Discard
 from .duplicates import Duplicates
-from .enqueue import Enqueue
 from .explain import Explain
-from .find import Find
 from .health import Health
 from .holds import Holds
 from .key_usage import KeyUsage
-from .leases import Leases
 from .limits import Limits
 from .lines import Lines
-from .queues import Queues
 from .references import References
 from .retention import Retention
 from .schedules import Schedules
 from .schema import Schema
-from .settle import Settle
 from .storage import Storage
 from .sweeps import Sweeps
 from .topics import Topics
-from .turns import Turns
 from .workers import Workers
 
 

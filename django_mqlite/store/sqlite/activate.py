@@ -1,8 +1,8 @@
 """Make messages claimable ahead of their time: scheduled ones, and deferred ones."""
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import activate as common
-from ..statement import Statement
-from .base import SQLite
 
 
 class Activate(SQLite, common.Activate):

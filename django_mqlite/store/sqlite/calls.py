@@ -1,8 +1,8 @@
 """Count the unfinished calls of tasks."""
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import calls as common
-from ..statement import Statement
-from .base import SQLite
 
 GROUPS_TEXT = common.groups_text(
     f"""CROSS JOIN mqlite_messages AS m NOT INDEXED

@@ -1,8 +1,8 @@
 """Debounced messages, which are replaced by each repeat until they are due."""
 
+from ..base.sqlite import MESSAGE_COLUMNS, SQLite
+from ..base.statement import Statement
 from ..common import debounce as common
-from ..statement import Statement
-from .base import MESSAGE_COLUMNS, SQLite
 
 DIALECT = {"properties": "%(properties)s", "least": "min", "columns": MESSAGE_COLUMNS}
 REPLACE = common.REPLACE.format(**DIALECT)

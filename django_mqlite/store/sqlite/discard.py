@@ -1,11 +1,11 @@
 """End unfinished messages without running them: cancel and discard."""
 
+from ..base.rules import OF_WORKER, TASK_TYPES, UNFINISHED
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import discard as common
-from ..common.leases import NO_LEASE
-from ..rules import OF_WORKER, TASK_TYPES, UNFINISHED
-from ..statement import Statement
-from .base import SQLite
-from .leases import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
+from ..leases.common import NO_LEASE
+from ..leases.sqlite import APPEND_FAILED_DELIVERY, RELEASED_COLUMNS
 
 SELECTED = f"""(%(error_class)s IS NULL OR error_class = %(error_class)s)
            AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})"""

@@ -1,11 +1,11 @@
 """Find duplicates by deduplication key, and unfinished messages by unique key."""
 
 from ...types import NewMessage
+from ..base.rules import UNFINISHED
+from ..base.sqlite import M_COLUMNS, SQLite
+from ..base.statement import Statement
 from ..common import duplicates as common
 from ..common.duplicates import checked_original, possible_keys
-from ..rules import UNFINISHED
-from ..statement import Statement
-from .base import M_COLUMNS, SQLite
 
 
 class Duplicates(SQLite, common.Duplicates):

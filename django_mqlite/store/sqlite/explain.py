@@ -1,9 +1,9 @@
 """Read the facts that explain why a message has not run: its status, its line, its neighbours."""
 
 from ...message.task_properties import WORKFLOW_ROLE
+from ..base.sqlite import ERRORS, SQLite
+from ..base.statement import Statement
 from ..common import explain as common
-from ..statement import Statement
-from .base import ERRORS, SQLite
 
 
 class Explain(SQLite, common.Explain):

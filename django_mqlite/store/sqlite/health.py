@@ -1,8 +1,8 @@
 """Find the messages that have failed."""
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import health as common
-from ..statement import Statement
-from .base import SQLite
 
 FAILURES_TEXT = common.failures_text(
     "CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id IN (SELECT id {rows} LIMIT {limit})",

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
+from ..base.rows import Hold
+from ..base.rules import OF_WORKER
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import holds as common
 from ..common.holds import HOLD_COLUMNS, key_of
-from ..rows import Hold
-from ..rules import OF_WORKER
-from ..statement import Statement
-from .base import SQLite
 
 
 class Holds(SQLite, common.Holds):

@@ -1,8 +1,8 @@
 """Read what the keys of a queue hold and what waits for them."""
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import key_usage as common
-from ..statement import Statement
-from .base import SQLite
 
 BUSIEST = common.BUSIEST.format(blocked="blocked = 1")
 

@@ -1,10 +1,10 @@
 """Read the limits of queues and their use, and take tokens from the bucket of a rate."""
 
 from ...limits import QueueLimits
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import limits as common
 from ..common.limits import LIMIT_COLUMNS
-from ..statement import Statement
-from .base import SQLite
 
 
 class Limits(SQLite, common.Limits):

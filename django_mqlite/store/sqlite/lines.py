@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
+from ..base.rows import QueueLine
+from ..base.rules import UNFINISHED
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import lines as common
-from ..rows import QueueLine
-from ..rules import UNFINISHED
-from ..statement import Statement
-from .base import SQLite
 
 
 class Lines(SQLite, common.Lines):

@@ -3,9 +3,9 @@
 import json
 from collections.abc import Collection
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import references as common
-from ..statement import Statement
-from .base import SQLite
 
 
 class References(SQLite, common.References):

@@ -1,9 +1,9 @@
 """Find and delete messages and records whose retention period has ended."""
 
+from ..base.rules import BATCH_ROWS
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import retention as common
-from ..rules import BATCH_ROWS
-from ..statement import Statement
-from .base import SQLite
 
 
 class Retention(SQLite, common.Retention):

@@ -1,8 +1,8 @@
 """The records of recurring schedules: how far each one is, and its last message."""
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import schedules as common
-from ..statement import Statement
-from .base import SQLite
 
 
 class Schedules(SQLite, common.Schedules):

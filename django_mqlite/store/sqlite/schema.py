@@ -7,9 +7,9 @@ from functools import cache
 from types import ModuleType
 from typing import Any
 
+from ..base.rows import Fact
+from ..base.sqlite import SQLite
 from ..common import schema as common
-from ..rows import Fact
-from .base import SQLite
 
 OBJECTS = """
     SELECT type, name, tbl_name, sql FROM sqlite_master

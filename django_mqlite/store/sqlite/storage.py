@@ -1,9 +1,9 @@
 """Facts that SQLite reports about the database file."""
 
+from ..base.rows import FileFacts
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import storage as common
-from ..rows import FileFacts
-from ..statement import Statement
-from .base import SQLite
 
 
 class Storage(SQLite, common.Storage):

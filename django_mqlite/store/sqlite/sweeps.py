@@ -1,12 +1,12 @@
 """Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
 
+from ..base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import sweeps as common
 from ..common.holds import IS_HOLD
 from ..common.schedules import FIRST_DUE_KEY
-from ..rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
-from ..statement import Statement
-from .base import SQLite
-from .leases import RELEASED_COLUMNS
+from ..leases.sqlite import RELEASED_COLUMNS
 
 
 class Sweeps(SQLite, common.Sweeps):

@@ -1,8 +1,8 @@
 """Topics and their subscriptions. A topic is the set of its subscriptions and stores nothing."""
 
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import topics as common
-from ..statement import Statement
-from .base import SQLite
 
 
 class Topics(SQLite, common.Topics):

@@ -1,6 +1,6 @@
 """Begin a transaction that holds the write lock."""
 
-from ..statement import Connection, Statement
+from ..base.statement import Connection, Statement
 
 BEGIN = Statement("BEGIN IMMEDIATE")
 

@@ -1,9 +1,9 @@
 """The register of live workers, and the leases that they hold."""
 
+from ..base.rules import IS_HELD
+from ..base.sqlite import SQLite
+from ..base.statement import Statement
 from ..common import workers as common
-from ..rules import IS_HELD
-from ..statement import Statement
-from .base import SQLite
 
 
 class Workers(SQLite, common.Workers):

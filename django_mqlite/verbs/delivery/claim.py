@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
-from ...doorbell import ring_after_commit
 from ...exceptions import TransactionRefused
 from ...limits import QueueLimits
 from ...store import for_connection
+from ...store.base.rows import ends_with_large
+from ...store.base.statement import NotUtf8
 from ...store.lanes import ClaimRequest, Lane
-from ...store.rows import ends_with_large
-from ...store.statement import NotUtf8
 from ...timing import Duration
 from ...transactions import in_callers_transaction, write_transaction
+from ...transactions.doorbell import ring_after_commit
 from ...types import Lease, Rejection
 from ...utils.validation import checked_integer, checked_text, optional_text
 from ..support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms

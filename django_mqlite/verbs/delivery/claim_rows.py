@@ -11,8 +11,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...exceptions import QueueNotFound
 from ...limits import NO_LIMIT
 from ...store import for_connection
-from ...store.rows import MessageRow, ends_with_large
-from ...store.rules import LARGE_BYTES
+from ...store.base.rows import MessageRow, ends_with_large
+from ...store.base.rules import LARGE_BYTES
 from .holds import without_followers
 from .turns import TakeChosen, TurnTaker
 

@@ -5,13 +5,13 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from ...extensions.tasks import extension_for
-from ...formatting import printable
 from ...logs import escaped_traceback, framework_prints_traceback, task_suffix
 from ...message import CELERY, TASK
 from ...message.mail import is_mail_queue
 from ...signals import message_abandoned, message_dead_lettered
 from ...utils.error_text import ErrorDetails, is_frame, stored_failures
 from ...utils.foreign_code import get_logger
+from ...utils.formatting import printable
 
 if TYPE_CHECKING:
     from ...models import Message

@@ -9,10 +9,10 @@ from collections.abc import Collection, Sequence
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...doorbell import ring_after_commit
 from ...store import for_connection
-from ...store.rows import Hold, MessageRow
+from ...store.base.rows import Hold, MessageRow
 from ...transactions import write_transaction
+from ...transactions.doorbell import ring_after_commit
 from ...utils.error_text import stored_failures
 
 DISCARDED = "django_mqlite.exceptions.Discarded"

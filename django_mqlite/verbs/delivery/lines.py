@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 from django.db import OperationalError
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...doorbell import ring_after_commit
 from ...store import for_connection
-from ...store.rows import QueueLine
+from ...store.base.rows import QueueLine
 from ...transactions import after_commit, is_lock_timeout, short_lock_waits, write_transaction
+from ...transactions.doorbell import ring_after_commit
 
 if TYPE_CHECKING:
     from ...models import Message

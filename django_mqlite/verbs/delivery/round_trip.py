@@ -8,12 +8,12 @@ from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
-from ...doorbell import ring_after_commit
 from ...store import for_connection
+from ...store.base.rows import MessageRow
 from ...store.hand_overs import successors_of, writes_of
 from ...store.lanes import ClaimRequest, Declined, RoundTripResult
-from ...store.rows import MessageRow
 from ...transactions import one_statement, service_timeouts, write_transaction
+from ...transactions.doorbell import ring_after_commit
 from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
 from .claim_rows import Claim, prefetch_rows

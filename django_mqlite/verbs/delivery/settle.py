@@ -11,16 +11,15 @@ from typing import TYPE_CHECKING, Any, cast
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import signals
-from ...delivery import Delivery
-from ...doorbell import ring_after_commit, ring_results_after_commit
 from ...exceptions import Retry
 from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
+from ...store.base.rows import SettleResult
 from ...store.hand_overs import HandOver, successors_of
-from ...store.rows import SettleResult
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
+from ...transactions.doorbell import ring_after_commit, ring_results_after_commit
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error
 from ..support.base import MessageT, get_model
@@ -31,6 +30,7 @@ from .hand_overs import store_hand_overs
 from .leases import LeaseVerbs, refuse_iterator, renew_free
 from .lines import end_without_waiting
 from .progress import keep_newest_progress
+from .state import Delivery
 
 if TYPE_CHECKING:
     from ...models import Message

@@ -1,4 +1,4 @@
-"""Claim from a queue that is fair or has limits per key. store/common/turns.py has the design."""
+"""Claim from a queue that is fair or has limits per key. store/turns/common.py has the design."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -7,12 +7,12 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
-from ...doorbell import ring_after_commit
 from ...limits import Bucket, KeyLimits
 from ...store import for_connection
-from ...store.common.turns import NOTES_PER_PASS
-from ...store.rows import Candidate, MessageRow, ends_with_large, in_claim_order
+from ...store.base.rows import Candidate, MessageRow, ends_with_large, in_claim_order
+from ...store.turns.common import NOTES_PER_PASS
 from ...transactions import write_transaction
+from ...transactions.doorbell import ring_after_commit
 
 MAX_EMPTY_ROUNDS = 10
 """A claim ends after this many rounds that only admit or reschedule, so that others can write."""

@@ -14,8 +14,8 @@ from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
 from ...message import CELERY
 from ...message.mail import MAIL
 from ...schedules import schedule_of
-from ...store.rows import FailedMessage
-from ...store.rules import MAX_ERRORS
+from ...store.base.rows import FailedMessage
+from ...store.base.rules import MAX_ERRORS
 from ...types import State
 from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name

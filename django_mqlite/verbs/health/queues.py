@@ -6,9 +6,9 @@ from functools import partial
 
 from django.utils.translation import gettext as _
 
-from ...formatting import format_duration, format_precise_duration
-from ...store.rows import DueQueue, RunningMessage
+from ...store.base.rows import DueQueue, RunningMessage
 from ...types import BlockingHead, Death, State
+from ...utils.formatting import format_duration, format_precise_duration
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.backlog import majority_of, trend_of

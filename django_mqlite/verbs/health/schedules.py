@@ -14,7 +14,7 @@ from django.utils.translation import gettext as _
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
 from ...schedules import Schedule, schedule_of
-from ...store.rows import FailedMessage
+from ...store.base.rows import FailedMessage
 from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
 from ..schedules.dropped_ticks import Drops, dropped_ticks, key_of_queue

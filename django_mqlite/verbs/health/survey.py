@@ -6,10 +6,10 @@ from functools import cached_property
 from django.db import connections, transaction
 
 from ... import timing
-from ...formatting import format_duration
 from ...store import for_connection
-from ...store.rows import RunningMessage
+from ...store.base.rows import RunningMessage
 from ...types import Tallies, WorkerRecord
+from ...utils.formatting import format_duration
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import longest_running
 from ..statistics.delivery_stats import SERIES, periods

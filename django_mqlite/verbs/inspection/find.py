@@ -13,8 +13,8 @@ from django.utils.translation import gettext
 
 from ...message.mail import has_address, recipients_of
 from ...store import for_connection
-from ...store.common.lists import MAIL_SECTION
-from ...store.rows import Criteria, PageCursor
+from ...store.base.rows import Criteria, PageCursor
+from ...store.find.lists import MAIL_SECTION
 from ...timing import epoch_ms
 from ...types import Explanation, Page, State
 from ...utils.foreign_code import safe_repr

@@ -9,10 +9,10 @@ from django.utils.translation import gettext as _
 from ... import timing
 from ...extensions import extensions
 from ...extensions.tasks import extension_for, task_content_types
-from ...formatting import format_duration, format_precise_duration
 from ...store import for_connection
-from ...store.rows import MessageStatus, RunningMessage
+from ...store.base.rows import MessageStatus, RunningMessage
 from ...types import UNFINISHED, QueueOverview, State, TaskWarning, WorkerRecord
+from ...utils.formatting import format_duration, format_precise_duration
 from ..statistics.delivery_stats import OUTCOMES, middle_of_class
 from ..statistics.task_counts import Period, TaskCounts
 from ..statistics.task_stats import counted_runs

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 
 from django.db import Error, connections
 
-from ...doorbell import announce_waiting
-from ...doorbell.wakeup import Wakeup
-from ...platforms import system
 from ...transactions import close_broken_connection, service_connection
+from ...transactions.doorbell import announce_waiting
+from ...transactions.doorbell.wakeup import Wakeup
 from ...types import UNFINISHED
+from ...utils.platforms import system
 from ..support.base import get_model
 
 if TYPE_CHECKING:

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Q
 
-from ...doorbell import ring_after_commit
 from ...exceptions import ScheduleExists, ScheduleNotFound
 from ...extensions.tasks import get_known_tasks
 from ...handlers.periodic import all_schedules, import_errors
 from ...schedules import Schedule
 from ...store import for_connection
-from ...store.rules import RUNTIME_PREFIX
+from ...store.base.rules import RUNTIME_PREFIX
 from ...transactions import write_transaction
+from ...transactions.doorbell import ring_after_commit
 from ...types import ScheduleRecord, ScheduleStatus
 from ...utils.validation import checked_integer, checked_name, checked_text
 from ..support.base import M, Verbs, require_queue

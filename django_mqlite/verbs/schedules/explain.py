@@ -5,10 +5,10 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ...formatting import format_time, state_label
 from ...schedules import Schedule
 from ...timing import iso
 from ...types import Explanation, ScheduleRecord
+from ...utils.formatting import format_time, state_label
 from ..inspection.explain.context import ExplainContext, worker_hint
 
 

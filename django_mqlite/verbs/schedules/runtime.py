@@ -13,7 +13,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...conf import get_settings
 from ...extensions.tasks import get_known_tasks
-from ...formatting import printable
 from ...handlers.known_tasks import KnownTask
 from ...handlers.middleware import SavedContext, current_context
 from ...message import LAST_VISIBLE_AT, encode_json, new_message
@@ -23,6 +22,7 @@ from ...schedules.cron import Cron
 from ...store import for_connection
 from ...types import ScheduleRecord
 from ...utils.foreign_code import safe_repr
+from ...utils.formatting import printable
 from ...utils.json_walk import is_deeper_than, path_text, walk
 from ...utils.validation import check_options, suggestion_sentence
 from .records import record_of

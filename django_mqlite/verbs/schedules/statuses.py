@@ -15,7 +15,7 @@ from ... import timing
 from ...handlers.periodic import all_schedules
 from ...schedules import Schedule
 from ...store import for_connection
-from ...store.rules import RUNTIME_PREFIX
+from ...store.base.rules import RUNTIME_PREFIX
 from ...timing import moment
 from ...types import ScheduleRecord, ScheduleStatus, WorkerRecord
 from ...utils.validation import checked_text

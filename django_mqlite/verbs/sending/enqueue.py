@@ -7,17 +7,17 @@ from typing import Any, TypeVar, Unpack
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...conf import get_settings
-from ...doorbell import ring_after_commit
 from ...exceptions import DuplicateConflict, TopicNotFound
 from ...handlers.middleware import with_middleware_properties
 from ...message import Draft, MessageOptions, new_message
 from ...store import for_connection
-from ...store.rows import MessageRow, Route, Stored
-from ...tracing import current_trace, with_trace
+from ...store.base.rows import MessageRow, Route, Stored
 from ...transactions import write_lock, write_transaction
+from ...transactions.doorbell import ring_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
 from ...types import NewMessage
 from ...utils.foreign_code import safe_repr
+from ...utils.tracing import current_trace, with_trace
 from ...utils.validation import checked_text, suggestion
 from ..support.base import MessageT, Verbs, duplicate_of, from_rows, from_stored
 from ..support.decorator import async_twin, verb

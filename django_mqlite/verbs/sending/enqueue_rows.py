@@ -11,7 +11,7 @@ from ...message import LAST_VISIBLE_AT, TASK
 from ...message.former_names import all_paths
 from ...message.task_properties import WORKFLOW_ROLE, split_models
 from ...store import for_connection
-from ...store.rows import MessageRow, Stored
+from ...store.base.rows import MessageRow, Stored
 from ...transactions.outages import allow_time_for
 from ...types import NewMessage, State
 from ..upkeep.sweeps import end_expired

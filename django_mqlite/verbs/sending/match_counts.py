@@ -15,7 +15,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...store import for_connection
-from ...store.rows import Route
+from ...store.base.rows import Route
 from ...transactions import write_transaction
 from ..support.base import get_model
 

@@ -8,11 +8,11 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...formatting import printable
 from ...store import for_connection
-from ...store.rows import Route
+from ...store.base.rows import Route
 from ...types import NewMessage
 from ...utils.foreign_code import get_logger
+from ...utils.formatting import printable
 from .topic_filter_costs import FilterTooCostly
 from .topic_filters import BODY_VARIABLES, FilterVariables, evaluate
 

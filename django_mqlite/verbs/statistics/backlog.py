@@ -16,11 +16,11 @@ from django.db import connections
 from django.utils.translation import gettext
 
 from ... import timing
-from ...formatting import MINUTE, format_duration, printable
 from ...store import for_connection
+from ...store.base.rows import MessageStatus
 from ...store.common.calls import Backlog
-from ...store.rows import MessageStatus
 from ...types import Tallies
+from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER
 from .delivery_stats import (
     ARRIVED,

@@ -17,7 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ... import timing
 from ...extensions.tasks import extension_for
 from ...store import for_connection
-from ...store.rows import HeldRow, Released
+from ...store.base.rows import HeldRow, Released
 from ...transactions import is_lock_conflict, write_transaction
 from ...types import Death, LostRun, State, WorkerRecord
 from ...utils.foreign_code import get_logger

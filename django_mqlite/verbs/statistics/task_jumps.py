@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from ...formatting import format_precise_duration, format_share
+from ...utils.formatting import format_precise_duration, format_share
 from .delivery_stats import duration_class
 from .task_counts import Period, sum_of
 

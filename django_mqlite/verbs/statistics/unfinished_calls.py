@@ -7,7 +7,7 @@ from typing import NamedTuple
 from django.db import connections
 
 from ...store import for_connection
-from ...store.rows import CallGroup
+from ...store.base.rows import CallGroup
 from ...types import UNFINISHED, State
 
 MAX_COUNTED = 2_000

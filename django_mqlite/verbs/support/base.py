@@ -12,15 +12,15 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.base import ModelState
 from django.db.models.signals import post_init, pre_init
 
-from ...delivery import Delivery
 from ...exceptions import QueueNotFound
-from ...schema import check_schema, upgrade_if_migrating
 from ...store import for_connection
+from ...store.base.rows import MessageRow, Stored
 from ...store.common import Store
-from ...store.rows import MessageRow, Stored
 from ...timing import Duration, milliseconds, moment
+from ...transactions.schema_check import check_schema, upgrade_if_migrating
 from ...types import TEXT_OPTIONS, NewMessage
 from ...utils.foreign_code import call_guarded
+from ..delivery.state import Delivery
 from .orm_guards import GuardedQuerySet
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from django.db.models import Model
 from ...exceptions import MessageReferenced, MigrationRequired
 from ...extensions import extensions
 from ...libsql import TransactionLost
-from ...tracing import traced
 from ...transactions import TransactionConflict, is_refusal
+from ...utils.tracing import traced
 from .references import referring_tables
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -5,7 +5,7 @@ from typing import Any, NoReturn, TypeVar
 
 from django.db import OperationalError, connections, models
 
-from ...store.statement import with_any_text
+from ...store.base.statement import with_any_text
 from ...types import QueueConfig
 
 M = TypeVar("M", bound=models.Model)

@@ -12,11 +12,11 @@ from django.db import IntegrityError, connections
 
 from ...conf import get_settings
 from ...exceptions import CopiedDatabase, MessageReferenced
-from ...schema import check_schema
-from ...store import copies as store
-from ...store.rules import RUNTIME_PREFIX
+from ...store.base.rules import RUNTIME_PREFIX
+from ...store.database import copies as store
 from ...transactions import write_transaction
 from ...transactions.django_internals import is_test_run
+from ...transactions.schema_check import check_schema
 from ...types import UNFINISHED
 from ...utils.foreign_code import get_logger
 from ..statistics.workers import live_workers

@@ -11,7 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import MqliteError
 from ...libsql import is_libsql
-from ...store.sqlite import database_file as store
+from ...store.database import sqlite_file as store
 from ...transactions import in_callers_transaction, yield_to_other_writers
 from .storage import DatabaseFile, storage
 

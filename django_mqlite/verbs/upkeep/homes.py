@@ -12,9 +12,9 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.utils.crypto import salted_hmac
 
-from ...doorbell import database_path
 from ...libsql import is_libsql
-from ...store import copies as store
+from ...store.database import copies as store
+from ...transactions.doorbell import database_path
 
 FILE = "file "
 """The prefix of a file's device and inode, which identify it under every path."""

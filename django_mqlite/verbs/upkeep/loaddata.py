@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 from django.core.management.color import no_style
 from django.db import connections
 
-from ...connection_state import state_of
-from ...store import ids
-from ...store.ids import without_sequence_reset
+from ...store.base.connection_state import state_of
+from ...store.database import ids
+from ...store.database.ids import without_sequence_reset
 from ...transactions.django_internals import commit_hooks
 
 if TYPE_CHECKING:

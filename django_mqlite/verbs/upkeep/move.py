@@ -9,12 +9,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...exceptions import MoveUnfinished
 from ...extensions import extensions
 from ...libsql import is_libsql
-from ...schema import check_schema, schema_differences
 from ...store import for_connection
-from ...store import move as store
-from ...store.move import Row, Table
-from ...store.rules import RUNTIME_PREFIX
+from ...store.base.rules import RUNTIME_PREFIX
+from ...store.database import move as store
+from ...store.database.move import Row, Table
 from ...transactions import write_transaction
+from ...transactions.schema_check import check_schema, schema_differences
 from ..statistics.workers import live_workers
 from .database_file import NotPossible
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from django.db import connections
 
-from ...doorbell import database_path, sidecar
 from ...libsql import is_libsql
 from ...store import for_connection
-from ...store.rows import FileFacts, ServerFacts
+from ...store.base.rows import FileFacts, ServerFacts
+from ...transactions.doorbell import database_path, sidecar
 
 INCREMENTAL = 2
 

@@ -7,23 +7,20 @@ from functools import partial
 from django.db import connections
 
 from ... import timing
-from ...doorbell import ring_after_commit
-from ...formatting import printable
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
-from ...store.common import Store
-from ...store.rows import LateLease, QueueLine, Released
+from ...store.base.rows import LateLease, QueueLine, Released
 from ...transactions import after_commit, write_transaction
+from ...transactions.doorbell import ring_after_commit
 from ...types import Lease
 from ...utils.foreign_code import get_logger
+from ...utils.formatting import printable
 from ..delivery.holds import end_free_holds
 from ..schedules.dropped_ticks import Tick, record_drops, unstarted
 from ..statistics.deaths import record_lost_runs
 from ..support.base import get_model
-from ..support.batches import Change
 from ..support.decorator import verb
-from ..support.references import format_ids, referenced
-from .retention import Retention
+from .retention import delete_skipping_referenced
 from .sweep_window import SweepWindow
 
 logger = get_logger("django_mqlite")
@@ -163,7 +160,7 @@ def _drop_ticks(using: str, ticks: Sequence[Tick]) -> list[Tick]:
         store = for_connection(connection)
         expired = store.sweeps.dead_letter_ttl_expired([tick.id for tick in ticks], now=now)
         ids = [message.id for message in expired]
-        _delete_skipping_referenced(using, ids, store.dead_letters.purge, len)
+        delete_skipping_referenced(using, ids, store.dead_letters.purge, len)
     ticks = [tick for tick in ticks if tick.id in ids]
     for tick in ticks:
         after_commit(using, partial(logger.info, DROPPED, printable(tick.schedule), tick.id))
@@ -191,62 +188,7 @@ def _delete_ttl_expired(using: str, ids: Sequence[int]) -> int:
         with write_transaction(using) as (connection, now):
             return for_connection(connection).sweeps.delete_ttl_expired(ids, now=now)
 
-    return _delete_skipping_referenced(using, ids, delete, partial(_dead_letter_ttl_expired, using))
-
-
-def prune_completed(using: str, *, limit: int) -> int:
-    """Delete at most `limit` completed messages whose retention period has ended."""
-    store = for_connection(connections[using])
-    ids = store.retention.completed_to_prune(now=timing.now_ms(), limit=limit)
-    prune = store.retention.prune_completed
-    return _delete_skipping_referenced(using, ids, prune, partial(_restart_retention, store))
-
-
-def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
-    """Delete at most `limit` dead letters beyond their queue's maximum age, count or bytes.
-
-    Call it again while `retention.is_unfinished`.
-    """
-    store = for_connection(connections[using])
-    purge, restart = store.dead_letters.purge, partial(_restart_retention, store)
-    return retention.step(
-        connections[using],
-        lambda ids: _delete_skipping_referenced(using, ids, purge, restart),
-        limit=limit,
-    )
-
-
-def _restart_retention(store: Store, ids: Sequence[int]) -> int:
-    store.retention.keep_longer(ids, now=timing.now_ms())
-    return 0
-
-
-def _delete_skipping_referenced(
-    using: str, ids: Sequence[int], delete: Change, change_referenced: Change
-) -> int:
-    """Delete the messages, except those that a foreign key refers to; return their number.
-
-    `change_referenced` is called with the ids of the others, so that the next sweep skips them.
-    """
-    if not ids:
-        return 0
-    with write_transaction(using) as (connection, _):
-        kept = sorted(referenced(connection, ids))
-        if kept:
-            logger.warning(
-                "messages not deleted because a foreign key refers to them: %s", format_ids(kept)
-            )
-            change_referenced(kept)
-        return delete([id for id in ids if id not in kept])
-
-
-def prune_records(using: str, *, limit: int) -> int:
-    """Delete at most `limit` each of expired receipts, attempts and deduplication keys."""
-    store = for_connection(connections[using])
-    if not store.retention.has_records_to_prune(now=timing.now_ms()):
-        return 0
-    with write_transaction(using) as (_, now):
-        return store.retention.prune_records(now=now, limit=limit)
+    return delete_skipping_referenced(using, ids, delete, partial(_dead_letter_ttl_expired, using))
 
 
 LINES_PER_REPAIR = 1_000

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from ...conf import get_settings
 from ...message.mail import MAIL
 from ...models import Message
-from ...store.rules import LARGE_BYTES
-from ..delivery.pool import Pool
+from ...store.base.rules import LARGE_BYTES
+from ..running.pool import Pool
 
 MAX_RUNNING_BYTES = 32 * 1024 * 1024
 """A worker claims no large message while the counted ones have this size in total."""

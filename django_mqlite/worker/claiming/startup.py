@@ -18,10 +18,15 @@ from ...extensions.tasks import (
 from ...handlers import Handler
 from ...libsql import is_libsql
 from ...models import Queue
-from ...schema import check_schema, missing_app_routine, missing_app_table, schema_differences
 from ...store import for_connection
 from ...transactions import write_transaction
 from ...transactions.ids import advance_ids
+from ...transactions.schema_check import (
+    check_schema,
+    missing_app_routine,
+    missing_app_table,
+    schema_differences,
+)
 from ...utils.foreign_code import get_logger
 from ...verbs.upkeep.copies import refuse_copy
 from ..database_errors import advice

@@ -2,8 +2,8 @@
 
 import time
 
-from ...doorbell.wakeup import Wakeup
-from ..delivery.pool import Pool
+from ...transactions.doorbell.wakeup import Wakeup
+from ..running.pool import Pool
 
 MAX_GATHER = 0.01
 """Maximum seconds that a busy worker waits for handlers, so that one commit settles all of them."""

@@ -10,10 +10,10 @@ from threading import get_ident
 from typing import cast
 
 from ... import timing
-from ...delivery import Delivery
 from ...handlers import Handler
 from ...models import Message
-from ..delivery.watcher import Watcher
+from ...verbs.delivery.state import Delivery
+from ..running.watcher import Watcher
 
 
 @contextmanager

@@ -14,13 +14,13 @@ from ...logs import CurrentMessage, current_message
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...timing import SystemClock, clock_in_use
-from ...tracing import delivery_span
 from ...types import UNFINISHED, State
+from ...utils.tracing import delivery_span
 from ...verbs.upkeep.copies import refuse_copy
-from ..delivery.cleanup import sync_state_from_database
-from ..delivery.executor import timeout_of
-from ..delivery.handler_calls import run_handler
-from ..delivery.result import DeliveryResult, delivery_result, failed
+from ..running.cleanup import sync_state_from_database
+from ..running.executor import timeout_of
+from ..running.handler_calls import run_handler
+from ..running.result import DeliveryResult, delivery_result, failed
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
 from .timeouts import within_timeout

@@ -13,7 +13,7 @@ import django
 from django.apps import apps
 
 from ...logs import configure_default_logging, escape_unencodable_output, flush_streams
-from ...platforms import system
+from ...utils.platforms import system
 from ..shutdown import Shutdown, ignore, shutdown_on_signals
 from .channel import Channel
 from .protocol import NUMBER

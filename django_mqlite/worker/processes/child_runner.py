@@ -20,25 +20,25 @@ from typing import Any, cast
 from django.db import Error, connections
 
 from ... import timing
-from ...delivery import Delivery
-from ...doorbell import database_path
 from ...extensions.tasks import extension_for
-from ...formatting.workers import queue_labels
 from ...handlers import get_handlers
 from ...models import Message
+from ...transactions.doorbell import database_path
 from ...types import State
 from ...utils.foreign_code import get_logger, run_guarded
+from ...utils.formatting import queue_labels
 from ...verbs.delivery.progress import has_unwritten, write_newest_progress
 from ...verbs.delivery.settle import Settlement, is_requested, send_dead_lettered
+from ...verbs.delivery.state import Delivery
 from ...verbs.support.base import plain_instances
 from .. import database_errors
-from ..delivery.cleanup import clean_up_connections, close_old_connections
-from ..delivery.context import SyncThread
-from ..delivery.handler_connections import has_open_transaction
-from ..delivery.local_pool import local_pool
-from ..delivery.main_thread import swap_threads
-from ..delivery.result import DeliveryResult, is_settled
-from ..delivery.thread_pool import ThreadPool
+from ..running.cleanup import clean_up_connections, close_old_connections
+from ..running.context import SyncThread
+from ..running.handler_connections import has_open_transaction
+from ..running.local_pool import local_pool
+from ..running.main_thread import swap_threads
+from ..running.result import DeliveryResult, is_settled
+from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
 from ..upkeep.watchdogs import Memory, make_names_absolute
 from . import protocol

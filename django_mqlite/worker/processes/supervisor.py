@@ -18,8 +18,8 @@ from ... import timing
 from ...types import Death
 from ...utils.foreign_code import get_logger
 from ...verbs.statistics.deaths import lost_run
-from ..delivery.watcher import CANCEL_GRACE_MS
 from ..options import WorkerOptions
+from ..running.watcher import CANCEL_GRACE_MS
 from ..shutdown import Shutdown
 from ..upkeep.registry import resident_memory
 from . import protocol

@@ -10,9 +10,9 @@ from django.utils.log import AdminEmailHandler
 
 from ... import timing
 from ...conf import get_settings
-from ...formatting import format_duration, printable
 from ...signals import problem_began, problem_ended
 from ...utils.foreign_code import get_logger
+from ...utils.formatting import format_duration, printable
 from ...verbs.health import lasting_problems
 from ...verbs.health.alerts import Changes, update_alerts
 from ...verbs.health.problems import Problem

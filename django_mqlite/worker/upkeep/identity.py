@@ -7,7 +7,7 @@ from functools import cache
 
 import psutil
 
-from ...platforms import system
+from ...utils.platforms import system
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

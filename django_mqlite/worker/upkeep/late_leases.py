@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from django.db import connections
 
 from ...libsql import is_libsql
-from ...store.rows import LateLease
+from ...store.base.rows import LateLease
 from ...types import Lease
 
 MIN_GRACE = 0.5

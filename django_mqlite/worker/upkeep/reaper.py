@@ -12,12 +12,13 @@ from django.db import Error, connections
 from ... import timing
 from ...extensions import optional_apps
 from ...libsql import query_cost
-from ...store.rows import QueueLine
+from ...store.base.rows import QueueLine
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.turns import admit_noted
 from ...verbs.sending.match_counts import merge_match_counts
-from ...verbs.upkeep.retention import Retention
+from ...verbs.upkeep.dead_letter_limits import Retention
+from ...verbs.upkeep.retention import prune_completed, prune_dead_letters, prune_records
 from ...verbs.upkeep.sweep_window import SweepWindow
 from ...verbs.upkeep.sweeps import (
     Keep,
@@ -26,9 +27,6 @@ from ...verbs.upkeep.sweeps import (
     has_leftovers,
     next_event_in,
     next_events_in,
-    prune_completed,
-    prune_dead_letters,
-    prune_records,
     release_expired_leases,
     repair_lines,
 )

@@ -14,13 +14,13 @@ from typing import Protocol
 import psutil
 
 from ... import timing
-from ...doorbell import database_path
 from ...exceptions import HandlersNotImported
 from ...extensions.tasks import extension_for
 from ...handlers.periodic import import_errors
 from ...handlers.retries import LONGEST_POSTPONEMENT_MS
 from ...models import Message
 from ...timing import epoch_ms
+from ...transactions.doorbell import database_path
 from ...types import Death, Outcome, Rejection, State, Tallies, WorkerRecord
 from ...utils.error_text import stored_failures
 from ...verbs.inspection.shown_calls import is_call

@@ -9,11 +9,11 @@ from threading import Event, Thread
 import psutil
 from django.db import Error, connections
 
-from ...doorbell import database_path, sidecar
-from ...platforms import system
 from ...sqlite3.paths import absolute_name
 from ...store import for_connection
+from ...transactions.doorbell import database_path, sidecar
 from ...utils.foreign_code import get_logger
+from ...utils.platforms import system
 from ..shutdown import Shutdown
 
 logger = get_logger("django_mqlite.worker")

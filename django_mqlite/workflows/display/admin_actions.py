@@ -25,10 +25,10 @@ from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
 from ...transactions import write_transaction
 from ...types import BulkCount
-from ..cancellation import store_cancel
-from ..doubts import Doubt, doubts_of
 from ..events import store_event
-from ..resuming import Outcome, store_outcome
+from ..recovery.cancellation import store_cancel
+from ..recovery.doubts import Doubt, doubts_of
+from ..recovery.resuming import Outcome, store_outcome
 from ..runs import is_run
 from ..validation import checked_name
 from .timeline import MAX_LISTED

@@ -16,15 +16,15 @@ from ...admin.messages.content import ContentView, content_of, has_masks
 from ...admin.messages.page import AdminHooks, MessagePage
 from ...admin.messages.single_actions import offered_actions
 from ...admin.tasks.runs import MAX_BODY_BYTES
-from ...formatting import format_precise_duration
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
+from ...utils.formatting import format_precise_duration
 from ..apps import WorkflowsConfig
-from ..doubts import doubts_of
 from ..models import Step
-from ..redrives import Family, has_ended
+from ..recovery.doubts import doubts_of
+from ..recovery.redrives import Family, has_ended
 from ..runs import is_run
 from ..store import BATCH, CANCEL
 from .admin_actions import CANCEL_RUN, RESUME, act, may_send

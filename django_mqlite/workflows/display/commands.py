@@ -1,9 +1,9 @@
 """The hooks for `mqlite show`, and for the commands that act on a run."""
 
 from ...management.cli.hooks import CommandHooks
-from ..doubts import doubts_of
 from ..events import cancel, send
-from ..resuming import resume
+from ..recovery.doubts import doubts_of
+from ..recovery.resuming import resume
 from .timeline_text import show
 
 

@@ -10,10 +10,10 @@ from django.db.models.functions import RowNumber
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import UNFINISHED, State
-from ..doubts import IS_IN_DOUBT
 from ..models import Step
-from ..redrives import reopened_steps
-from ..run_state import RunState
+from ..recovery.doubts import IS_IN_DOUBT
+from ..recovery.redrives import reopened_steps
+from ..replaying.run_state import RunState
 from ..store import EVENT, IN_DOUBT, STATE, Counts
 from ..values import unstored_cause
 

@@ -6,13 +6,13 @@ from typing import Any
 
 from django.core.paginator import Paginator
 
-from ...management.cli.output import cell, shortened
+from ...management.terminal.output import cell, shortened
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import State
 from ...utils.error_text import format_error
-from ..doubts import doubts_of
 from ..models import Step
+from ..recovery.doubts import doubts_of
 from ..runs import is_run
 from .timeline import (
     MAX_LISTED,

@@ -1,6 +1,6 @@
 """The SQL of the table of steps. `common` declares it, and each database has a module."""
 
-from ...store.statement import Connection
+from ...store.base.statement import Connection
 from .common import Steps
 from .postgresql import PostgreSQLSteps
 from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, INTERRUPTION, STATE, Counts, Row

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from ...store import for_connection
-from ...store.statement import Connection, Statement
+from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from .rows import BATCH, CANCEL, EVENT, Counts, Row
 from .sql import COLUMNS, HELD, HOLD, INSERT, RELEASE, STEP, VALUES

@@ -6,9 +6,9 @@ the row of a gather, which a discard of the run writes. The sweep waits for no l
 
 from collections.abc import Sequence
 
-from ...store.postgresql.locks import LINE_IS_FREE
-from ...store.rules import OF_WORKER
-from ...store.statement import Connection, Statement
+from ...store.base.postgresql_locks import LINE_IS_FREE
+from ...store.base.rules import OF_WORKER
+from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from . import common, sql
 from .rows import Row

@@ -1,8 +1,8 @@
 """The parts of statements that both databases share."""
 
 from ...message.task_properties import WORKFLOW_ROLE
-from ...store.common.leases import NO_LEASE
-from ...store.rules import IS_HELD
+from ...store.base.rules import IS_HELD
+from ...store.leases.common import NO_LEASE
 from .rows import BATCH, CANCEL, STATE, Row
 
 COLUMNS = ", ".join(Row._fields)

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ...store.statement import Connection, Statement
+from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from . import common, sql
 from .rows import Row

@@ -3,7 +3,7 @@
 They reach a run's message by a subquery, so that no plan can start from all messages of a state.
 """
 
-from ...store.statement import Statement
+from ...store.base.statement import Statement
 from .rows import EVENT
 
 INDEXED = "(kind || '' = 'event' OR state || '' = 'open' AND kind || '' <> 'child')"

@@ -4,7 +4,8 @@ import os
 import signal
 from threading import Event
 
-from django_mqlite.celery import runs, sweep
+from django_mqlite.celery import runs
+from django_mqlite.celery.results import sweep
 from django_mqlite.managers import MessageManager
 from django_mqlite.store.hand_overs import HandOver
 from django_mqlite.transactions import write_transaction

@@ -6,11 +6,11 @@ import pytest
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.store.rules import BATCH_BYTES
+from django_mqlite.store.base.rules import BATCH_BYTES
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.verbs.upkeep import sweeps
-from django_mqlite.verbs.upkeep.retention import Retention
+from django_mqlite.verbs.upkeep.dead_letter_limits import Retention
+from django_mqlite.verbs.upkeep.retention import prune_completed, prune_dead_letters
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.verbs import (
     claim_ids,
@@ -28,7 +28,7 @@ MINUTE = timedelta(minutes=1)
 
 
 def sweep(limit=100, retention=None):
-    return sweeps.prune_dead_letters("default", limit=limit, retention=retention or Retention())
+    return prune_dead_letters("default", limit=limit, retention=retention or Retention())
 
 
 def left(queue="jobs"):
@@ -165,7 +165,7 @@ def test_completed_message_is_kept_for_the_retention_of_its_queue(clock, make_qu
         enqueue_and_claim("jobs", {"a": 1}).complete()
     clock.advance(after)
 
-    assert sweeps.prune_completed("default", limit=100) == 2 - kept
+    assert prune_completed("default", limit=100) == 2 - kept
 
     assert Message.objects.count() == kept
     assert claim_ids("jobs") == []
@@ -180,7 +180,7 @@ def test_each_queue_has_its_own_retention(clock, make_queue):
     clock.advance(3_599)
     dead = dead_letter("jobs")
 
-    assert sweeps.prune_completed("default", limit=100) == 1
+    assert prune_completed("default", limit=100) == 1
 
     assert [state_of(m) for m in (short, long, dead)] == ["gone", "completed", "dead_lettered"]
 
@@ -195,7 +195,7 @@ def test_new_retention_applies_to_later_completions(clock, make_queue):
     after.complete()
     clock.advance(60)
 
-    assert sweeps.prune_completed("default", limit=100) == 1
+    assert prune_completed("default", limit=100) == 1
 
     assert (state_of(before), state_of(after)) == ("gone", "completed")
 
@@ -218,9 +218,9 @@ def test_completion_may_set_its_own_retention(clock, make_queue, retain, of_the_
     assert (row["state"], row["result"]) == ("completed", {"a": 1})
     assert row["kept_until"] == clock.now + timedelta(seconds=kept_for)
     clock.advance(kept_for - 0.001)
-    assert sweeps.prune_completed("default", limit=100) == 0
+    assert prune_completed("default", limit=100) == 0
     clock.advance(0.001)
-    assert sweeps.prune_completed("default", limit=100) == 1
+    assert prune_completed("default", limit=100) == 1
 
 
 @pytest.mark.rule("3.1")
@@ -250,7 +250,7 @@ def test_completions_with_and_without_a_result_are_settled_together(clock, make_
 @pytest.fixture
 def retention(monkeypatch):
     """Count two dead letters in a step."""
-    monkeypatch.setattr("django_mqlite.verbs.upkeep.retention.STEP", 2)
+    monkeypatch.setattr("django_mqlite.verbs.upkeep.dead_letter_limits.STEP", 2)
     return Retention()
 
 
@@ -304,7 +304,7 @@ def test_change_during_a_count_does_not_delete_too_many(clock, make_queue, reten
 
 @pytest.mark.rule("7.4")
 def test_long_count_is_repeated_after_a_pause(clock, make_queue, retention, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.upkeep.retention.LETTERS_PER_PAUSE", 2)
+    monkeypatch.setattr("django_mqlite.verbs.upkeep.dead_letter_limits.LETTERS_PER_PAUSE", 2)
     make_queue("jobs", dlq_max_count=5)
     dead_letter_each_minute(clock)
     finish(retention)

@@ -15,7 +15,7 @@ from django_mqlite import LockLost, handler, handlers
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
+from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from tests.support.engines import execute
 from tests.support.transactions import refusing
 from tests.support.verbs import claim_one, enqueue_and_claim, reap, row_of

@@ -6,7 +6,7 @@ import pytest
 
 from django_mqlite import LockLost, Retry, handlers
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.rules import MAX_UNCOUNTED_RETRIES
+from django_mqlite.store.base.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.testing import TooManyDeliveries, drain
 from django_mqlite.types import Abandonment
 from tests.support import steps

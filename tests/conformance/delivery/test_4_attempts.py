@@ -6,7 +6,7 @@ import pytest
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, ReceiveAttempt
-from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.verbs.upkeep.retention import prune_records
 from tests.support.verbs import claim_one, reap, row_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("4.5")]
@@ -98,12 +98,12 @@ def test_attempt_is_recorded_for_thirty_minutes(clock, long_queue):
     first = attempt("a")
 
     clock.advance(LIFE - timedelta(milliseconds=1))
-    assert sweeps.prune_records("default", limit=9) == 0
+    assert prune_records("default", limit=9) == 0
     assert leases(attempt("a")) == leases(first)
 
     clock.advance(0.001)
     assert [m.data for m in attempt("a")] == [2, 3]
     assert ReceiveAttempt.objects.count() == 1
     clock.advance(LIFE)
-    assert sweeps.prune_records("default", limit=9) == 1
+    assert prune_records("default", limit=9) == 1
     assert not ReceiveAttempt.objects.exists()

@@ -8,7 +8,7 @@ from django.db import transaction
 
 from django_mqlite import LockLost, enqueue_many
 from django_mqlite.models import Message, SettlementReceipt
-from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.verbs.upkeep.retention import prune_records
 from tests.support.verbs import activate, claim_one, enqueue_and_claim, row_of
 
 pytestmark = pytest.mark.django_db
@@ -166,7 +166,7 @@ def test_receipt_expires_before_it_is_swept(clock, queue, name):
     REQUESTS[name](message)
 
     clock.advance(LIFE - timedelta(milliseconds=1))
-    assert sweeps.prune_records("default", limit=100) == 0
+    assert prune_records("default", limit=100) == 0
     REQUESTS[name](message)
 
     clock.advance(0.001)
@@ -174,7 +174,7 @@ def test_receipt_expires_before_it_is_swept(clock, queue, name):
     with pytest.raises(LockLost):
         REQUESTS[name](message)
 
-    assert sweeps.prune_records("default", limit=100) == 1
+    assert prune_records("default", limit=100) == 1
     assert receipts() == []
 
 

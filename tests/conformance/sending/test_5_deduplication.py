@@ -10,7 +10,7 @@ from django.db import connections, transaction
 
 from django_mqlite import Draft, DuplicateConflict, GroupRequired, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Dedup, Message
-from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.verbs.upkeep.retention import prune_records
 from tests.support.transactions import committed_messages
 from tests.support.verbs import claim_one, dead_letter
 
@@ -213,7 +213,7 @@ def test_window_ends_on_time_swept_or_not(window, clock, swept, after, known):
     original = enqueue("jobs", "a", message_id="m")
     clock.advance(after)
     if swept:
-        assert sweeps.prune_records("default", limit=9) == (0 if known else 1)
+        assert prune_records("default", limit=9) == (0 if known else 1)
 
     again = enqueue("jobs", "a", message_id="m")
 

@@ -10,10 +10,10 @@ from django.db import connection
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.libsql import query_cost
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.rules import BATCH_BYTES
+from django_mqlite.store.base.rules import BATCH_BYTES
 from django_mqlite.types import Completion
-from django_mqlite.verbs.upkeep import sweeps
-from django_mqlite.verbs.upkeep.retention import Retention
+from django_mqlite.verbs.upkeep import retention, sweeps
+from django_mqlite.verbs.upkeep.dead_letter_limits import Retention
 from django_mqlite.worker.upkeep import reaper
 from django_mqlite.worker.upkeep.reaper import MAX_POLL_INTERVAL, Reaper
 from django_mqlite.worker.upkeep.registry import release_all
@@ -55,7 +55,7 @@ def completed(make_queue, clock, body=b""):
 
 
 def prune_dead_letters(using, *, limit):
-    return sweeps.prune_dead_letters(using, limit=limit, retention=Retention())
+    return retention.prune_dead_letters(using, limit=limit, retention=Retention())
 
 
 def dead(make_queue, clock, body=b""):
@@ -93,7 +93,7 @@ def scheduled(make_queue, clock, body=b""):
         (locked, sweeps.release_expired_leases),
         (scheduled, sweeps.activate_due),
         (expired, sweeps.expire),
-        (completed, sweeps.prune_completed),
+        (completed, retention.prune_completed),
         (dead, prune_dead_letters),
     ],
     ids=lambda function: function.__name__,
@@ -111,7 +111,7 @@ def test_sweep_is_bounded(clock, make_queue, make, sweep):
         pytest.param(locked, sweeps.release_expired_leases, marks=COPIES_BODIES),
         pytest.param(scheduled, sweeps.activate_due, marks=COPIES_BODIES),
         (expired, sweeps.expire),
-        (completed, sweeps.prune_completed),
+        (completed, retention.prune_completed),
     ],
     ids=lambda function: function.__name__,
 )
@@ -133,7 +133,7 @@ def test_large_results_are_pruned_in_small_batches(clock, queue):
         Message.objects.settle(enqueue_and_claim(queue), done)
     clock.advance(1)
 
-    assert [sweeps.prune_completed("default", limit=100) for _ in range(2)] == [2, 1]
+    assert [retention.prune_completed("default", limit=100) for _ in range(2)] == [2, 1]
 
 
 @COPIES_BODIES

@@ -4,9 +4,10 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, publish, schema
+from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
-from django_mqlite.store.rules import SCHEMA
+from django_mqlite.store.base.rules import SCHEMA
+from django_mqlite.transactions import schema_check
 from tests.support.verbs import enqueue_and_claim
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("11.1")]
@@ -39,7 +40,7 @@ def write_version(clock, queue, monkeypatch):
     Subscription.objects.subscribe("orders", "stock")
 
     def write_version(token):
-        monkeypatch.setattr(schema, "_known", set())
+        monkeypatch.setattr(schema_check, "_known", set())
         MetaEntry.objects.filter(key="schema").delete()
         if token is not None:
             MetaEntry.objects.create(key="schema", value=token)

@@ -11,7 +11,7 @@ from django.db import connection, connections, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Dedup, Message
-from django_mqlite.store import ids as store
+from django_mqlite.store.database import ids as store
 from django_mqlite.transactions import ids
 from django_mqlite.worker.claiming.startup import check_writable
 from example_project.postgresql import running_server

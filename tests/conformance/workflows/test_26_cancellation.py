@@ -8,7 +8,8 @@ from django.core.management import CommandError
 from django.db import transaction
 
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Cancelled, WaitTimeout, batch, cancel, cancellation, send
+from django_mqlite.workflows import Cancelled, WaitTimeout, batch, cancel, send
+from django_mqlite.workflows.recovery import cancellation
 from tests.support.runs import (
     ATTEMPTS,
     broken,

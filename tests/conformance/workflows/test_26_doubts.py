@@ -11,11 +11,11 @@ from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject
-from django_mqlite.management.cli.output import Output
+from django_mqlite.management.terminal.output import Output
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import ReturnValueRefused
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.interrupts import Interruption
+from django_mqlite.worker.running.interrupts import Interruption
 from django_mqlite.workflows import StepFailed, aresume, batch, cancel, resume
 from django_mqlite.workflows.models import Step
 from tests.support.runs import (

@@ -6,13 +6,9 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.testing import drain
-from django_mqlite.workflows import (
-    Event,
-    cancel,
-    inbox,
-    send,
-)
+from django_mqlite.workflows import Event, cancel, send
 from django_mqlite.workflows.models import Step
+from django_mqlite.workflows.steps import inbox
 from tests.support.runs import (
     default_queue,  # noqa: F401
     deliver,

@@ -6,7 +6,8 @@ import pytest
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import StepFailed, WaitTimeout, cancel, replay, send
+from django_mqlite.workflows import StepFailed, WaitTimeout, cancel, send
+from django_mqlite.workflows.replaying import replay
 from tests.support.runs import (
     broken,
     children_of,

@@ -11,11 +11,12 @@ from django.db import IntegrityError, OperationalError, connection, transaction
 
 from django_mqlite import LockLost, RedriveRefused, Reject, Retry, timing
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.rules import MAX_UNCOUNTED_RETRIES
+from django_mqlite.store.base.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.task_backend import task_options
 from django_mqlite.testing import drain
-from django_mqlite.workflows import StepFailed, batch, cancel, replay, send, workflow
+from django_mqlite.workflows import StepFailed, batch, cancel, send, workflow
 from django_mqlite.workflows.models import Step
+from django_mqlite.workflows.replaying import replay
 from tests.support.runs import (
     ATTEMPTS,
     broken,

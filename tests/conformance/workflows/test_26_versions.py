@@ -9,7 +9,8 @@ from django.contrib.auth.models import Group
 
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Call, Cancelled, StepFailed, cancel, look_ahead, send
+from django_mqlite.workflows import Call, Cancelled, StepFailed, cancel, send
+from django_mqlite.workflows.replaying import look_ahead
 from tests.support.runs import (
     any_task,
     broken,

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from django.db import connections, transaction
 
-from django_mqlite.connection_state import state_of
 from django_mqlite.models import Message
+from django_mqlite.store.base.connection_state import state_of
 from tests.disturbances.ledger import Ledger
 from tests.support.waiting import HOUR
 

@@ -5,11 +5,11 @@ import re
 import pytest
 from django.urls import reverse
 
-from django_mqlite.formatting import escape_bidi
 from django_mqlite.message import TASK
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Schedule, Subscription
 from django_mqlite.types import Completion, State
+from django_mqlite.utils.formatting import escape_bidi
 from tests.support.task_runs import deliver, enqueue_call, json_call, new_entry
 from tests.support.verbs import claim_one
 

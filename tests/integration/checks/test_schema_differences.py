@@ -10,7 +10,7 @@ from django.db import connection
 
 from django_mqlite import enqueue
 from django_mqlite.checks.doctor import diagnose
-from django_mqlite.schema import schema_differences
+from django_mqlite.transactions.schema_check import schema_differences
 from tests.migrations.test_additions import add
 from tests.settings import ENGINE
 from tests.support.schema import schema_of

@@ -21,12 +21,12 @@ from django_mqlite import (
     handler,
     handlers,
     publish,
-    tracing,
 )
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message, Subscription
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.utils import tracing
+from django_mqlite.worker.running.executor import Executor
 from tests.support.source import ROOT
 
 pytestmark = pytest.mark.django_db
@@ -295,8 +295,8 @@ def test_without_the_api_nothing_is_stored_or_traced(queue, exporter, caller, ha
 def test_package_does_not_import_opentelemetry_until_it_is_used():
     code = (
         "import os, sys, django; os.environ['DJANGO_SETTINGS_MODULE'] = 'tests.settings';"
-        "django.setup(); import django_mqlite.worker.delivery.executor;"
-        "import django_mqlite.tracing as tracing;"
+        "django.setup(); import django_mqlite.worker.running.executor;"
+        "import django_mqlite.utils.tracing as tracing;"
         "imported = 'opentelemetry' in sys.modules; sys.modules['opentelemetry'] = None;"
         "sys.exit(imported or tracing._api() is not None)"
     )

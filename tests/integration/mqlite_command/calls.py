@@ -13,7 +13,7 @@ from django.db import connections
 
 from django_mqlite.management.commands import mqlite as module
 
-SLEEP = "django_mqlite.management.cli.output.sleep"
+SLEEP = "django_mqlite.management.terminal.output.sleep"
 """The pause between two polls of the commands that run until Ctrl-C."""
 
 

@@ -9,7 +9,7 @@ import pytest
 from django.core.management import CommandError
 from django.db import connections, transaction
 
-from django_mqlite.store.sqlite import database_file as store
+from django_mqlite.store.database import sqlite_file as store
 from django_mqlite.verbs.upkeep import database_file
 from django_mqlite.verbs.upkeep.storage import storage
 from tests.support.workers import ALIAS

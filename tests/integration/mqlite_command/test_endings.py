@@ -12,7 +12,7 @@ import psutil
 import pytest
 from django.core.management import get_commands, load_command_class
 
-from django_mqlite.management.cli.shell_command import ShellCommand
+from django_mqlite.management.terminal.shell_command import ShellCommand
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
 from tests.support.workers import IS_POSTGRESQL

@@ -15,9 +15,9 @@ from django.urls import reverse
 
 from django_mqlite import enqueue, enqueue_many, handlers
 from django_mqlite.checks import postgresql
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message, Queue
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.verbs.statistics.workers import register, registered_workers
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.options import WorkerOptions

@@ -10,7 +10,7 @@ from django.test import override_settings
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker.claiming.poison_messages import MAX_WAIT
-from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
+from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from tests.support.subsets import variations
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import (
@@ -33,7 +33,7 @@ def workers_database(database, set_constants):
     set_constants(
         {
             "worker.processes.supervisor.MAX_START_DELAY": 0.01,
-            "worker.delivery.executor.POLICY_TIMEOUT": PATIENCE,
+            "worker.running.executor.POLICY_TIMEOUT": PATIENCE,
         }
     )
     database.queue("default", lock_duration=HOUR)

@@ -22,6 +22,7 @@ from django_mqlite.task_backend.compat import (
 )
 from django_mqlite.timing import epoch_ms
 from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.verbs.upkeep.retention import prune_completed
 from tests.support.verbs import claim_one
 
 from . import calls
@@ -344,7 +345,7 @@ def test_result_ttl_sets_how_long_results_are_kept(
 
     assert message.kept_until - message.finished_at == timedelta(seconds=seconds)
     clock.advance(seconds)
-    assert sweeps.prune_completed("default", limit=10)
+    assert prune_completed("default", limit=10)
 
 
 @pytest.mark.parametrize(("options", "kept"), [({}, 1), ({"RESULT_TTL": 0}, 0)])

@@ -14,7 +14,7 @@ from django_mqlite import Reject, handlers
 from django_mqlite.models import Message
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.worker.running.executor import Executor
 from tests.support import steps
 from tests.support.middleware import middleware
 from tests.support.subsets import variations

@@ -19,7 +19,7 @@ from django_mqlite.task_backend.compat import (
 )
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.verbs.upkeep import sweeps
-from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.worker.running.executor import Executor
 from tests.support.subsets import short_and_long
 from tests.support.verbs import overwrite
 

@@ -8,9 +8,9 @@ from django_mqlite.models import Message
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus, task
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.executor import Executor
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process
+from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.shutdown import Shutdown
 from tests.support.transactions import another_connection
 from tests.support.verbs import overwrite

@@ -7,8 +7,8 @@ from django.db import connection
 
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.common import find as common_find
-from django_mqlite.store.postgresql import find as postgresql_find
+from django_mqlite.store.find import common as common_find
+from django_mqlite.store.find import postgresql as postgresql_find
 from django_mqlite.types import Page
 from django_mqlite.verbs.support import batches, task_names
 from tests.support.engines import execute

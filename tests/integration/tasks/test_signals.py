@@ -16,7 +16,7 @@ from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import run
 from django_mqlite.verbs.upkeep import sweeps
-from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.worker.running.executor import Executor
 
 from . import calls
 

@@ -29,7 +29,7 @@ def functions_in(text):
 )
 def test_why_shows_the_stack_without_variables(database, set_constants, how, options, functions):
     set_constants(
-        {"worker.upkeep.registry.WRITE_INTERVAL": 0.05, "worker.delivery.stacks.MIN_RUN_MS": 0}
+        {"worker.upkeep.registry.WRITE_INTERVAL": 0.05, "worker.running.stacks.MIN_RUN_MS": 0}
     )
     signal = database.file("go-on")
     result = linger.enqueue(how, signal) if how else double.enqueue(21, wait=signal)

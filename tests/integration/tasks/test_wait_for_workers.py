@@ -11,14 +11,14 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import OperationalError, connection, connections
 from django.test import override_settings
 
-from django_mqlite import doorbell
-from django_mqlite.doorbell import postgresql, sqlite
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
 from django_mqlite.task_backend import Draft
 from django_mqlite.task_backend import waiting as results
 from django_mqlite.testing import drain
+from django_mqlite.transactions import doorbell
+from django_mqlite.transactions.doorbell import postgresql, sqlite
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.verbs.inspection import waiting
 from django_mqlite.verbs.inspection.waiting import wait_for_task
 from tests.support.systems import has_doorbell

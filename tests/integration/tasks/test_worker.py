@@ -7,7 +7,7 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.task_backend.compat import TaskResultStatus
-from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
+from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.tasks import double, double_async, hang
 from tests.support.workers import WorkerRouter

@@ -10,7 +10,7 @@ from django.contrib.auth.models import Group
 from django_mqlite import Reject, enqueue, handler
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.worker.delivery.watcher import Watcher
+from django_mqlite.worker.running.watcher import Watcher
 from tests.support.steps import ASYNC_FLAVOURS, FLAVOURS, enqueue_flavour, run_worker
 from tests.support.verbs import state_of
 

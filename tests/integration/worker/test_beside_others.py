@@ -15,7 +15,7 @@ from django_mqlite.types import Completion, Deferral
 from django_mqlite.verbs.upkeep.sweeps import interrupt
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.queue_choice import MAX_EMPTY_CLAIM_PAUSE
-from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
+from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.upkeep.reaper import Reaper
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     FakePool,

@@ -8,15 +8,15 @@ import pytest
 from django.db import OperationalError, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.doorbell import wakeup as wakeup_module
-from django_mqlite.doorbell.postgresql import FAST_POLL
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.signals import message_completed
 from django_mqlite.transactions import close_broken_connection, service_connection
-from django_mqlite.worker.delivery.executor import Executor
+from django_mqlite.transactions.doorbell import wakeup as wakeup_module
+from django_mqlite.transactions.doorbell.postgresql import FAST_POLL
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.worker.processes.process import ProcessResult
+from django_mqlite.worker.running.executor import Executor
 from tests.support.engines import execute
 from tests.support.steps import function_of, run_handler
 from tests.support.verbs import enqueue_and_claim, row_of

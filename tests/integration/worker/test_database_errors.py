@@ -18,8 +18,8 @@ from django.db import OperationalError, connection
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.worker import database_errors
-from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
 from django_mqlite.worker.processes.process import ProcessResult
+from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.upkeep.watchdogs import CHECK_INTERVAL, DatabaseFiles
 from tests.support import engines
 from tests.support.steps import run_handler

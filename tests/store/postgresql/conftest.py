@@ -5,8 +5,8 @@ from collections.abc import Callable
 import pytest
 from django.db import connection, connections
 
-from django_mqlite.cursor_instrumentation import is_unobserved
-from django_mqlite.store.postgresql import enqueue
+from django_mqlite.store.enqueue import postgresql as enqueue
+from django_mqlite.utils.cursor_observers import is_unobserved
 from tests.support.sessions import Session
 
 

@@ -4,8 +4,9 @@ import pytest
 from django.core.management import call_command
 from django.db import OperationalError, connection, transaction
 
-from django_mqlite import MigrationRequired, enqueue, enqueue_many, schema
+from django_mqlite import MigrationRequired, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.transactions import schema_check
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 
@@ -86,7 +87,7 @@ def test_change_that_waits_for_a_long_transaction_lets_senders_pass(request_in_p
 @pytest.fixture
 def previous_schema(monkeypatch):
     call_command("migrate", "django_mqlite", "0002", verbosity=0)
-    monkeypatch.setattr(schema, "_known", set())
+    monkeypatch.setattr(schema_check, "_known", set())
     yield
     call_command("migrate", verbosity=0)
 
@@ -112,4 +113,4 @@ def test_migration_that_waits_for_a_long_transaction_lets_others_pass(
 
     first.commit()
     operator.end()
-    assert not schema.needs_migration(connection)
+    assert not schema_check.needs_migration(connection)

@@ -6,7 +6,7 @@ from django.db import connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
-from django_mqlite.store.rows import QueueLine
+from django_mqlite.store.base.rows import QueueLine
 from django_mqlite.verbs.delivery import lines
 from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from tests.support.engines import execute

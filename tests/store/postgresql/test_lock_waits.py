@@ -7,10 +7,12 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import OperationalError, connection, transaction
 
-from django_mqlite import enqueue, lock_waits, schema
+from django_mqlite import enqueue
+from django_mqlite.migrations import _lock_waits as lock_waits
 from django_mqlite.migrations import _vendor_sql
 from django_mqlite.models import Queue, Subscription
-from django_mqlite.store.postgresql.queues import Queues
+from django_mqlite.store.queues.postgresql import Queues
+from django_mqlite.transactions import schema_check
 from django_mqlite.transactions.conflicts import TransactionConflict
 from tests.support.engines import Running, execute
 from tests.support.waiting import PATIENCE
@@ -98,9 +100,9 @@ def test_early_upgrade_lets_senders_pass(migrate, pauses, first, second):
     first.sql("BEGIN; SELECT count(*) FROM mqlite_messages")
     pauses += [lambda: write_at_once(second), first.commit]
 
-    schema._upgrade_early(connection)
+    schema_check._upgrade_early(connection)
 
-    assert not schema.needs_migration(connection)
+    assert not schema_check.needs_migration(connection)
 
 
 def waits_of_attempts(pauses, first, count):

@@ -8,10 +8,10 @@ from django.db import connection
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store import for_connection
+from django_mqlite.store.base.rows import MessageRow
 from django_mqlite.store.common.calls import ORDERS
 from django_mqlite.store.lanes import Lane
 from django_mqlite.store.postgresql.calls import Calls
-from django_mqlite.store.rows import MessageRow
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.holds import end_holds, renew_holds

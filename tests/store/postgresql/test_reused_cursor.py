@@ -9,8 +9,8 @@ from django.db.transaction import TransactionManagementError
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import enqueue
-from django_mqlite.connection_state import state_of
 from django_mqlite.models import Message
+from django_mqlite.store.base.connection_state import state_of
 from django_mqlite.transactions import service_connection
 from django_mqlite.utils.validation import MAX_INTEGER
 from tests.store.postgresql.round_trips import round_trip, states

@@ -8,8 +8,8 @@ from django.db import OperationalError, connection
 from django_mqlite import enqueue, enqueue_many, signals
 from django_mqlite.exceptions import MessageReferenced
 from django_mqlite.models import Message, Queue
+from django_mqlite.store.base.postgresql_locks import LINES
 from django_mqlite.store.lanes import RoundTripResult
-from django_mqlite.store.postgresql.locks import LINES
 from django_mqlite.store.postgresql.round_trip import RoundTrip
 from django_mqlite.transactions import is_lock_timeout, service_connection, short_lock_waits
 from django_mqlite.types import Completion

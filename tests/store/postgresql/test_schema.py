@@ -3,7 +3,7 @@
 import pytest
 from django.db import connection
 
-from django_mqlite.schema import schema_differences
+from django_mqlite.transactions.schema_check import schema_differences
 from tests.support.engines import execute
 
 pytestmark = [

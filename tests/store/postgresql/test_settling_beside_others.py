@@ -13,8 +13,8 @@ from django.db import OperationalError, connection
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
-from django_mqlite.store.postgresql.locks import UNIQUE_KEYS, lock_names
-from django_mqlite.store.rows import Finish, QueueLine, Redelivery, SettleResult
+from django_mqlite.store.base.postgresql_locks import UNIQUE_KEYS, lock_names
+from django_mqlite.store.base.rows import Finish, QueueLine, Redelivery, SettleResult
 from django_mqlite.types import Completion, Lease
 from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper

@@ -7,7 +7,8 @@ from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.verbs.upkeep.sweeps import expire, prune_records, release_expired_leases
+from django_mqlite.verbs.upkeep.retention import prune_records
+from django_mqlite.verbs.upkeep.sweeps import expire, release_expired_leases
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 

@@ -19,7 +19,7 @@ from django_mqlite.signals import message_completed, message_dead_lettered
 from django_mqlite.store.hand_overs import BatchedWrite, HandOver
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.types import HandlerResult
-from django_mqlite.worker.delivery.pool import Pool
+from django_mqlite.worker.running.pool import Pool
 
 from .waiting import LONGEST_WAIT, wait_for
 

@@ -5,7 +5,7 @@ import threading
 
 from django_mqlite import handler
 from django_mqlite.models import Message
-from django_mqlite.worker.delivery import cleanup
+from django_mqlite.worker.running import cleanup
 
 from .models import Effect, effect_of
 from .waiting import LONGEST_WAIT

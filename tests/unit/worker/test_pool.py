@@ -6,8 +6,8 @@ from queue import SimpleQueue
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.worker.delivery.result import DeliveryResult
-from django_mqlite.worker.delivery.thread_pool import ThreadPool
+from django_mqlite.worker.running.result import DeliveryResult
+from django_mqlite.worker.running.thread_pool import ThreadPool
 from tests.support.waiting import PATIENCE, wait_until
 
 

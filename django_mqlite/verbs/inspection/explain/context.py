@@ -5,10 +5,10 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....formatting import short_error
 from ....limits import UNLIMITED, QueueLimits
-from ....store.rows import Hold, MessageStatus
+from ....store.base.rows import Hold, MessageStatus
 from ....types import Explanation, WorkerRecord
+from ....utils.formatting import short_error
 from ...statistics.backlog import Majority
 from ...statistics.workers import HeldLease, is_live
 from .limit_keys import Reason

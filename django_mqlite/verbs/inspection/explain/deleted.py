@@ -5,11 +5,11 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....formatting import format_duration, format_time
-from ....store.rows import LastSettlement
-from ....store.rules import RECEIPT_LIFE_MS
+from ....store.base.rows import LastSettlement
+from ....store.base.rules import RECEIPT_LIFE_MS
 from ....timing import iso
 from ....types import Explanation
+from ....utils.formatting import format_duration, format_time
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,13 +7,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....formatting import format_rate, format_time, printable
 from ....limits import Bucket, KeyLimits
 from ....message import LAST_VISIBLE_AT
 from ....store import for_connection
-from ....store.rows import MessageStatus
-from ....store.rules import COUNT_KEY_AHEAD_TO
+from ....store.base.rows import MessageStatus
+from ....store.base.rules import COUNT_KEY_AHEAD_TO
 from ....timing import iso
+from ....utils.formatting import format_rate, format_time, printable
 
 MAX_NAMED = 10
 """The most messages in each list of an explanation."""

@@ -15,7 +15,7 @@ from ....extensions.tasks import created_queues, open_queues, queues_of_tasks, t
 from ....handlers import get_handlers
 from ....limits import UNLIMITED, QueueLimits
 from ....store import for_connection
-from ....store.rows import Hold, MessageStatus
+from ....store.base.rows import Hold, MessageStatus
 from ....types import Explanation, State
 from ....utils.validation import checked_id
 from ...statistics.backlog import majority_of

@@ -4,11 +4,11 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....formatting import format_duration, format_time, short_error
 from ....message import CELERY, TASK
-from ....store.rows import MessageStatus
+from ....store.base.rows import MessageStatus
 from ....timing import iso
 from ....types import Explanation, State
+from ....utils.formatting import format_duration, format_time, short_error
 from .context import ExplainContext, explanation_of, reaper_text, worker_hint
 from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
 

@@ -6,7 +6,13 @@ from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....formatting import (
+from ....message import CELERY, CELERY_RETRY, TASK
+from ....message.task_properties import CELERY_OWN
+from ....store.base.rows import Hold, MessageStatus
+from ....store.base.rules import COUNT_AHEAD_TO
+from ....timing import iso
+from ....types import Explanation
+from ....utils.formatting import (
     format_duration,
     format_in_flight,
     format_rate,
@@ -14,12 +20,6 @@ from ....formatting import (
     short_error,
     state_label,
 )
-from ....message import CELERY, CELERY_RETRY, TASK
-from ....message.task_properties import CELERY_OWN
-from ....store.rows import Hold, MessageStatus
-from ....store.rules import COUNT_AHEAD_TO
-from ....timing import iso
-from ....types import Explanation
 from ...statistics.slots import slots_for
 from .context import ExplainContext, explanation_of, reaper_text, worker_hint
 from .limit_keys import Reason, debounce_reason

@@ -5,8 +5,8 @@ from django.contrib.admin.models import CHANGE, DELETION, LogEntry
 from django.utils.text import get_text_list
 
 from django_mqlite.exceptions import LockLost
-from django_mqlite.formatting import STATES
 from django_mqlite.models import Message
+from django_mqlite.utils.formatting import STATES
 from tests.integration.admin.conftest import PERMISSIONS, VIEW
 from tests.integration.admin.pages import (
     DEAD_LETTERS,

@@ -2,8 +2,8 @@
 
 import re
 
-from django_mqlite.formatting import message_fields
-from django_mqlite.formatting.message_fields import SHOWN_FIELDS, Section, ShownField
+from django_mqlite.message import shown_fields
+from django_mqlite.message.shown_fields import SHOWN_FIELDS, Section, ShownField
 from django_mqlite.models import Message
 from tests.integration.admin.pages import page_of, text_of
 from tests.integration.mqlite_command.calls import answer, mqlite
@@ -23,7 +23,7 @@ def test_one_entry_shows_a_column_on_the_page_in_the_text_and_in_json(
     message = enqueue_and_claim("jobs")
     clock.advance(10)
     entry = ShownField("locked_at", Section.DELIVERY)
-    monkeypatch.setattr(message_fields, "SHOWN_FIELDS", (*SHOWN_FIELDS, entry))
+    monkeypatch.setattr(shown_fields, "SHOWN_FIELDS", (*SHOWN_FIELDS, entry))
 
     page = text_of(viewer.get(page_of(message)))
 

@@ -10,20 +10,20 @@ from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject, Retry
-from django_mqlite.doorbell import postgresql, sqlite
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
+from django_mqlite.transactions.doorbell import postgresql, sqlite
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
-from django_mqlite.worker.delivery.pool import Pool
-from django_mqlite.worker.delivery.result import DeliveryResult
 from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.running.pool import Pool
+from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.upkeep import sweep_timer
 from django_mqlite.worker.upkeep.reaper import Reaper

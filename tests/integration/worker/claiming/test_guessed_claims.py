@@ -9,9 +9,9 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.doorbell import postgresql as doorbell
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
+from django_mqlite.transactions.doorbell import postgresql as doorbell
 from django_mqlite.verbs.delivery import scan_positions
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES, WATCH_INTERVAL

@@ -5,7 +5,7 @@ import pytest
 
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.rules import LARGE_BYTES
+from django_mqlite.store.base.rules import LARGE_BYTES
 from django_mqlite.types import NewMessage
 from django_mqlite.verbs.delivery.scan_positions import ScanPositions
 from django_mqlite.worker.claiming import large_messages

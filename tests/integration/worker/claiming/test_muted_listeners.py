@@ -11,11 +11,11 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import enqueue
-from django_mqlite.doorbell import postgresql as doorbell
-from django_mqlite.doorbell.postgresql import FAST_POLL, FIRST_PAUSE, MUTE_AFTER
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.http.long_polls import Polls
-from django_mqlite.store.postgresql.locks import LISTENERS
+from django_mqlite.store.base.postgresql_locks import LISTENERS
+from django_mqlite.transactions.doorbell import postgresql as doorbell
+from django_mqlite.transactions.doorbell.postgresql import FAST_POLL, FIRST_PAUSE, MUTE_AFTER
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.engines import execute

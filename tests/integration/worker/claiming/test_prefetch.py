@@ -14,9 +14,9 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.verbs.statistics.slots import BusySlots, leases_in_slots
 from django_mqlite.verbs.statistics.workers import registered_workers
-from django_mqlite.worker.delivery.lease_renewal import LeaseRenewer
-from django_mqlite.worker.delivery.prefetch import PATIENCE_MS, PAUSE_MS
 from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.running.lease_renewal import LeaseRenewer
+from django_mqlite.worker.running.prefetch import PATIENCE_MS, PAUSE_MS
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
 from tests.support.stepped_worker import counted_statements, make_worker  # noqa: F401
 from tests.support.verbs import outage, overwrite, row_of

@@ -9,12 +9,12 @@ import pytest
 from django.db import connections, transaction
 
 from django_mqlite import enqueue
-from django_mqlite.doorbell import sqlite as doorbell_module
-from django_mqlite.doorbell.postgresql import CHANNEL
-from django_mqlite.doorbell.sqlite import FAST_POLL, SLOW_POLL, doorbell_path
-from django_mqlite.doorbell.wakeup import Wakeup
 from django_mqlite.models import Message, Queue
-from django_mqlite.platforms import system
+from django_mqlite.transactions.doorbell import sqlite as doorbell_module
+from django_mqlite.transactions.doorbell.postgresql import CHANNEL
+from django_mqlite.transactions.doorbell.sqlite import FAST_POLL, SLOW_POLL, doorbell_path
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.utils.platforms import system
 from tests.settings import ENGINE
 from tests.support.systems import has_doorbell
 from tests.support.transactions import another_connection

@@ -14,11 +14,11 @@ import pytest
 from django_mqlite.models import Message
 from django_mqlite.verbs.statistics.workers import registered_workers
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
-from django_mqlite.worker.delivery.watcher import CANCEL_GRACE_MS
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, protocol, supervisor
 from django_mqlite.worker.processes.channel import Channel
 from django_mqlite.worker.processes.process_pool import ProcessPool
+from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from django_mqlite.worker.shutdown import Shutdown
 from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, wait_until

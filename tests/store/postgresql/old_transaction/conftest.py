@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from django_mqlite.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.verbs.delivery import scan_positions
 from django_mqlite.verbs.upkeep import sweep_window
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice

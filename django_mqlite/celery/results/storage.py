@@ -1,0 +1,66 @@
+"""The results of tasks and groups. In a test without a database, they are kept in memory."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any, cast
+
+from django.db import connections
+from kombu.utils.functional import LRUCache
+
+from ...models import Message
+from ...transactions.django_internals import is_test_run
+from ...utils.validation import checked_text
+from ..callers import from_anywhere
+from ..runs import read, records, write_records
+
+_in_memory: Any = LRUCache(limit=10_000)
+
+
+@from_anywhere
+def _is_database_forbidden() -> bool:
+    """Return whether this is a SimpleTestCase, or a test that pytest-django keeps from querying."""
+    if not is_test_run():
+        return False
+    connection = connections[Message.objects.database]
+    # Both replace a method of the connection with one that raises an error.
+    methods = (connection.cursor, connection.ensure_connection)
+    modules = [getattr(method, "__module__", None) for method in methods]
+    return modules[0] == "django.test.testcases" or modules[1] == "pytest_django.plugin"
+
+
+def is_storable(id: str) -> bool:
+    """Return whether the databases accept the id. It may come from a URL, for example."""
+    with suppress(ValueError):
+        return bool(checked_text(id, "id"))
+    return False
+
+
+def stored_results(task_ids: Iterable[object]) -> dict[str, str]:
+    """Return the latest result of each task that has one, as JSON."""
+    ids = list(filter(is_storable, map(str, task_ids)))
+    if _is_database_forbidden():
+        return {id: _in_memory["result", id] for id in ids if ("result", id) in _in_memory}
+    return read(lambda: records().results(ids))
+
+
+def stored_group(id: str) -> str | None:
+    """Return a saved GroupResult as JSON, or None."""
+    if _is_database_forbidden():
+        return cast("str | None", _in_memory.get(("group", id)))
+    return read(lambda: records().get("group", id)) if is_storable(id) else None
+
+
+def put(kind: str, id: str, value: str, keep_ms: int, state: str | None = None) -> None:
+    """Store a "result" or a "group"."""
+    if _is_database_forbidden():
+        _in_memory[kind, id] = value
+    else:
+        write_records(lambda rows: rows.put(kind, id, value, keep_ms, state))
+
+
+def forget(kind: str, id: str) -> None:
+    """Delete a "result" or a "group"."""
+    if _is_database_forbidden():
+        _in_memory.pop((kind, id), None)
+    else:
+        write_records(lambda rows: rows.forget(id) if kind == "result" else rows.delete(kind, id))

@@ -1,0 +1,1 @@
+"""Run a Celery task in the worker. `handler.py` is the entry point."""

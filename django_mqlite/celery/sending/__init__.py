@@ -1,0 +1,1 @@
+"""Store the tasks that Celery publishes. `../transport.py` is the entry point."""

@@ -1,0 +1,149 @@
+"""Store the tasks that Celery publishes."""
+
+import re
+import sys
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from django.db import connections
+from django.db.models.signals import post_migrate
+
+from ...conf import get_settings
+from ...message import CELERY_RETRY, MessageOptions, new_message
+from ...models import Message
+from ...transactions.schema_check import migrating, needs_migration
+from ...utils.validation import checked_text
+from ...verbs.sending.enqueue import new_messages_of
+from ...verbs.support.base import require_queue
+from .. import envelope
+from ..exceptions import NotSupported
+from ..models import Record
+from ..project import celery_apps, stored_name
+from ..runs import current_run, read, write
+from .by_name import current_call
+from .queues import ensure_queue
+from .writes import Send, Write
+
+WILDCARDS = {"*": r"\.[^.]+", "#": r"(?:\..*)?"}
+
+
+def bound_queue(exchange: str, routing_key: str, app: Any) -> str:
+    """Return the one queue to which the exchange routes this key. Raises NotSupported."""
+    if not exchange:
+        return routing_key
+    names = {
+        queue.name
+        for queue in list(app.amqp.queues.values())
+        for binding in (queue, *queue.bindings)
+        if binding.exchange and binding.exchange.name == exchange and _matches(binding, routing_key)
+    }
+    if len(names) != 1:
+        raise NotSupported(
+            f"A task must be routed to exactly one queue, but exchange {exchange!r} routes the key "
+            f"{routing_key!r} to {len(names)}. Name a queue instead; broadcasts are not supported."
+        )
+    return str(names.pop())
+
+
+def _matches(binding: Any, routing_key: str) -> bool:
+    """Return whether the binding has this key. In a topic, `*` is one word and `#` any number."""
+    if binding.exchange.type != "topic":
+        return bool(binding.exchange.type == "direct" and binding.routing_key == routing_key)
+    words = binding.routing_key.split(".")
+    pattern = "".join(WILDCARDS.get(word) or re.escape(f".{word}") for word in words)
+    return re.fullmatch(pattern, f".{routing_key}") is not None
+
+
+def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
+    """Store a task. One that continues the current task is stored with its completion."""
+    contents = {**envelope.from_published(published), "app": app.main}
+    if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
+        contents["queue"] = celery_queue
+    options, headers = envelope.options_of(contents, app), contents["headers"]
+    body, create = envelope.encode(contents), partial(_create_queue, queue, headers["task"], app)
+    if (call := current_call.get()) is not None and call.awaits(headers["task"]):
+        create()
+        call.store(queue, body, options)
+        return
+    run = current_run.get()
+    if run is not None and run.is_in_task and _succeeds(headers, run.request):
+        is_retry = (headers.get("retries") or 0) > (run.request.get("retries") or 0)
+        options["reply_to"] = CELERY_RETRY if is_retry else envelope.NEXT
+        run.successors.append(_prepared(queue, body, options, create))
+        return
+    if run is not None and not run.is_in_body:
+        options["reply_to"] = envelope.NEXT
+    store = replace(_prepared(queue, body, options, create), is_member=_is_in_group(contents))
+    if _awaits_migration():
+        _after_migration(store)
+    else:
+        write(store, app, _rollback_option(contents, app))
+
+
+def _rollback_option(contents: dict[str, Any], app: Any) -> Any:
+    """Return `send_on_rollback` of the call or its task. A chord is sent whole or not at all."""
+    task = app._tasks.get(contents["headers"]["task"])  # noqa: SLF001 - `tasks` finalizes the app
+    option = contents["properties"].get("send_on_rollback", getattr(task, "send_on_rollback", None))
+    return None if option is None or _is_in_chord(contents) else option
+
+
+def _is_in_group(contents: dict[str, Any]) -> bool:
+    links = contents["embed"].get("chain") or ()
+    ids = (link.get("options", {}).get("group_id") for link in links)
+    return bool(contents["headers"].get("group") or any(ids))
+
+
+def _is_in_chord(contents: dict[str, Any]) -> bool:
+    embed = contents["embed"]
+    return any(
+        part.get("chord") for part in [embed, *(s["options"] for s in embed.get("chain") or ())]
+    )
+
+
+def _create_queue(queue: str, task: str, app: Any) -> None:
+    if app.conf.task_create_missing_queues:
+        ensure_queue(queue, is_served=any(task in own.tasks for own in celery_apps()))
+    else:
+        require_queue(connections[Message.objects.database], queue)
+
+
+def _awaits_migration() -> bool:
+    """Return whether `migrate` is running, and has yet to create the tables.
+
+    An error in an app's ready() or in an early migration would keep it from ever creating them.
+    """
+    connection = connections[Message.objects.database]
+    if connection not in migrating and sys.argv[1:2] != ["migrate"]:
+        return False
+    tables = connection.introspection.table_names()
+    if connection in migrating:
+        return Message._meta.db_table not in tables
+    return Record._meta.db_table not in tables or needs_migration(connection)
+
+
+def _after_migration(store: Write) -> None:
+    def receive(**_: Any) -> None:
+        post_migrate.disconnect(receive)
+        store()
+
+    post_migrate.connect(receive, weak=False)
+
+
+def _succeeds(headers: dict[str, Any], request: dict[str, Any]) -> bool:
+    """Return whether retry() or replace() has published the task."""
+    nesting = "replaced_task_nesting"
+    is_replacement = (headers.get(nesting) or 0) > (request.get(nesting) or 0)
+    return is_replacement or str(headers["id"]) == request["id"]
+
+
+def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Write) -> Send:
+    """Validate the message and run the middleware now; return the function that stores it."""
+    run, limit = current_run.get(), get_settings().max_body_bytes
+    if run and (options.get("reply_to") or run.message.subject == "celery.chord_unlock"):
+        limit *= envelope.CONTINUATION_FACTOR
+    checked = new_message(queue, body, max_body_bytes=limit, **options)
+    (new,) = new_messages_of(queue, [checked], {}, middleware=True)
+    if new.reply_to and run and queue != run.message.queue:
+        read(create_queue)  # while the task can still fail
+    return Send(new, create_queue)

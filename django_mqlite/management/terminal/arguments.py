@@ -1,0 +1,285 @@
+"""Subcommands, the arguments that several of them take, and the types of their values."""
+
+import math
+import re
+from argparse import ArgumentParser, ArgumentTypeError
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+from django.core.management.base import CommandError
+from django.db import connections
+
+from django_mqlite.managers import MessageManager
+from django_mqlite.models import Message
+from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
+from django_mqlite.types import UNFINISHED, State
+from django_mqlite.utils.formatting import printable
+from django_mqlite.utils.validation import MAX_INTEGER, encode_text
+from django_mqlite.verbs.dead_letters import per_second
+from django_mqlite.verbs.support import message_ids
+from django_mqlite.verbs.support.task_names import task_path
+
+from .output import Output
+
+Options = Mapping[str, Any]
+"""The parsed command line."""
+
+
+@dataclass(frozen=True, slots=True)
+class Subcommand:
+    """A subcommand of `manage.py mqlite`; `example` is a call without `manage.py`."""
+
+    name: str
+    help: str
+    run: Callable[[Options, Output], None]
+    add_arguments: Callable[[ArgumentParser], None]
+    example: str
+    prints_json: bool = True
+    needs_migrate: bool = True
+    """False if it works before `migrate` has upgraded the tables, or checks them itself."""
+
+
+def names(value: str | Iterable[str]) -> tuple[str, ...]:
+    """Return the unique names in a comma-separated str, or in a sequence from call_command()."""
+    items = value.split(",") if isinstance(value, str) else value
+    return tuple(dict.fromkeys(name.strip() for name in items if name.strip()))
+
+
+def queue_names(value: str | Iterable[str]) -> tuple[str, ...]:
+    """Return the names as names() does; raise ArgumentTypeError for a text without a name."""
+    found = names(value)
+    if isinstance(value, str) and not found:
+        raise ArgumentTypeError(
+            f"Invalid list of queues {value!r}: name at least one queue, or leave out the option."
+        )
+    return found
+
+
+def count(text: str, *, minimum: int = 1, maximum: int = MAX_INTEGER) -> int:
+    """Return a whole number from `minimum` to `maximum`, by default the largest of the database."""
+    is_number = text.isascii() and text.isdecimal() and len(text) < 20
+    if not (is_number and minimum <= int(text) <= maximum):
+        raise ArgumentTypeError(
+            f"Invalid number {text!r}: use a whole number from {minimum} to {maximum}."
+        )
+    return int(text)
+
+
+def seconds(text: str, *, minimum_ms: int = 0) -> float:
+    """Return the seconds of a duration such as 90, 500ms, 15m, 1h30m, 2d or 1w."""
+    value = seconds_in(text)
+    if value is None:
+        raise ArgumentTypeError(
+            f"Invalid duration {text!r}: use seconds, or a number with a unit, such as 90s, 15m, "
+            "2h or 7d, of at most 100 years."
+        )
+    if not minimum_ms / 1000 <= value <= MAX_DURATION_MS / 1000:
+        lower_limit = f"at least {minimum_ms / 1000:g} s and " if minimum_ms else ""
+        raise ArgumentTypeError(f"Invalid duration {text!r}: use {lower_limit}at most 100 years.")
+    return value
+
+
+def duration(text: str) -> timedelta:
+    """Return a duration of at least a millisecond."""
+    return timedelta(milliseconds=milliseconds(seconds(text, minimum_ms=1), "duration"))
+
+
+def interval(text: str) -> float:
+    """Return the seconds between two queries: at least 0.1, to limit the load."""
+    return seconds(text, minimum_ms=100)
+
+
+def rate(text: str) -> float:
+    """Return a positive number of messages per second, also for a rate such as 100/min."""
+    try:
+        value = per_second(text) if "/" in text or "per" in text else float(text)
+    except ValueError:
+        value = math.nan
+    if not 0 < value < math.inf:
+        raise ArgumentTypeError(
+            f"Invalid rate {text!r}: use a positive number of messages per second, or a rate "
+            "such as 100/min."
+        )
+    return value
+
+
+def message_property(text: str) -> tuple[str, str]:
+    """Return the name and the value of a property."""
+    name, equals, value = text.partition("=")
+    if not (name and equals):
+        raise ArgumentTypeError(f"Invalid property {text!r}: use NAME=VALUE.")
+    return name, value
+
+
+STATE_NAMES = {
+    "ready": State.ACTIVE,
+    "running": State.LOCKED,
+    "waiting": State.DEFERRED,
+    "dead": State.DEAD_LETTERED,
+}
+
+
+def state(text: str) -> State:
+    """Return a state by its stored name, or by the one that the output shows."""
+    try:
+        return STATE_NAMES.get(text) or State(text.replace("-", "_"))
+    except ValueError:
+        known = ", ".join(map(_state_name, State))
+        raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.") from None
+
+
+def _state_name(state: State) -> str:
+    names = (name for name, named in STATE_NAMES.items() if named == state)
+    return "dead-lettered" if state == State.DEAD_LETTERED else next(names, state.value)
+
+
+def unfinished_state(text: str) -> State:
+    """Return the state of unfinished messages with this name."""
+    if text == "waiting":
+        raise ArgumentTypeError(
+            "Waiting messages have two stored states: use `deferred` for those without a deadline, "
+            "or pass the ids from `mqlite list --state waiting`."
+        )
+    found = state(text)
+    if found not in UNFINISHED:
+        raise ArgumentTypeError(
+            f"Invalid state {text!r}: use one of ready, running, scheduled, deferred, "
+            "because other messages have ended."
+        )
+    return found
+
+
+def check_text(options: Options) -> None:
+    """Raise CommandError for bytes on the command line that are not text."""
+    for option in options.values():
+        for value in option if isinstance(option, list) else [option]:
+            if isinstance(value, str | Path):
+                try:
+                    encode_text(str(value), "an argument")
+                except ValueError as error:
+                    raise CommandError(str(error)) from error
+
+
+def add_database(parser: ArgumentParser) -> None:
+    """Add [--database ALIAS]."""
+    parser.add_argument(
+        "--database",
+        choices=tuple(connections),
+        help="alias of the queues' database (default: as the database routers choose)",
+    )
+
+
+def add_skip_checks(parser: ArgumentParser) -> None:
+    """Add [--skip-checks], for commands that run the checks themselves."""
+    parser.add_argument("--skip-checks", action="store_true", help="skip the system checks")
+
+
+def add_yes(parser: ArgumentParser) -> None:
+    """Add [--yes]."""
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+IDS = "sequence numbers, or message ids such as the id of a task's result"
+
+
+TASK = "only of this task: its path, or its short name if no other task has it"
+
+
+def add_ids(parser: ArgumentParser) -> None:
+    """Add ID …, which may be message ids."""
+    parser.add_argument("ids", nargs="+", metavar="ID", help=IDS)
+
+
+def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
+    """Add [ID …], and the options that select messages of a queue instead."""
+    add = parser.add_argument
+    add("ids", nargs="*", metavar="ID", help=IDS)
+    add("--queue", metavar="QUEUE", help="messages of this queue instead")
+    if any_state:
+        add("--state", type=unfinished_state, metavar="STATE", help="in this state, with --queue")
+        text = "only if the last error is of this class, with --queue"
+        add("--error-class", metavar="CLASS", help=text)
+        add("--task", metavar="NAME", help=f"{TASK}; with --queue")
+    add("--limit", type=count, metavar="N", help="at most N, with --queue")
+
+
+def check_ids_or_queue(options: Options) -> None:
+    """Raise CommandError unless either ids or a queue is given."""
+    if options["ids"] and options["queue"]:
+        raise CommandError("Pass either sequence numbers or --queue, not both.")
+    if not (options["ids"] or options["queue"]):
+        raise CommandError("Nothing is selected: pass sequence numbers, or --queue.")
+    for name in ("state", "error_class", "task", "limit"):
+        if options["ids"] and options.get(name):
+            option = "--" + name.replace("_", "-")
+            raise CommandError(f"{option} selects messages of a queue: pass --queue with it.")
+
+
+def add_id(parser: ArgumentParser) -> None:
+    """Add ID, which may be a message id."""
+    parser.add_argument("id", metavar="ID", help="sequence number, or message id")
+
+
+def add_selection(parser: ArgumentParser) -> None:
+    """Add QUEUE, and the options that select some of its dead letters."""
+    add = parser.add_argument
+    add("queue", metavar="QUEUE", help="queue of the dead letters")
+    add("--id", dest="ids", nargs="+", action="extend", metavar="ID", help=IDS)
+    add("--limit", type=count, metavar="N", help="at most N, oldest first")
+    add(
+        "--older-than",
+        type=duration,
+        metavar="DURATION",
+        help="dead for at least this long, such as 7d",
+    )
+    add("--reason", metavar="NAME", help="only with this reason")
+    add("--error-class", metavar="CLASS", help="only if the last error is of this class")
+    add("--task", metavar="NAME", help=TASK)
+
+
+def check_selection(options: Options, *others: str) -> None:
+    """Raise CommandError if --id is combined with another selection."""
+    for name in ("limit", "older_than", "reason", "error_class", "task", *others):
+        if options["ids"] and options[name]:
+            option = "--" + name.replace("_", "-")
+            raise CommandError(f"--id and {option} cannot be combined: pass only one of them.")
+
+
+def with_task_path(options: Options) -> Options:
+    """Return the options with the path of --task, so that the confirmed task is the one changed."""
+    connection = Message.objects.db_manager(options["database"]).connection
+    return {**options, "task": task_path(connection, options.get("task"))}
+
+
+def of_task(options: Options) -> str:
+    """Return the words that name the selected task in a question; "" without --task."""
+    return f" of task {printable(options['task'])}" if options["task"] else ""
+
+
+def sequence_number(messages: MessageManager[Message], given: str, *, other_names: str = "") -> int:
+    """Return the sequence number: `given` itself if it is a number, otherwise a message id.
+
+    `#17` is 17, as the commands print it, unless a message has that message id. Raises CommandError
+    if no message has the message id, and ValueError if several have it.
+    """
+    if given.isascii() and given.isdecimal():
+        try:
+            return count(given)
+        except ArgumentTypeError as error:
+            raise CommandError(str(error)) from error
+    if (number := message_ids.sequence_number(messages.connection, given)) is not None:
+        return number
+    if re.fullmatch(r"#[0-9]+", given):
+        return sequence_number(messages, given[1:])
+    raise CommandError(
+        f"No message has the message id {given!r}{other_names}. A deleted message can only be "
+        "found by its sequence number."
+    )
+
+
+def sequence_numbers(messages: MessageManager[Message], given: Iterable[str]) -> list[int]:
+    """Return the sequence number of each of these, once. Raises as sequence_number() does."""
+    return list(dict.fromkeys(sequence_number(messages, id) for id in given))

@@ -1,0 +1,74 @@
+"""The base of the subjects on PostgreSQL, and the parts that their statements share.
+
+After an ANALYZE that finds few live rows, for example beside an old transaction, the planner rates
+a full index scan as cheap as one lookup. The statements therefore rule out such scans:
+they do not join a large table, but read it with `= ANY (array)` or in a sub-select for each row.
+`OFFSET 0` and `IS TRUE` keep a sub-select from becoming a join, `state || ''` and
+`expires_at + 0` hide the other indexes, and the ORDER BY of a sweep selects its index.
+"""
+
+import json
+from collections.abc import Iterable
+
+from ...types import Lease
+from ..common import PartOfStore
+from . import postgresql_locks as locks
+from .rows import MessageRow
+from .subject import Subject
+
+DOCUMENTS = ("properties", "errors", "result")
+
+
+def _columns(prefix: str) -> str:
+    """Return the columns of MessageRow; documents as text, because psycopg would parse them."""
+    return ", ".join(
+        f"{prefix}{name}::text" if name in DOCUMENTS else f"{prefix}{name}"
+        for name in MessageRow._fields
+    )
+
+
+MESSAGE_COLUMNS = _columns("")
+"""The columns of a statement that returns messages."""
+
+M_COLUMNS = _columns("m.")
+"""The same columns for a statement that calls the table `m`."""
+
+# Another program may have stored a value that is not an array. It becomes the first element of one,
+# because statements that append to it would otherwise fail.
+ERRORS = """CASE WHEN errors IS NULL THEN '[]'::jsonb
+                WHEN jsonb_typeof(errors) <> 'array' THEN jsonb_build_array(errors)
+                ELSE errors END"""
+"""The column `errors` as an array."""
+
+PLACE = "(%(places)s::jsonb -> (m.id || ' ' || m.queue || ' ' || m.lock_token))::int"
+"""The index of the lease of the message `m` in the arrays of lease_values(), or NULL."""
+
+HAS_GIVEN_LEASE = f"m.id = ANY (%(ids)s::bigint[]) AND {PLACE} IS NOT NULL"
+"""The condition that the message `m` has one of the leases of lease_values()."""
+
+IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
+"""An always-true condition that enables indexes that begin with `queue`: one lookup per queue."""
+
+
+class PostgreSQL(PartOfStore, Subject):
+    """The hooks on PostgreSQL, whose statements read arrays with ANY() and unnest()."""
+
+    def array(self, values: Iterable[int | str]) -> list[int | str]:
+        return list(values)
+
+    def lease_values(self, leases: Iterable[Lease]) -> dict[str, object]:
+        """Return the parameters `ids`, `tokens`, `queues` and `places`."""
+        leases = list(leases)
+        places = {
+            f"{lease.id} {lease.queue} {lease.lock_token}": place
+            for place, lease in enumerate(leases, start=1)
+        }
+        return {
+            "ids": [lease.id for lease in leases],
+            "tokens": [lease.lock_token for lease in leases],
+            "queues": [lease.queue for lease in leases],
+            "places": json.dumps(places, ensure_ascii=False),
+        }
+
+    def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:
+        return locks.lock_messages(self.connection, ids, now=now, to_delete=to_delete)

@@ -1,0 +1,40 @@
+"""The base of the subjects on SQLite, and the columns of a message."""
+
+import json
+from collections.abc import Iterable
+
+from ...types import Lease
+from ..common import PartOfStore
+from .rows import MessageRow
+from .subject import Subject
+
+MESSAGE_COLUMNS = ", ".join(MessageRow._fields)
+"""The columns of a statement that returns messages."""
+
+M_COLUMNS = ", ".join(f"m.{column}" for column in MessageRow._fields)
+"""The same columns for a statement that calls the table `m`."""
+
+
+# Another program may have stored a value that is not an array. It becomes the first element of one,
+# because statements that append to it would otherwise fail or append nothing.
+ERRORS = """CASE WHEN errors IS NULL THEN '[]'
+                WHEN NOT json_valid(errors) THEN json_array(errors)
+                WHEN json_type(errors) <> 'array' THEN json_array(json(errors))
+                ELSE errors END"""
+"""The column `errors` as an array."""
+
+
+class SQLite(PartOfStore, Subject):
+    """The hooks on SQLite, whose statements read arrays with json_each()."""
+
+    def array(self, values: Iterable[int | str]) -> str:
+        return json.dumps(list(values))
+
+    def lease_values(self, leases: Iterable[Lease]) -> dict[str, object]:
+        """Return the parameter `leases`, a JSON array of [id, token, queue]."""
+        triples = [(lease.id, lease.lock_token, lease.queue) for lease in leases]
+        return {"leases": json.dumps(triples)}
+
+    def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:
+        """Return `now`: the write lock covers all messages."""
+        return now

@@ -1,0 +1,1 @@
+"""Claim messages under a lease or delete them, and repeat a claim whose response was lost."""

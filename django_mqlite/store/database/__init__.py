@@ -1,0 +1,1 @@
+"""Operations on the database as a whole, rather than on the messages of a queue."""

@@ -1,0 +1,1 @@
+"""Redrive and purge dead letters."""

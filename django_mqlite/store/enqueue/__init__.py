@@ -1,0 +1,1 @@
+"""Store messages under the rules of their queue."""

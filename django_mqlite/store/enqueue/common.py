@@ -1,0 +1,92 @@
+"""Store messages under the rules of their queue."""
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Protocol
+
+from ...exceptions import GroupRequired, LimitKeyRefused, PriorityRefused, QueueNotFound
+from ...message import TASK
+from ...types import NewMessage
+from ..base.rows import SenderRules, Stored
+from ..base.rules import TEXTS
+from ..base.statement import Statement
+from ..base.subject import Subject
+from ..queues.common import Queues
+
+INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
+        queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
+        max_delivery_count, {TEXTS}, content_type, properties, body, turn)"""
+
+
+class Enqueue(Subject, Protocol):
+    @property
+    @abstractmethod
+    def queues(self) -> Queues: ...
+
+    ENQUEUE: Statement
+    QUEUE_RULES: Statement
+
+    @abstractmethod
+    def enqueue_many(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
+        """Store messages of one queue; ids follow the given order.
+
+        Call check_rules() first, and do not pass messages whose unique key is in use.
+        """
+
+    def enqueue_many_if_new(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:
+        """Store messages of a queue with a window, or none if each must be checked separately.
+
+        That is always so without a lock for all writers, because each key needs a reservation.
+        """
+        return []
+
+    @abstractmethod
+    def enqueue(
+        self, message: NewMessage, *, now: int, deduplicated: bool = False
+    ) -> Stored | None:
+        """Store the message, or return None if it is rejected (see check_rules()) or a duplicate.
+
+        `deduplicated` is True if the deduplication window has been checked.
+        """
+
+    def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> SenderRules:
+        """Return the queue's rules. Its ordering and its window cannot change before the commit.
+
+        Raises QueueNotFound, and GroupRequired, PriorityRefused or LimitKeyRefused if they reject
+        a message.
+        """
+        row = self.QUEUE_RULES.one(self.connection, queue=queue)
+        if row is None:
+            raise QueueNotFound(queue, self.queues.queue_names())
+        ordering_mode, dedup_window_ms, takes_turns = row
+        if ordering_mode == "group_fifo" and any(m.group_id is None for m in messages):
+            raise GroupRequired(queue)
+        if ordering_mode == "strict_fifo" and any(m.priority for m in messages):
+            raise PriorityRefused(queue)
+        if not takes_turns and self._refuses_keys(queue, messages):
+            raise LimitKeyRefused(queue)
+        return SenderRules(bool(dedup_window_ms), bool(takes_turns))
+
+    HAS_TAKEN_TURNS: Statement = Statement(
+        "SELECT last_turn > 1 FROM mqlite_queues WHERE name = %(queue)s"
+    )
+
+    def _refuses_keys(self, queue: str, messages: Sequence[NewMessage]) -> bool:
+        """Return True if a plain message has a limit key, and the queue has never used keys.
+
+        Lifting a limit must not break the senders. For tasks, a system check reports the mistake.
+        """
+        has_key = any(m.limit_key is not None and m.content_type != TASK for m in messages)
+        return has_key and not self.HAS_TAKEN_TURNS.value(self.connection, queue=queue)
+
+    # Without a turn, the message is adopted under its key if the queue gets a limit again.
+    SET_LIMIT_KEY: Statement = Statement(
+        "UPDATE mqlite_messages SET limit_key = %(key)s, turn = NULL WHERE id = %(id)s"
+    )
+
+    def enqueue_with_unused_key(self, message: NewMessage, *, now: int) -> Stored | None:
+        """Store a message whose limit key check_rules() accepts, although enqueue() does not."""
+        stored = self.enqueue(message._replace(limit_key=None), now=now, deduplicated=True)
+        if stored is not None:
+            self.SET_LIMIT_KEY.run(self.connection, id=stored.id, key=message.limit_key)
+        return stored

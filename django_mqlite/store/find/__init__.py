@@ -1,0 +1,1 @@
+"""List and peek at messages without changing them."""

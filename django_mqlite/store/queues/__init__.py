@@ -1,0 +1,1 @@
+"""Queue rows: declare, configure, pause and count."""

@@ -1,0 +1,1 @@
+"""Complete, abandon, reject and defer, with the receipts that make retries safe."""

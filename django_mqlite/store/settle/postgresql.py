@@ -1,0 +1,179 @@
+"""Complete, abandon, reject and defer, with the receipts that make retries safe."""
+
+from collections.abc import Mapping
+
+from ...types import Completion, Lease, State
+from ..base.postgresql import ERRORS, HAS_GIVEN_LEASE, PLACE, PostgreSQL
+from ..base.rows import SettleResult
+from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
+from ..base.statement import Statement
+from . import common
+
+ERRORS_OR_NULL = f"CASE WHEN errors IS NOT NULL THEN {ERRORS} END"
+
+APPEND_ERROR = f"""CASE WHEN jsonb_array_length({ERRORS}) >= {MAX_ERRORS}
+                    THEN {ERRORS} - 0
+                    ELSE {ERRORS} END || jsonb_build_array("""
+"""The beginning of an expression that appends an error to the column `errors`."""
+
+RETENTION = f"""coalesce((%(retains)s::bigint[])[{PLACE}],
+                        (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
+
+COMPLETIONS = f"""{HAS_GIVEN_LEASE}
+           AND m.state || '' = 'locked' AND {IS_HELD}
+           AND {RETENTION}"""
+"""The live leases of a batch; a statement continues it with a condition on their retention."""
+
+INSERT_RECEIPTS = """INSERT INTO mqlite_settlement_receipts
+               (message, lock_token, queue, verb, arguments, expires_at)
+        SELECT id, lock_token, queue, 'complete', '', %(expires_at)s"""
+
+
+class Settle(PostgreSQL, common.Settle):
+    WRITE_RECEIPTS = Statement("""
+        INSERT INTO mqlite_settlement_receipts
+               (message, lock_token, queue, verb, arguments, expires_at)
+        SELECT id, token, queue, %(verb)s::text, %(arguments)s::text, %(expires_at)s::bigint
+          FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
+               AS lease (id, token, queue)
+    """)
+
+    def _write_receipt(self, lease: Lease, verb: str, arguments: str, *, now: int) -> None:
+        self.WRITE_RECEIPTS.run(
+            self.connection,
+            verb=verb,
+            arguments=arguments,
+            expires_at=now + RECEIPT_LIFE_MS,
+            **self.lease_values([lease]),
+        )
+
+    # Runs after the fenced write, which waits for another transaction that settles the same lease:
+    # the receipt of that transaction is visible by then. Expired receipts are ignored; the reaper
+    # deletes them later.
+    REPLAYED = Statement("""
+        SELECT r.queue, r.message, r.lock_token
+          FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
+               AS lease (id, token, queue)
+         CROSS JOIN LATERAL (SELECT queue, message, lock_token, verb, arguments, expires_at
+                               FROM mqlite_settlement_receipts
+                              WHERE message = lease.id AND lock_token = lease.token OFFSET 0) AS r
+         WHERE r.queue = lease.queue
+           AND r.verb = %(verb)s AND r.arguments = %(arguments)s
+           AND r.expires_at > %(now)s
+    """)
+
+    # A single message is completed as a batch of one, so there is one statement and one query plan.
+    # A completion may set how long its message is kept; otherwise the queue decides. The token,
+    # state and deadline are checked on the row that is deleted, not only in a sub-select: after a
+    # wait only that row is checked again.
+    COMPLETE = Statement(f"""
+        WITH done AS (
+            DELETE FROM mqlite_messages AS m
+             WHERE {COMPLETIONS} = 0
+            RETURNING m.id, m.lock_token, m.queue)
+        {INSERT_RECEIPTS} FROM done
+        RETURNING queue, message, lock_token
+    """)
+
+    # The statement still sees the rows as they were before its own write, with their tokens.
+    RETAIN = Statement(f"""
+        WITH done AS (
+            UPDATE mqlite_messages AS m
+               SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + {RETENTION},
+                   result = (%(results)s::text[])[{PLACE}]::json,
+                   lock_token = NULL, locked_until = 0
+             WHERE {COMPLETIONS} > 0
+            RETURNING m.id)
+        {INSERT_RECEIPTS}
+          FROM mqlite_messages WHERE id = ANY (ARRAY(SELECT id FROM done))
+        RETURNING queue, message, lock_token
+    """)
+
+    def complete(
+        self, completions: Mapping[Lease, Completion], *, now: int
+    ) -> dict[Lease, SettleResult]:
+        now = self.lock_messages([lease.id for lease in completions], now=now, to_delete=True)
+        retains = [completion.retain_ms for completion in completions.values()]
+        values = {
+            **self.lease_values(completions),
+            "retains": retains,
+            "results": [completion.result for completion in completions.values()],
+            "now": now,
+            "expires_at": now + RECEIPT_LIFE_MS,
+        }
+        rows = [] if all(retains) else self.COMPLETE.all(self.connection, **values)
+        if len(rows) < len(completions):
+            rows += self.RETAIN.all(self.connection, **values)
+        completed = {Lease(queue=queue, id=id, lock_token=token) for queue, id, token in rows}
+        results = {
+            lease: SettleResult(State.COMPLETED) for lease in completions if lease in completed
+        }
+        missed = [lease for lease in completions if lease not in completed]
+        repeated = self.replayed(missed, "complete", "", now=now) if missed else frozenset()
+        return results | dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
+
+    # The delivery limit is the message's own, or else the queue's. The head of a line keeps its
+    # place while it waits.
+    ABANDON = Statement(f"""
+        UPDATE mqlite_messages AS m
+           SET state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'
+                            WHEN %(delay)s > 0 THEN 'scheduled'
+                            ELSE 'active' END,
+               visible_at = %(now)s
+                   + CASE WHEN m.delivery_count >= delivery_limit THEN 0 ELSE %(delay)s END,
+               finished_at = CASE WHEN m.delivery_count >= delivery_limit THEN %(now)s ELSE 0 END,
+               dead_letter_reason =
+                   CASE WHEN m.delivery_count >= delivery_limit THEN 'MaxDeliveryCountExceeded' END,
+               dead_letter_description =
+                   CASE WHEN m.delivery_count >= delivery_limit
+                        THEN coalesce(%(error)s::jsonb ->> 'message',
+                                      'abandoned ' || m.delivery_count || ' times') END,
+               errors = CASE WHEN %(error)s::jsonb IS NULL THEN {ERRORS_OR_NULL}
+                             ELSE {APPEND_ERROR}%(error)s::jsonb) END,
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+          FROM (SELECT id AS target_id,
+                       coalesce(nullif(mqlite_messages.max_delivery_count, 0),
+                                mqlite_queues.max_delivery_count) AS delivery_limit
+                  FROM mqlite_messages JOIN mqlite_queues ON name = queue
+                 WHERE id = %(id)s) AS target
+         WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
+           AND m.state || '' = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+    # The claim counted the delivery, and this statement takes the count back. The limits are for a
+    # message that would be retried forever. `errors` is set to '[]' if there is none, because a
+    # message that has been delivered cannot be cancelled.
+    RETRY_UNCOUNTED = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'scheduled', visible_at = %(now)s + %(delay)s,
+               delivery_count = delivery_count - 1, uncounted_retries = uncounted_retries + 1,
+               errors = {ERRORS},
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state || '' = 'locked' AND {IS_HELD}
+           AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+    REJECT = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'dead_lettered', finished_at = %(now)s,
+               dead_letter_reason = %(reason)s::text,
+               dead_letter_description = %(description)s::text,
+               errors = CASE WHEN %(error)s::jsonb IS NULL THEN {ERRORS_OR_NULL}
+                             ELSE {APPEND_ERROR}%(error)s::jsonb) END,
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state || '' = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+    DEFER = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'deferred',
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state || '' = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)

@@ -1,0 +1,192 @@
+"""Complete, abandon, reject and defer, with the receipts that make retries safe."""
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+from ...types import Completion, Lease, State
+from ..base.rows import SettleResult
+from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
+from ..base.sqlite import ERRORS, SQLite
+from ..base.statement import Statement
+from . import common
+
+ERRORS_OR_NULL = f"CASE WHEN errors IS NOT NULL THEN {ERRORS} END"
+
+APPEND_ERROR = f"""json_insert(
+               CASE WHEN json_array_length({ERRORS}) >= {MAX_ERRORS}
+                    THEN json_remove({ERRORS}, '$[0]')
+                    ELSE {ERRORS} END, '$[#]',"""
+"""The beginning of an expression that appends an error to the column `errors`."""
+
+RETENTION = """coalesce(%(retain)s,
+                    (SELECT retain_completed_ms FROM mqlite_queues WHERE name = %(queue)s))"""
+"""The time for which a completed message is kept: that of the completion, or of its queue."""
+
+
+class Settle(SQLite, common.Settle):
+    WRITE_RECEIPTS = Statement("""
+        INSERT INTO mqlite_settlement_receipts
+               (message, lock_token, queue, verb, arguments, expires_at)
+        SELECT CAST(key AS INTEGER), value, %(queue)s, %(verb)s, %(arguments)s, %(expires_at)s
+          FROM json_each(%(tokens)s)
+    """)
+
+    def _write_receipt(self, lease: Lease, verb: str, arguments: str, *, now: int) -> None:
+        self._write_receipts(lease.queue, _tokens([lease]), verb=verb, arguments=arguments, now=now)
+
+    def _write_receipts(
+        self, queue: str, tokens: str, *, verb: str, arguments: str = "", now: int
+    ) -> None:
+        """Record that `verb` settled the leases in `tokens` with these arguments."""
+        self.WRITE_RECEIPTS.run(
+            self.connection,
+            queue=queue,
+            tokens=tokens,
+            verb=verb,
+            arguments=arguments,
+            expires_at=now + RECEIPT_LIFE_MS,
+        )
+
+    # Expired receipts are ignored; the reaper deletes them later.
+    REPLAYED = Statement("""
+        SELECT r.queue, r.message, r.lock_token
+          FROM json_each(%(leases)s) AS lease
+          JOIN mqlite_settlement_receipts AS r
+            ON r.message = json_extract(lease.value, '$[0]')
+           AND r.lock_token = json_extract(lease.value, '$[1]')
+         WHERE r.queue = json_extract(lease.value, '$[2]')
+           AND r.verb = %(verb)s AND r.arguments = %(arguments)s
+           AND r.expires_at > %(now)s
+    """)
+
+    # A single message is completed as a batch of one, so there is one statement and one query plan.
+    COMPLETE = Statement(f"""
+        DELETE FROM mqlite_messages NOT INDEXED
+         WHERE (id, lock_token) IN (SELECT CAST(key AS INTEGER), value FROM json_each(%(tokens)s))
+           AND queue = %(queue)s AND state = 'locked' AND {IS_HELD}
+           AND {RETENTION} = 0
+        RETURNING id
+    """)
+
+    RETAIN = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + done.retain,
+               result = done.result, lock_token = NULL, locked_until = 0
+          FROM (SELECT m.id AS completed, json_extract(lease.value, '$[1]') AS token,
+                       json_extract(lease.value, '$[2]') AS result, {RETENTION} AS retain
+                  FROM json_each(%(leases)s) AS lease
+                 CROSS JOIN mqlite_messages AS m NOT INDEXED
+                    ON m.id = json_extract(lease.value, '$[0]')) AS done
+         WHERE id = done.completed AND lock_token = done.token AND queue = %(queue)s
+           AND state = 'locked' AND {IS_HELD} AND done.retain > 0
+        RETURNING id
+    """)
+
+    def complete(
+        self, completions: Mapping[Lease, Completion], *, now: int
+    ) -> dict[Lease, SettleResult]:
+        pending = completions
+        if len({lease.id for lease in pending}) < len(pending):  # the statements use only the id
+            held = self.store.leases.held(list(completions))
+            pending = {lease: completions[lease] for lease in held}
+        batches: defaultdict[tuple[str, int | None], list[Lease]] = defaultdict(list)
+        for lease, completion in pending.items():
+            batches[lease.queue, completion.retain_ms].append(lease)
+        results: dict[Lease, SettleResult] = {}
+        for batch in batches.values():
+            completed = self._complete_batch(batch, completions, now=now)
+            results |= dict.fromkeys(completed, SettleResult(State.COMPLETED))
+        if len(results) < len(completions):
+            missed = [lease for lease in completions if lease not in results]
+            repeated = self.replayed(missed, "complete", "", now=now)
+            results |= dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
+        return results
+
+    def _complete_batch(
+        self, batch: list[Lease], completions: Mapping[Lease, Completion], *, now: int
+    ) -> list[Lease]:
+        """Complete leases that have the same queue and retention; return those that were held."""
+        queue, retain, tokens = batch[0].queue, completions[batch[0]].retain_ms, _tokens(batch)
+        values = {"queue": queue, "retain": retain, "now": now}
+        rows = [] if retain else self.COMPLETE.all(self.connection, tokens=tokens, **values)
+        if len(rows) < len(batch):
+            kept = [(lease.id, lease.lock_token, completions[lease].result) for lease in batch]
+            rows += self.RETAIN.all(self.connection, leases=json.dumps(kept), **values)
+        if len(rows) < len(batch):
+            ids = {id for (id,) in rows}
+            batch = [lease for lease in batch if lease.id in ids]
+            tokens = _tokens(batch)
+        if batch:
+            self._write_receipts(queue, tokens, verb="complete", now=now)
+        return batch
+
+    # The delivery limit is the message's own, or else the queue's. The head of a line keeps its
+    # place while it waits.
+    ABANDON = Statement(f"""
+        UPDATE mqlite_messages AS m NOT INDEXED
+           SET state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'
+                            WHEN %(delay)s > 0 THEN 'scheduled'
+                            ELSE 'active' END,
+               visible_at = %(now)s
+                   + CASE WHEN m.delivery_count >= delivery_limit THEN 0 ELSE %(delay)s END,
+               finished_at = CASE WHEN m.delivery_count >= delivery_limit THEN %(now)s ELSE 0 END,
+               dead_letter_reason =
+                   CASE WHEN m.delivery_count >= delivery_limit THEN 'MaxDeliveryCountExceeded' END,
+               dead_letter_description =
+                   CASE WHEN m.delivery_count >= delivery_limit
+                        THEN coalesce(json_extract(%(error)s, '$.message'),
+                                      'abandoned ' || m.delivery_count || ' times') END,
+               errors = CASE WHEN %(error)s IS NULL THEN {ERRORS_OR_NULL}
+                             ELSE {APPEND_ERROR} json(%(error)s)) END,
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+          FROM (SELECT id AS target_id,
+                       coalesce(nullif(mqlite_messages.max_delivery_count, 0),
+                                mqlite_queues.max_delivery_count) AS delivery_limit
+                  FROM mqlite_messages JOIN mqlite_queues ON name = queue
+                 WHERE id = %(id)s)
+         WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
+           AND m.state = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+    # The claim counted the delivery, and this statement takes the count back. The limits are for a
+    # message that would be retried forever. `errors` is set to '[]' if there is none, because a
+    # message that has been delivered cannot be cancelled.
+    RETRY_UNCOUNTED = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'scheduled', visible_at = %(now)s + %(delay)s,
+               delivery_count = delivery_count - 1, uncounted_retries = uncounted_retries + 1,
+               errors = {ERRORS},
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state = 'locked' AND {IS_HELD}
+           AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+    REJECT = Statement(f"""
+        UPDATE mqlite_messages AS m
+           SET state = 'dead_lettered', finished_at = %(now)s,
+               dead_letter_reason = %(reason)s, dead_letter_description = %(description)s,
+               errors = CASE WHEN %(error)s IS NULL THEN {ERRORS_OR_NULL}
+                             ELSE {APPEND_ERROR} json(%(error)s)) END,
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+    DEFER = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'deferred',
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
+
+def _tokens(leases: Iterable[Lease]) -> str:
+    """Return the JSON object from id to token, which SQLite reads without json_extract()."""
+    return json.dumps({lease.id: lease.lock_token for lease in leases})

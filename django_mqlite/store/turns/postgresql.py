@@ -1,0 +1,128 @@
+"""Turns, with the functions of migration 0007. Whoever admits or claims holds the queue's row."""
+
+import json
+
+from ..base.postgresql import M_COLUMNS, PostgreSQL
+from ..base.postgresql_locks import LINE_IS_FREE
+from ..base.rows import Candidate
+from ..base.rules import IS_LARGE
+from ..base.statement import Statement
+from ..claim.postgresql import DELETED_COLUMNS, IS_OPEN, LOCK
+from . import common
+from .common import KEY, LEASES_OF_KEY, NOTES_PER_PASS
+
+OWN_KEY = KEY.format("")
+
+TIME = "(%(times)s::jsonb -> id::text)::bigint"
+
+
+class Turns(PostgreSQL, common.Turns):
+    ADMIT = Statement("SELECT mqlite_admit(%(queue)s, 1, %(limit)s)")
+
+    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS) -> int:
+        """Do nothing while another transaction holds the queue's row."""
+        return int(self.ADMIT.value(self.connection, queue=queue, limit=limit))
+
+    def admit_own(self, queue: str) -> None:
+        """Do nothing: the trigger mqlite_key_join has admitted those that it could."""
+
+    NEXT_TURNS = Statement(f"""
+        SELECT done, candidates,
+               ARRAY(SELECT id FROM mqlite_messages
+                      WHERE id = ANY (ARRAY(SELECT (value ->> 0)::bigint
+                                              FROM json_array_elements(candidates::json)))
+                        AND {IS_LARGE})
+          FROM mqlite_next_turns(%(queue)s, %(per_key)s, {NOTES_PER_PASS}, %(limit)s, %(now)s)
+    """)
+
+    def next_turns(
+        self, queue: str, *, now: int, limit: int, per_key: int
+    ) -> tuple[int, list[Candidate]]:
+        """Lock the rows of the candidates, and skip those that are in use."""
+        ((notes, rows, large),) = self.NEXT_TURNS.all(
+            self.connection, queue=queue, now=now, limit=limit, per_key=per_key
+        )
+        return notes, [Candidate._make((*row, row[0] in large)) for row in json.loads(rows)]
+
+    ADOPT = Statement("SELECT WHERE mqlite_adopt(%(queue)s)")
+
+    MAY_HAVE_TURN = Statement("SELECT mqlite_may_have_turn(%(queue)s, %(now)s)")
+
+    DEFERRED_CANDIDATES = Statement(f"""
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+          FROM mqlite_messages AS e
+         WHERE e.id = ANY (%(ids)s::bigint[]) AND e.queue || '' = %(queue)s
+           AND e.state || '' = 'deferred' AND NOT e.blocked
+           AND (e.expires_at = 0 OR e.expires_at > %(now)s)
+           FOR NO KEY UPDATE SKIP LOCKED
+    """)
+
+    LOCK_CHOSEN = Statement(f"""
+        UPDATE mqlite_messages AS m
+           {LOCK}, turn = 0
+          FROM (SELECT %(now)s::bigint AS at) AS taken
+         WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' IN ('active', 'deferred')
+           AND {IS_OPEN}
+        RETURNING {M_COLUMNS}
+    """)
+
+    # As in claim.claim_and_delete(), a line whose lock is taken is passed over.
+    DELETE_CHOSEN = Statement(f"""
+        DELETE FROM mqlite_messages AS m
+         WHERE m.id = ANY (ARRAY(SELECT id FROM mqlite_messages AS e
+                                  WHERE id = ANY (%(ids)s::bigint[]) AND {IS_OPEN}
+                                    AND {LINE_IS_FREE}
+                                    FOR UPDATE SKIP LOCKED))
+           AND m.state || '' = 'active'
+        RETURNING {DELETED_COLUMNS}
+    """)
+
+    WITHDRAW = Statement("""
+        UPDATE mqlite_messages SET turn = 0
+         WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
+    """)
+
+    SCHEDULE = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'scheduled', visible_at = {TIME}, turn = -{TIME}
+         WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
+    """)
+
+    # Served by mqlite_messages_scheduled (queue, visible_at).
+    RELEASE_SCHEDULED = Statement("""
+        UPDATE mqlite_messages SET state = 'active', visible_at = least(visible_at, %(now)s)
+         WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                WHERE queue = %(queue)s AND state = 'scheduled'
+                                  AND turn = -visible_at
+                                  FOR NO KEY UPDATE SKIP LOCKED))
+    """)
+
+    # Served by mqlite_messages_locked (queue, locked_until). A message that was redriven while the
+    # queue had no such option gets a turn, so that its lease counts.
+    NOTE_KEYS_IN_FLIGHT = Statement(f"""
+        WITH counted AS (
+            UPDATE mqlite_messages SET turn = 0
+             WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                    WHERE queue = %(queue)s AND state = 'locked'
+                                      AND limit_key IS NOT NULL AND turn IS NULL
+                                      FOR NO KEY UPDATE SKIP LOCKED)))
+        SELECT mqlite_note_key(queue, {OWN_KEY}) FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
+    """)
+
+    # With `key = ANY (…)`, the planner may read all rows of the queue.
+    BUCKETS = Statement("""
+        SELECT name, d.data_sha256
+          FROM unnest(%(names)s::text[]) AS name
+         CROSS JOIN LATERAL (SELECT data_sha256, expires_at FROM mqlite_dedup
+                              WHERE queue = %(queue)s AND key = name OFFSET 0) AS d
+         WHERE d.expires_at > %(now)s
+    """)
+
+    WRITE_BUCKETS = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT %(queue)s, given ->> 0, given ->> 1, 0, (given ->> 2)::bigint
+          FROM json_array_elements(%(rows)s::json) AS given
+        ON CONFLICT (queue, key) DO UPDATE
+           SET data_sha256 = excluded.data_sha256, expires_at = excluded.expires_at
+    """)

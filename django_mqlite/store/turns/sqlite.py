@@ -1,0 +1,187 @@
+"""Turns: the order of claims in a queue that is fair or has limits per key."""
+
+import json
+from collections.abc import Iterator
+
+from ..base.rows import Candidate
+from ..base.rules import IS_LARGE
+from ..base.sqlite import MESSAGE_COLUMNS, SQLite
+from ..base.statement import Statement
+from ..claim.sqlite import DELETED_COLUMNS, IS_OPEN, LOCK
+from . import common
+from .common import FRONT, IN_KEY_INDEX, IS_ADMITTED, IS_NOTE, KEY, LEASES_OF_KEY, NOTES_PER_PASS
+
+MAX_ADMITTED = 64
+"""The most admitted messages of a key, so that admitting one more has a bounded cost."""
+
+NOTED_KEY = "substr(mqlite_dedup.key, 6)"
+
+OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
+                 WHERE m.queue = %(queue)s AND {KEY.format("m.")} = {{}} AND {IN_KEY_INDEX}"""
+OF_NOTED_KEY = OF_KEY.format(NOTED_KEY)
+
+# For statements that compare `turn`. The planner might take IS NOT NULL as their range instead.
+OF_GIVEN_KEY = OF_KEY.format("given.value").replace("m.turn IS NOT NULL AND ", "")
+
+# The number of messages that a key may have admitted. With a rate it is one, because each of them
+# would be scheduled again for every token.
+ROOM = f"""max(0, min(
+           CASE WHEN {NOTED_KEY} LIKE 'key:%%' AND key_rate_count > 0
+                THEN NOT EXISTS (SELECT 1 FROM {OF_NOTED_KEY} AND m.state || '' = 'scheduled'
+                                    AND m.turn < 0 AND m.turn = -m.visible_at)
+                WHEN fair THEN min(%(per_key)s, {MAX_ADMITTED})
+                ELSE {MAX_ADMITTED} END,
+           CASE WHEN {NOTED_KEY} LIKE 'key:%%' AND max_in_flight_per_key > 0
+                THEN max_in_flight_per_key
+                     - (SELECT count(*) FROM {OF_NOTED_KEY} AND m.state || '' = 'locked')
+                ELSE {MAX_ADMITTED} END))"""
+
+RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
+"""The messages as arrays that sort in the order of admission."""
+
+E_IS_ADMITTED = IS_ADMITTED.replace("m.", "e.")
+
+IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_OPEN}"
+
+
+class Turns(SQLite, common.Turns):
+    TAKE_NOTES = Statement(f"""
+        DELETE FROM mqlite_dedup
+         WHERE queue = %(queue)s
+           AND key IN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_NOTE}
+                        LIMIT %(limit)s)
+        RETURNING {NOTED_KEY}, (SELECT {ROOM} FROM mqlite_queues WHERE name = %(queue)s)
+    """)
+
+    # Served by mqlite_messages_key. The admitted messages are two ranges, because `turn <> 0` would
+    # read the waiting ones between them.
+    FIRST_OF_KEYS = Statement(f"""
+        SELECT value,
+               (SELECT {RANKS} FROM {OF_GIVEN_KEY} AND m.state || '' = 'active' AND m.turn < 0),
+               (SELECT {RANKS} FROM {OF_GIVEN_KEY} AND m.state || '' = 'active' AND m.turn > 0),
+               (SELECT {RANKS}
+                  FROM (SELECT priority, turn, id FROM {OF_GIVEN_KEY}
+                           AND m.state || '' = 'active' AND m.turn = 0
+                         ORDER BY priority DESC, id LIMIT %(limit)s))
+          FROM json_each(%(keys)s) AS given
+    """)
+
+    NEXT_TURN = Statement("""
+        UPDATE mqlite_queues SET last_turn = last_turn + 1 WHERE name = %(queue)s
+        RETURNING last_turn
+    """)
+
+    SWITCH_TURNS = Statement("""
+        UPDATE mqlite_messages NOT INDEXED SET turn = iif(turn = 0, %(turn)s, 0)
+         WHERE id IN (SELECT value FROM json_each(%(ids)s))
+    """)
+
+    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS, per_key: int = 1) -> int:
+        notes = self.TAKE_NOTES.all(self.connection, queue=queue, limit=limit, per_key=per_key)
+        if not (rooms := dict(notes)):
+            return 0
+        rows = self.FIRST_OF_KEYS.all(
+            self.connection, queue=queue, keys=self.array(rooms), limit=max(rooms.values())
+        )
+        if ids := [id for key, *first in rows for id in _misplaced(rooms[key], first)]:
+            turn = self.NEXT_TURN.value(self.connection, queue=queue)
+            self.SWITCH_TURNS.run(self.connection, ids=self.array(ids), turn=turn)
+        return len(rooms)
+
+    def admit_own(self, queue: str) -> None:
+        self.admit(queue)
+
+    # Served by mqlite_messages_admitted (queue, priority DESC, turn, id).
+    CANDIDATES = Statement(f"""
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, {IS_LARGE}
+          FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
+         WHERE e.queue = %(queue)s AND {E_IS_ADMITTED}
+           AND (e.expires_at = 0 OR e.expires_at > %(now)s)
+         ORDER BY e.priority DESC, e.turn, e.id
+         LIMIT %(limit)s
+    """)
+
+    def next_turns(
+        self, queue: str, *, now: int, limit: int, per_key: int
+    ) -> tuple[int, list[Candidate]]:
+        notes = self.admit(queue, per_key=per_key)
+        rows = self.CANDIDATES.all(self.connection, queue=queue, now=now, limit=limit)
+        return notes, list(map(Candidate._make, rows))
+
+    # Setting `state` fires the trigger that notes the key. typeof() does not read past the body.
+    ADOPT = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED SET turn = 0, state = state
+         WHERE id IN ({FRONT}) AND typeof(turn) = 'null'
+    """)
+
+    DEFERRED_CANDIDATES = Statement(f"""
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+          FROM json_each(%(ids)s) AS requested
+         CROSS JOIN mqlite_messages AS e NOT INDEXED ON e.id = requested.value
+         WHERE e.queue = %(queue)s AND e.state = 'deferred' AND e.blocked = 0
+           AND (e.expires_at = 0 OR e.expires_at > %(now)s)
+    """)
+
+    LOCK_CHOSEN = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           {LOCK}, turn = 0
+         WHERE {IS_CHOSEN} AND state IN ('active', 'deferred')
+        RETURNING {MESSAGE_COLUMNS}
+    """)
+
+    DELETE_CHOSEN = Statement(f"""
+        DELETE FROM mqlite_messages NOT INDEXED
+         WHERE {IS_CHOSEN} AND state = 'active'
+        RETURNING {DELETED_COLUMNS}
+    """)
+
+    WITHDRAW = Statement("""
+        UPDATE mqlite_messages NOT INDEXED SET turn = 0
+         WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND state = 'active'
+    """)
+
+    SCHEDULE = Statement("""
+        UPDATE mqlite_messages NOT INDEXED
+           SET state = 'scheduled', visible_at = at, turn = -at
+          FROM (SELECT m.id AS withdrawn, given.value AS at
+                  FROM json_each(%(times)s) AS given
+                 CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = CAST(given.key AS INTEGER))
+         WHERE id = withdrawn AND state = 'active'
+    """)
+
+    # Served by mqlite_messages_scheduled (queue, visible_at).
+    RELEASE_SCHEDULED = Statement("""
+        UPDATE mqlite_messages SET state = 'active', visible_at = min(visible_at, %(now)s)
+         WHERE queue = %(queue)s AND state = 'scheduled' AND +turn = -visible_at
+    """)
+
+    # Served by mqlite_messages_locked. Setting `state` fires the trigger that notes the key. A
+    # message that was redriven while the queue had no such option gets a turn, so that it counts.
+    NOTE_KEYS_IN_FLIGHT = Statement("""
+        UPDATE mqlite_messages SET state = state, turn = 0
+         WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
+    """)
+
+    BUCKETS = Statement("""
+        SELECT d.key, d.data_sha256
+          FROM json_each(%(names)s) AS requested
+         CROSS JOIN mqlite_dedup AS d ON d.queue = %(queue)s AND d.key = requested.value
+         WHERE d.expires_at + 0 > %(now)s
+    """)
+
+    WRITE_BUCKETS = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT %(queue)s, json_extract(value, '$[0]'), json_extract(value, '$[1]'), 0,
+               json_extract(value, '$[2]')
+          FROM json_each(%(rows)s) WHERE true
+        ON CONFLICT (queue, key) DO UPDATE
+           SET data_sha256 = excluded.data_sha256, expires_at = excluded.expires_at
+    """)
+
+
+def _misplaced(room: int, first: list[str]) -> Iterator[int]:
+    """Yield the waiting messages among a key's first `room`, and the admitted ones after them."""
+    ranks = sorted(rank for part in first if part != "[]" for rank in json.loads(part))
+    for place, (_, is_waiting, _, id) in enumerate(ranks):
+        if (place < room) == is_waiting:
+            yield id

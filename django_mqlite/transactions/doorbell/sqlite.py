@@ -1,0 +1,106 @@
+"""The doorbell of a SQLite database: a file beside it, touched after each commit.
+
+Never the database file itself: closing any descriptor of it would drop the process's locks. The
+doorbell exists only if a process that waits has created it.
+"""
+
+import contextlib
+import math
+import os
+import time
+from functools import lru_cache
+from pathlib import Path
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...sqlite3.paths import file_of
+from ...utils.platforms import system
+
+SLOW_POLL = 0.25
+FAST_POLL = 0.02
+"""Seconds between two queries for commits that were not noticed: with and without a doorbell."""
+
+
+def database_path(connection: BaseDatabaseWrapper) -> Path | None:
+    """Return the path of the database, or None if it is not a file."""
+    return _path(str(connection.settings_dict["NAME"]))
+
+
+# Cached, because parsing a path costs more than touching the doorbell, and because a relative path
+# must keep its meaning when the process changes its directory.
+_path = lru_cache(maxsize=16)(file_of)
+
+
+def sidecar(path: Path, suffix: str) -> Path:
+    """Return the path of a file beside the real database file, as SQLite names its own."""
+    real = path.resolve()
+    return real.with_name(f"{real.name}{suffix}")
+
+
+WORKERS, RESULTS = "-doorbell", "-results-doorbell"
+
+
+def doorbell_path(connection: BaseDatabaseWrapper, suffix: str = WORKERS) -> Path | None:
+    """Return the path of the database's doorbell, or None if the database is not a file."""
+    return _beside(str(connection.settings_dict["NAME"]), suffix)
+
+
+@lru_cache(maxsize=16)
+def _beside(name: str, suffix: str) -> Path | None:
+    path = _path(name)
+    return None if path is None else sidecar(path, suffix)
+
+
+def ring(connection: BaseDatabaseWrapper) -> None:
+    """Touch the doorbell, if there is one."""
+    path = doorbell_path(connection)
+    try:
+        if path is not None:
+            os.utime(path)
+    except OSError:
+        pass  # the file is missing or read-only; workers also poll
+
+
+MISSING_FOR = 1.0
+"""Seconds until a worker retries a results doorbell that it could not touch."""
+
+_missing_until: dict[str, float] = {}
+
+
+def is_awaited(connection: BaseDatabaseWrapper) -> bool:
+    """Return False if the doorbell of results, which the first waiter creates, was just missing."""
+    return time.monotonic() >= _missing_until.get(connection.alias, 0)
+
+
+def ring_results(connection: BaseDatabaseWrapper) -> None:
+    """Touch the doorbell of results, if there is one."""
+    try:
+        os.utime(doorbell_path(connection, RESULTS) or "")
+    except OSError:
+        _missing_until[connection.alias] = time.monotonic() + MISSING_FOR
+
+
+class FileDoorbell:
+    """A watch of doorbell files. Touching a file is cheap, so every enqueue rings."""
+
+    def __init__(self, *paths: Path) -> None:
+        watch = system.watch_files(*paths)
+        self.fileno, self.drain, self.close = watch.fileno, watch.drain, watch.close
+
+    def expect(self, *, messages: bool) -> float:
+        """Return infinity: a file watch is never muted, so the wait needs no limit."""
+        return math.inf
+
+
+def open_doorbell(connection: BaseDatabaseWrapper, *, results: bool = False) -> FileDoorbell | None:
+    """Return the doorbell; None without a file, without permission, or on Windows."""
+    suffixes = (WORKERS, RESULTS) if results else (WORKERS,)
+    paths = [path for suffix in suffixes if (path := doorbell_path(connection, suffix))]
+    if not paths:
+        return None
+    for path in paths:
+        with contextlib.suppress(OSError):  # a file of another user can still be watched
+            path.touch()
+    with contextlib.suppress(OSError):
+        return FileDoorbell(*paths)
+    return None

@@ -1,0 +1,113 @@
+"""Wake a loop, such as a worker's: on a commit, at another thread's request, or on a timeout."""
+
+import contextlib
+import selectors
+import socket
+import time
+
+from django.db import connections
+
+from ...libsql import is_libsql
+from .. import doorbell
+
+REOPEN_INTERVAL = 5.0
+"""Seconds between two attempts to open a doorbell that cannot be opened, or that has failed."""
+
+MAX_OPENING_SHARE = 0.02
+"""The share of the time that such attempts may take."""
+
+FIRST_REMOTE_POLL, SLOW_REMOTE_POLL = 0.1, 1.0
+"""Seconds between two polls of libSQL, which has no doorbell: after an event, and at most."""
+
+
+class Wakeup:
+    """Wait for a notification from this process or the doorbell of the database.
+
+    With `results`, the end of a task also ends the wait.
+    """
+
+    def __init__(self, using: str, *, results: bool = False) -> None:
+        self._using = using
+        self._results = results
+        self._backs_off = is_libsql(connections[using])
+        self._reader, self._writer = socket.socketpair()
+        self._reader.setblocking(False)
+        self._writer.setblocking(False)
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(self._reader, selectors.EVENT_READ)
+        self._notified = False
+        self._doorbell: doorbell.Doorbell | None = None
+        self._reopen_at = 0.0
+        self.poll_interval = doorbell.poll_interval(using, None)
+        """Maximum seconds until a commit is noticed."""
+        self._open_doorbell()
+
+    def notify(self) -> None:
+        """Wake the loop, from any thread. Publish the change before calling this."""
+        if self._notified:
+            return  # one notification is enough for handlers that finish at the same time
+        self._notified = True
+        with contextlib.suppress(OSError):  # closed already
+            self._writer.send(b"!")
+
+    def wait(self, seconds: float, *, for_messages: bool = True) -> bool:
+        """Wait for an event, at most this many seconds; return whether there was one.
+
+        If `for_messages` is false, enqueues need not ring the doorbell.
+        """
+        if self._doorbell is None and time.monotonic() >= self._reopen_at:
+            self._open_doorbell()
+        if self._doorbell is not None:
+            try:
+                seconds = min(seconds, self._doorbell.expect(messages=for_messages))
+            except OSError:
+                self._drop_doorbell()
+                seconds = 0
+        events = self._selector.select(seconds)
+        for key, _ in events:
+            if key.fileobj is self._reader:
+                with contextlib.suppress(BlockingIOError):
+                    self._reader.recv(4096)
+            else:
+                self._drain_doorbell()
+        self._notified = False  # before the caller reads, so that later changes notify again
+        if self._backs_off:
+            longer = min(self.poll_interval + seconds / 2, SLOW_REMOTE_POLL)
+            self.poll_interval = FIRST_REMOTE_POLL if events else longer
+        return bool(events)
+
+    def close(self) -> None:
+        """Close the descriptors."""
+        self._close_doorbell()
+        self._selector.close()
+        self._reader.close()
+        self._writer.close()
+
+    def _open_doorbell(self) -> None:
+        started = time.monotonic()
+        open_doorbell = doorbell.open_results_doorbell if self._results else doorbell.open_doorbell
+        self._doorbell = open_doorbell(self._using)
+        # The worker claims nothing while it waits for an address that does not answer.
+        took = time.monotonic() - started
+        self._reopen_at = started + max(REOPEN_INTERVAL, took / MAX_OPENING_SHARE)
+        if self._doorbell is not None:
+            self._selector.register(self._doorbell, selectors.EVENT_READ)
+            self.poll_interval = doorbell.poll_interval(self._using, self._doorbell)
+
+    def _drain_doorbell(self) -> None:
+        if self._doorbell is not None:
+            try:
+                self._doorbell.drain()
+            except OSError:
+                self._drop_doorbell()
+
+    def _drop_doorbell(self) -> None:
+        """Poll instead, because the database server has closed the connection."""
+        self._close_doorbell()
+        self.poll_interval = doorbell.poll_interval(self._using, None)
+
+    def _close_doorbell(self) -> None:
+        if self._doorbell is not None:
+            self._selector.unregister(self._doorbell)
+            self._doorbell.close()
+            self._doorbell = None

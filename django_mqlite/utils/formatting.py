@@ -1,0 +1,187 @@
+"""Format states, times and durations for people, in the active language and time zone."""
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from django.utils.timezone import localtime
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from ..limits import Bucket, KeyLimits, QueueLimits
+from ..message import CELERY_RETRY, LAST_VISIBLE_AT
+from ..timing import EPOCH, epoch_ms, moment
+from ..types import State
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+STATES = {
+    State.ACTIVE: gettext_lazy("ready"),
+    State.LOCKED: gettext_lazy("running"),
+    State.SCHEDULED: gettext_lazy("scheduled"),
+    State.DEFERRED: gettext_lazy("waiting"),
+    State.COMPLETED: gettext_lazy("completed"),
+    State.DEAD_LETTERED: gettext_lazy("dead-lettered"),
+}
+
+SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
+
+BIDI_CONTROLS = re.compile("[\u202a-\u202e\u2066-\u2069]")
+BIDI_MARKS = re.compile("[\u061c\u200e\u200f]")
+RIGHT_TO_LEFT = re.compile("[\u05d0-\u05f2\u0620-\u08ff\ufb1d-\ufdff\ufe70-\ufefc]")
+
+
+def state_label(state: str) -> str:
+    """Return the label of a state; return an unknown value unchanged."""
+    return str(STATES[State(state)]) if state in STATES else state
+
+
+def is_retrying(message: "Message") -> bool:
+    """Return whether the message waits for a retry. Celery's retry() sends a new message."""
+    is_scheduled = message.state == State.SCHEDULED
+    return is_scheduled and (message.delivery_count > 0 or message.reply_to == CELERY_RETRY)
+
+
+def listed_state_label(message: "Message") -> str:
+    """Return the state for a list, or that the message waits for a retry or behind another one."""
+    if is_retrying(message):
+        return _("retrying")
+    if message.state == State.ACTIVE and message.blocked:
+        return _("blocked")
+    if message.run_wait and not message.run_wait.is_sleep:
+        return state_label(State.DEFERRED)
+    return state_label(message.state)
+
+
+def is_debounced(message: "Message") -> bool:
+    """Return whether the message waits for the end of a burst, so that a repeat replaces it."""
+    return bool(message.state == State.SCHEDULED and message.debounce_until and message.unique_key)
+
+
+def debounce_limit(message: "Message") -> datetime | None:
+    """Return the time until which repeats can postpone a debounced message; None for no limit."""
+    until = message.debounce_until
+    return until if until and epoch_ms(until) < LAST_VISIBLE_AT else None
+
+
+def format_duration(ms: int, *, units: int = 2) -> str:
+    """Return a duration in up to `units` units, rounded down: 14 s, 3 min 20 s, 5 h, 12 d 3 h."""
+    ms = abs(ms)
+    if ms < MINUTE:
+        return _("%(count)s s") % {"count": f"{ms / SECOND:.3g}"}
+    parts = (
+        (ms // DAY, _("%(count)s d")),
+        (ms % DAY // HOUR, _("%(count)s h")),
+        (ms % HOUR // MINUTE, _("%(count)s min")),
+        (ms % MINUTE // SECOND, _("%(count)s s")),
+    )
+    first = next(index for index, (count, _unit) in enumerate(parts) if count)
+    return " ".join(
+        unit % {"count": count} for count, unit in parts[first : first + units] if count
+    )
+
+
+def format_precise_duration(ms: int) -> str:
+    """Return a duration, in milliseconds if it is below a second."""
+    return _("%(count)s ms") % {"count": ms} if ms < SECOND else format_duration(ms)
+
+
+def format_share(share: float) -> str:
+    """Return a share from 0 to 1 as a percentage, which is not rounded to 0 % or 100 %."""
+    if 0 < share * 100 < 1:
+        return "<1 %"
+    return f"{min(round(share * 100), 99) if share < 1 else 100} %"
+
+
+def format_time(ms: int, *, now: int) -> str:
+    """Return a time such as 12:30:05 (in 14 s), with the date if it is not today."""
+    at, today = localtime(moment(ms) or EPOCH), localtime(moment(now) or EPOCH).date()
+    text = f"{at:%H:%M:%S}" if at.date() == today else f"{at:%Y-%m-%d %H:%M:%S}"
+    template = _("%(time)s (in %(length)s)") if ms > now else _("%(time)s (%(length)s ago)")
+    return template % {"time": text, "length": format_duration(ms - now)}
+
+
+def format_limits(limits: QueueLimits, *, now: int) -> list[str]:
+    """Return a text for each limit of the queue: its use, or when there is room again."""
+    texts = [format_in_flight(limits)] if limits.max_in_flight else []
+    return texts if limits.bucket is None else [*texts, format_rate(limits.bucket, now=now)]
+
+
+def format_key_limits(
+    keys: KeyLimits | None, held: int, number: Callable[[int], str] = str
+) -> list[str]:
+    """Return a text for each option about keys, and one for the messages that they hold back."""
+    if keys is None:
+        return []
+    maximum = keys.max_in_flight
+    texts = (
+        maximum and _("up to %(count)s in flight per key") % {"count": number(maximum)},
+        keys.rate and _("%(rate)s per key") % {"rate": keys.rate},
+        keys.fair and _("fair"),
+        held and _("%(count)s held back by keys") % {"count": number(held)},
+    )
+    return [text for text in texts if text]
+
+
+def format_in_flight(limits: QueueLimits) -> str:
+    """Return how many leases are held, such as `2 of 3 in flight`."""
+    counts = {"in_flight": limits.in_flight, "maximum": limits.max_in_flight}
+    return _("%(in_flight)d of %(maximum)d in flight") % counts
+
+
+def format_rate(bucket: Bucket, *, now: int) -> str:
+    """Return the tokens of a rate, such as `rate 100/min: 7 of 100 tokens`."""
+    rate = bucket.rate
+    if bucket.tokens or bucket.next_token_at is None:
+        text = _("rate %(rate)s: %(tokens)d of %(count)d tokens")
+        return text % {"rate": rate, "tokens": bucket.tokens, "count": rate.count}
+    time = format_duration(bucket.next_token_at - now)
+    return _("rate %(rate)s: next token in %(time)s") % {"rate": rate, "time": time}
+
+
+def short_error(error_class: str | None, message: str | None) -> str | None:
+    """Return an error in one line, such as `KeyError: 'id'`; None if there is none."""
+    return ": ".join(filter(None, (error_class, message))) or None
+
+
+def format_progress(progress: object) -> str | None:
+    """Return the progress of a message, such as `40 %, page 12 of 30`; None if there is none."""
+    if not isinstance(progress, dict):
+        return None if progress is None else str(progress)
+    fraction, text = progress.get("fraction"), progress.get("text")
+    is_number = isinstance(fraction, int | float) and 0 <= fraction <= 1
+    percent = f"{fraction:.0%}".replace("%", " %") if is_number else None
+    return ", ".join(filter(None, (percent, str(text) if text else None))) or None
+
+
+def escape_bidi(text: str) -> str:
+    """Escape the invisible characters that reorder the text after them, such as U+202E.
+
+    Right-to-left text keeps its marks, which it needs and which do no more than its letters do.
+    """
+    if not RIGHT_TO_LEFT.search(text):
+        text = BIDI_MARKS.sub(_escaped, text)
+    return BIDI_CONTROLS.sub(_escaped, text)
+
+
+def _escaped(match: re.Match[str]) -> str:
+    return ascii(match[0])[1:-1]
+
+
+def printable(text: str) -> str:
+    """Return the text on one line, with its control characters escaped.
+
+    What a message contains must not control a terminal, and must not look like another log line.
+    """
+    if text.isprintable():
+        return text
+    return "".join(
+        character if character.isprintable() else ascii(character)[1:-1] for character in text
+    )
+
+
+def queue_labels(queues: Iterable[str], threads: Mapping[str, int]) -> list[str]:
+    """Return the queues as `--queues` spells them: `mail:2` has two threads of its own."""
+    return [f"{queue}:{threads[queue]}" if queue in threads else queue for queue in queues]

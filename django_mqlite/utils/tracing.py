@@ -1,0 +1,228 @@
+"""Traces with OpenTelemetry, if its API is installed: the extra [otel].
+
+An enqueue is a span, whose trace context is stored in the message's properties in the format of the
+W3C. A delivery is a span of its own trace, linked to that context, because it may run much later
+and several times. Names and attributes follow the semantic conventions for messaging.
+
+`messaging.system` is `django_mqlite`, `messaging.message.id` is the sequence number, and
+`messaging.message.conversation_id` is the correlation id. Deliveries add
+`django_mqlite.message_id`, `django_mqlite.subject` and `django_mqlite.delivery_count`. A failed
+delivery records its exception and `error.type`; raising Retry does not count as a failure.
+
+The span of an enqueue ends when the call returns, not when the caller's transaction commits.
+Without a tracer provider, nothing is stored outside a trace.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import cache, lru_cache, wraps
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+
+from ..exceptions import Retry
+from ..message import MAX_PROPERTIES
+from ..types import NewMessage
+from .foreign_code import call_guarded, get_logger, run_guarded, safe_repr
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import Span, SpanContext, Tracer
+
+    from ..models import Message
+
+logger = get_logger("django_mqlite")
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+Finish = Callable[[BaseException | None], None]
+
+
+@cache
+def _api() -> Any:
+    """Return OpenTelemetry's modules that are used here; None if they are not installed."""
+    try:
+        from opentelemetry import context, trace  # noqa: PLC0415 - an extra
+        from opentelemetry.trace.propagation import tracecontext  # noqa: PLC0415
+    except ImportError:
+        return None
+    run_guarded(trace.get_tracer_provider)  # loads a provider that the environment names
+    return trace, context, tracecontext.TraceContextTextMapPropagator()
+
+
+def has_provider() -> bool:
+    """Return whether spans are recorded: many projects have the API only as a dependency."""
+    if (api := _api()) is None:
+        return False
+    # get_tracer_provider() is slow without a provider, because it searches the environment.
+    return getattr(api[0], "_TRACER_PROVIDER", True) is not None
+
+
+def _tracer() -> "Tracer":
+    trace, *_ = _api()
+    tracer: Tracer = trace.get_tracer("django_mqlite")
+    return tracer
+
+
+def with_trace(message: NewMessage, carrier: Mapping[str, str]) -> NewMessage:
+    """Return the message with the result of current_trace() in its properties.
+
+    A `traceparent` that the caller has passed is kept, and nothing is added beyond the limit.
+    """
+    return message._replace(properties=_with_carrier(message.properties, *carrier.items()))
+
+
+@lru_cache(maxsize=16)  # the messages of a batch share their properties
+def _with_carrier(text: str | None, *carrier: tuple[str, str]) -> str | None:
+    properties = json.loads(text or "{}")
+    if "traceparent" in properties:
+        return text
+    encoded = json.dumps(properties | dict(carrier), ensure_ascii=False)
+    return text if len(encoded.encode()) > MAX_PROPERTIES else encoded
+
+
+def current_trace() -> dict[str, str]:
+    """Return `traceparent`, and `tracestate` if there is one; {} outside a trace."""
+    return call_guarded(_inject, lambda error: {}) if _api() else {}
+
+
+@contextmanager
+def within_trace(carrier: Mapping[str, str]) -> Iterator[None]:
+    """Run the block in the trace of a request that has these headers, if it has one."""
+    if _api() is None:
+        yield
+        return
+    _, context, propagator = _api()
+    token = context.attach(call_guarded(lambda: propagator.extract(carrier), _no_context))
+    try:
+        yield
+    finally:
+        context.detach(token)
+
+
+def _no_context(error: BaseException) -> Any:
+    _, context, _ = _api()
+    return context.Context()
+
+
+def traced(verb: Callable[P, R]) -> Callable[P, R]:
+    """Run a verb that enqueues or publishes in a span for its queue or topic."""
+
+    @wraps(verb)
+    def call(*args: P.args, **kwargs: P.kwargs) -> R:
+        if not has_provider():
+            return verb(*args, **kwargs)
+        destination = args[1] if len(args) > 1 else kwargs.get("queue", kwargs.get("topic"))
+        span = call_guarded(lambda: _start_send(verb.__name__, destination), lambda error: None)
+        if span is None:
+            return verb(*args, **kwargs)
+        with _current(span) as finish:
+            try:
+                result = verb(*args, **kwargs)
+            except BaseException as error:
+                finish(error)
+                raise
+            run_guarded(lambda: _record_message(span, result))
+        return result
+
+    return call
+
+
+def _start_send(operation: str, destination: object) -> "Span":
+    trace, *_ = _api()
+    name = destination if isinstance(destination, str) else safe_repr(destination)
+    attributes = {
+        "messaging.system": "django_mqlite",
+        "messaging.operation.name": operation,
+        "messaging.operation.type": "send",
+        "messaging.destination.name": name,
+    }
+    return _tracer().start_span(
+        f"{operation} {name}", kind=trace.SpanKind.PRODUCER, attributes=attributes
+    )
+
+
+def _record_message(span: "Span", result: Any) -> None:
+    """Record the id of a message, or the number of many."""
+    if isinstance(result, list):
+        span.set_attribute("messaging.batch.message_count", len(result))
+    else:
+        span.set_attribute("messaging.message.id", str(result.pk))
+
+
+def _inject() -> dict[str, str]:
+    _, context, propagator = _api()
+    carrier: dict[str, str] = {}
+    if context.get_current():
+        propagator.inject(carrier)
+    return carrier
+
+
+_NO_SPAN: AbstractContextManager[Finish] = nullcontext(lambda error: None)
+
+
+def delivery_span(message: "Message") -> AbstractContextManager[Finish]:
+    """Run the block in a span for a delivery; yield the function that records its error."""
+    span = call_guarded(lambda: _start(message), lambda error: None) if has_provider() else None
+    return _NO_SPAN if span is None else _current(span)
+
+
+@contextmanager
+def _current(span: "Span") -> Iterator[Finish]:
+    """Run the block in the span and end it; yield the function that records an error."""
+    trace, *_ = _api()
+    with trace.use_span(span, record_exception=False, set_status_on_exception=False):
+        try:
+            yield lambda error: run_guarded(lambda: _record(span, error))
+        finally:
+            run_guarded(span.end)
+
+
+def _start(message: "Message") -> "Span":
+    trace, context, _ = _api()
+    origin = _origin(message.properties)
+    return _tracer().start_span(
+        f"process {message.queue}",
+        context=context.Context(),
+        kind=trace.SpanKind.CONSUMER,
+        links=[trace.Link(origin)] if origin is not None else [],
+        attributes=_attributes(message),
+    )
+
+
+def _origin(properties: object) -> "SpanContext | None":
+    """Return the context in which the message was enqueued; None if it has none that is valid."""
+    if not isinstance(properties, Mapping):
+        return None
+    carrier = {key: properties.get(key) for key in ("traceparent", "tracestate")}
+    trace, context, propagator = _api()
+    texts = {key: value for key, value in carrier.items() if isinstance(value, str)}
+    extracted = propagator.extract(texts, context=context.Context())
+    origin = trace.get_current_span(extracted).get_span_context()
+    return origin if origin.is_valid else None
+
+
+def _attributes(message: "Message") -> dict[str, str | int]:
+    attributes: dict[str, str | int | None] = {
+        "messaging.system": "django_mqlite",
+        "messaging.operation.name": "process",
+        "messaging.operation.type": "process",
+        "messaging.destination.name": message.queue,
+        "messaging.message.id": str(message.pk),
+        "messaging.message.conversation_id": message.correlation_id,
+        "messaging.message.body.size": len(message.body),
+        "django_mqlite.message_id": message.message_id,
+        "django_mqlite.delivery_count": message.delivery_count,
+        "django_mqlite.subject": message.subject,
+    }
+    return {name: value for name, value in attributes.items() if value is not None}
+
+
+def _record(span: "Span", error: BaseException | None) -> None:
+    """Record the error of the delivery; a retry that the handler requested is none."""
+    if error is None or isinstance(error, Retry):
+        return
+    trace, *_ = _api()
+    kind = type(error)
+    span.record_exception(error)
+    span.set_attribute("error.type", f"{kind.__module__}.{kind.__qualname__}")
+    span.set_status(trace.Status(trace.StatusCode.ERROR))

@@ -1,0 +1,282 @@
+"""The state of one delivery of a message: its lease, its phase, its deadline and its progress."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import datetime
+from enum import Enum, auto
+from threading import RLock, get_ident
+from typing import Any
+
+from ...timing import monotonic_ms
+from ...types import WORKER_TOKEN
+
+SLOW_QUERY_MS = 100
+"""Quicker queries of the package count towards a timeout, so that a loop of them still ends."""
+
+TIMED_OUT = "ran longer than its timeout"
+"""The text that distinguishes an exceeded timeout from a TimeoutError of the project's code."""
+
+WIND_DOWN_MS = 30_000
+"""The time, plus the timeout, for code that runs after a handler, such as middleware."""
+
+
+class Phase(Enum):
+    CLAIMED = auto()
+    RUNNING = auto()
+    """The project's code is running."""
+    FINISHED = auto()
+    """The project's code has returned or raised."""
+    SETTLED = auto()
+    """The package has committed the outcome in the handler's thread, so nothing can undo it."""
+
+
+class Delivery:
+    """One delivery, from its claim until it is settled. It is `message.delivery`.
+
+    The defaults are class attributes, because each claimed message creates an instance.
+    """
+
+    phase = Phase.CLAIMED
+
+    is_lost = False
+    """True once the worker knows that the outcome will be ignored. The code may still run."""
+
+    is_loss_logged = False
+    """True once the end of the lease has been logged, so that the failed settle is not."""
+
+    is_cut_short = False
+    """True if the code may return with work left: it has seen `is_lost`, or lost a subprocess."""
+
+    is_worker_stopping = False
+    """True once the worker is shutting down. A workflow then stops before its next step."""
+
+    in_flight_limited = False
+    """True if the message counts towards a limit on leases, so that a settle wakes workers."""
+
+    is_handed_over = False
+    """True if the statement that stored the message has also claimed it."""
+
+    queued_ms = 0
+    """The time for which a prefetched message has waited for its slot."""
+
+    read_error: BaseException | None = None
+    """The error that the project's `from_db()` or a receiver raised when a worker read the row."""
+
+    handler: Any = None
+    """The handler, once it has been looked up for this delivery."""
+
+    task: Any = None
+    """The task that this lookup has imported, or the error of the import."""
+
+    batch: Any = None
+    """The batch of which the task is a member or the callback."""
+
+    encode_result: Callable[..., str] | None = None
+    """A replacement for `encoded_value()`, for a task whose return value must not fail it."""
+
+    progress_at = 0
+    """The time of the last write by set_progress(), in epoch milliseconds."""
+
+    newest_progress: tuple[float, str] | None = None
+    """The arguments of the last call of set_progress(), which may not be written yet."""
+
+    written_progress: tuple[float, str] | None = None
+
+    postponed_ms: int | None = None
+    """The delay of an uncounted retry, if this code could not start the delivery."""
+
+    is_suspended = False
+    """True if the delivery ended because it has to wait: neither a success nor a failure."""
+
+    retry_error = ""
+    """The class of the exception for which a Celery task has called retry(), if it gave one."""
+    has_retry = False
+    """True if another message retries the task, so that completing this one is no success."""
+
+    on_completed: Callable[[Sequence[Any]], object] | None = None
+    """A callback for the committed completion, which runs in the process that ran the handler.
+
+    One call may cover several messages."""
+
+    follow_up: Callable[[Sequence[Any]], object] | None = None
+    """The same for the package's own work: a function that runs in the process that settles."""
+
+    commit_in_batch: Callable[[Any], bool] | None = None
+    """Add a completion to the worker's next batch, wait, and return whether it was committed."""
+
+    sync_thread: int | None = None
+    """The id of the thread that runs the delivery's calls of sync_to_async()."""
+
+    thread: int | None = None
+    """The id of the thread that runs the handler; None for a coroutine."""
+
+    coroutine: Any = None
+    """The outermost coroutine of an async handler's task, while that runs."""
+
+    cancel: Callable[[BaseException], None] | None = None
+    """Cancel an async handler, with the error of its delivery. Any thread may call it."""
+
+    activity: Any = None
+    """The queries and subprocesses of the project's code, while they can be interrupted."""
+
+    interruption: type[BaseException] | None = None
+    """An exception that is due in that thread."""
+
+    is_interrupted = False
+    """True once an exception that ends the code has been requested."""
+
+    has_ended = False
+    """True once the delivery has left its thread or the event loop."""
+
+    timeout_ms: int | None = None
+
+    soft_limit: tuple[int, type[BaseException]] | None = None
+    """A time before the timeout, in milliseconds, and the exception that the code receives then."""
+
+    raises_at_timeout = False
+    """True if the timeout raises an exception in any thread, not only in the main thread."""
+
+    on_deadline: "Callable[[Delivery], None] | None" = None
+    """A callback for each change of `deadline`, once the delivery has a time limit."""
+
+    has_limit = False
+    """True once the delivery has had a timeout or a soft limit."""
+
+    own_queries = 0
+    """The number of open querying() blocks."""
+
+    _started_at = 0
+    _stopped_at: int | None = 0
+
+    def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
+        self.token = token
+        """The lock token; None for a message that was only read."""
+        self.claimed_at = claimed_at
+        self.clock = monotonic_ms
+        self.guard = RLock()
+        """Held to interrupt the project's code, so that this cannot hit the code after it."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Keep only the lease in a copy, for example one for a subprocess."""
+        return Delivery, (self.token, self.claimed_at)
+
+    @property
+    def is_in_worker(self) -> bool:
+        """True if a worker has claimed the message, and so renews its lease."""
+        return self.token is not None and self.token.startswith(WORKER_TOKEN)
+
+    @property
+    def is_settled(self) -> bool:
+        return self.phase is Phase.SETTLED
+
+    @property
+    def is_interruptible(self) -> bool:
+        """True while the project's code runs, rather than the package's."""
+        return self.phase is Phase.RUNNING and not self.own_queries
+
+    @property
+    def elapsed_ms(self) -> int:
+        """The time that the project's code has used."""
+        stopped_at = self._stopped_at
+        return (self.clock() if stopped_at is None else stopped_at) - self._started_at
+
+    @property
+    def is_overdue(self) -> bool:
+        return self.timeout_ms is not None and self.elapsed_ms > self.timeout_ms
+
+    @property
+    def deadline(self) -> int | None:
+        """The time on `clock` at which the timeout expires; None while it does not apply."""
+        is_stopped, timeout_ms = self._stopped_at is not None, self.timeout_ms
+        return None if is_stopped or timeout_ms is None else self._started_at + timeout_ms
+
+    def start(self, timeout_ms: int | None) -> None:
+        """Start the timeout, or restart it unless it has expired."""
+        self.phase = Phase.RUNNING
+        if not self.is_overdue:
+            self._started_at, self.timeout_ms = self.clock(), timeout_ms
+        if timeout_ms is not None or self.soft_limit is not None:
+            self.has_limit = True
+        self._set_stopped_at(None)
+
+    def restart_timeout(self) -> None:
+        """Start the timeout over, even if it has expired, and withdraw a due interruption."""
+        with self.guard:
+            self._started_at = self.clock()
+            self.interruption, self.is_interrupted = None, False
+            self._set_stopped_at(None)
+
+    def reveal_loss(self) -> bool:
+        """Return `is_lost` to the project's code, which may then stop early."""
+        is_lost = self.is_lost
+        self.is_cut_short |= is_lost
+        return is_lost
+
+    def copy_deadline(self, deadline: int | None, timeout_ms: int | None) -> None:
+        """Follow the timeout of the child process that runs the handler."""
+        self.timeout_ms = None
+        if deadline is not None and timeout_ms is not None:
+            self._started_at, self._stopped_at = deadline - timeout_ms, None
+            self.timeout_ms = timeout_ms
+
+    def finish(self) -> None:
+        """Record the end of the handler. Unless it is overdue, later code gets a new deadline."""
+        with self.guard:  # an interruption that has been sent arrives here
+            if self.phase is Phase.RUNNING:
+                self.phase = Phase.FINISHED
+                if self.timeout_ms is not None and not self.is_overdue:
+                    self._started_at = self.clock() + WIND_DOWN_MS
+                    self._set_stopped_at(None)
+
+    def mark_settled(self, *, suspended: bool = False) -> None:
+        """Record that the outcome is committed, so that the timeout no longer applies."""
+        with self.guard:
+            self.phase, self.timeout_ms, self.is_suspended = Phase.SETTLED, None, suspended
+            self._set_stopped_at(self.clock())
+
+    def end(self) -> None:
+        """Record that nothing of the delivery runs any longer."""
+        with self.guard:
+            self.has_ended, self.timeout_ms, self.thread = True, None, None
+            self.coroutine = self.cancel = self.handler = self.task = None
+
+    @contextmanager
+    def querying(self) -> Iterator[None]:
+        """Run queries of the package: they are not interrupted, and their waits are not timed."""
+        with self.guard:
+            self.own_queries += 1
+            paused_at = self.clock() if self._stopped_at is None else None
+            if paused_at is not None:
+                self._set_stopped_at(paused_at)
+        try:
+            yield
+        finally:
+            with self.guard:
+                self.own_queries -= 1
+                if paused_at is not None:
+                    waited_ms = self.clock() - paused_at
+                    self._started_at += waited_ms if waited_ms >= SLOW_QUERY_MS else 0
+                    self._set_stopped_at(None)
+
+    def exclude_wait(self, seconds: float) -> None:
+        """Move the deadline by the time that the handler has waited for another writer."""
+        if self._stopped_at is None and not self.is_overdue:
+            self._started_at += round(seconds * 1_000)
+            self._set_stopped_at(None)
+
+    def raise_interruption(self) -> None:
+        """Raise the exception that is due in the calling thread, if there is one."""
+        with self.guard:
+            if self.interruption and self.is_interruptible and self.thread == get_ident():
+                error, self.interruption = self.interruption, None
+                raise error
+
+    def timeout_error(self) -> TimeoutError:
+        """Return the error with which the delivery fails if it is overdue."""
+        seconds = (self.timeout_ms or 0) / 1_000
+        return TimeoutError(f"the attempt {TIMED_OUT}, {seconds:g} s")
+
+    def _set_stopped_at(self, at: int | None) -> None:
+        self._stopped_at = at
+        if self.has_limit and self.on_deadline is not None:
+            self.on_deadline(self)

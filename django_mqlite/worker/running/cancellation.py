@@ -1,0 +1,179 @@
+"""The work that a delivery with a timeout has started, so that it can be stopped with it."""
+
+import asyncio
+import subprocess
+import time
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
+from functools import partial, wraps
+from multiprocessing.process import BaseProcess
+from threading import Lock, Thread
+from typing import Any, Self, TypeVar
+
+import psutil
+from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...transactions.own_connections import own_wrapper
+from ...verbs.delivery.state import Delivery
+from ..subprocesses import kill, with_descendants
+
+T = TypeVar("T")
+
+REPEAT_AFTER = 1.0
+"""Seconds between two interruptions of a call, which may start another query or subprocess."""
+
+CANCEL_METHODS = ("cancel_safe", "cancel", "interrupt")
+"""The methods with which psycopg, other drivers and SQLite cancel a query from another thread."""
+
+
+class Activity:
+    """The queries, subprocesses, asyncio tasks and calls in threads of one delivery."""
+
+    def __init__(self, delivery: Delivery) -> None:
+        self.delivery = delivery
+        self._guard = Lock()
+        self._calls: dict[object, Iterable[BaseDatabaseWrapper]] = {}
+        """For each synchronous call in progress, the database connections of its thread."""
+        self._processes: list[psutil.Process] = []
+        self._futures: set[asyncio.Future[Any] | Future[Any]] = set()
+        self.querying: BaseDatabaseWrapper | None = None
+        """The connection on which the thread waits for a query, inside raising_at_queries()."""
+
+    @contextmanager
+    def as_current(self) -> Iterator[Self]:
+        """Record the work that the block starts."""
+        earlier, self.delivery.activity = self.delivery.activity, self
+        token = current_activity.set(self)
+        try:
+            yield self
+        finally:
+            current_activity.reset(token)
+            self.delivery.activity = earlier
+
+    @contextmanager
+    def raising_at_queries(self) -> Iterator[None]:
+        """Raise a due exception instead of a query, or instead of the error of a cancelled one."""
+        with ExitStack() as wrappers:
+            for connection in connections.all():
+                wrappers.enter_context(connection.execute_wrapper(self._execute))
+            yield
+
+    @own_wrapper
+    def _execute(self, execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
+        if "SAVEPOINT" in str(sql):  # atomic() must be able to roll back
+            return execute(sql, params, many, context)
+        self.delivery.raise_interruption()
+        self.querying = context["connection"]
+        try:
+            return execute(sql, params, many, context)
+        except Error:
+            self.delivery.raise_interruption()
+            raise
+        finally:
+            with self.delivery.guard:  # so that a late cancellation cannot hit the next query
+                self.querying = None
+
+    def call(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+        """Call the function; interrupt() can cancel its queries."""
+        key = object()
+        self._calls[key] = connections.all()
+        try:
+            return function(*args, **kwargs)
+        finally:
+            with self._guard:  # so that a late cancellation cannot hit the thread's next query
+                self._calls.pop(key, None)
+
+    def end_calls(self) -> None:
+        """Stop interrupting the calls in progress, because they only record the timeout."""
+        with self._guard:
+            self._calls.clear()
+
+    def add_process(self, pid: int) -> None:
+        with suppress(psutil.Error):
+            running = [process for process in self._processes if process.is_running()]
+            self._processes = [*running, psutil.Process(pid)]
+
+    def add_future(self, future: asyncio.Future[Any] | Future[Any]) -> None:
+        self._futures.add(future)
+        future.add_done_callback(self._futures.discard)
+
+    def interrupt(self) -> None:
+        """End the queries and subprocesses that synchronous calls may be waiting for.
+
+        This runs in a new thread, because a database server may be slow to answer.
+        """
+        if calls := list(self._calls):
+            Thread(target=self._interrupt, args=[calls], name="mqlite-cancel", daemon=True).start()
+
+    def _interrupt(self, calls: list[object]) -> None:
+        while any(key in self._calls for key in calls):
+            self.kill_processes()
+            with self._guard:
+                for key in calls:
+                    for database in self._calls.get(key, ()):
+                        cancel_query(database.connection)
+            time.sleep(REPEAT_AFTER)
+
+    def kill_processes(self) -> None:
+        if processes := with_descendants(self._processes):
+            self.delivery.is_cut_short = True
+            kill(processes)
+
+    async def end(self) -> None:
+        """Cancel the tasks and calls, wait until they have ended, and kill the subprocesses."""
+        while futures := [future for future in self._futures.copy() if not future.done()]:
+            for future in futures:
+                future.cancel()
+            with suppress(asyncio.CancelledError):  # the delivery may be cancelled only now
+                waits = map(asyncio.wrap_future, futures)
+                await asyncio.shield(asyncio.gather(*waits, return_exceptions=True))
+        self.kill_processes()
+
+
+def cancel_query(driver: object) -> None:
+    """Cancel the query that another thread is running on the driver's connection."""
+    method = next((name for name in CANCEL_METHODS if hasattr(driver, name)), None)
+    if method is not None:
+        with suppress(Exception):  # each driver has its own errors for a closed connection
+            getattr(driver, method)()
+
+
+current_activity: ContextVar[Activity | None] = ContextVar("mqlite_activity", default=None)
+
+
+def interruptible(function: Callable[..., T]) -> Callable[..., T]:
+    """Return the function for another thread, as a part of the current delivery's activity."""
+    activity = current_activity.get()
+    return function if activity is None else partial(activity.call, function)
+
+
+def track(future: asyncio.Future[Any] | Future[Any]) -> None:
+    """Add the task or call to the current delivery's activity."""
+    if (activity := current_activity.get()) is not None:
+        activity.add_future(future)
+
+
+def track_subprocesses() -> None:
+    """Add each process of `subprocess`, `asyncio` and `multiprocessing` to the current activity.
+
+    Python has no hook for this: its audit events come before the process has a pid.
+    """
+    _track_after(subprocess.Popen, "__init__")
+    _track_after(BaseProcess, "start")
+
+
+def _track_after(kind: type, method: str) -> None:
+    start = getattr(kind, method)
+    if getattr(start, "__module__", None) == __name__:
+        return
+
+    @wraps(start, assigned=("__name__", "__doc__"))
+    def start_tracked(process: Any, /, *args: object, **kwargs: object) -> None:
+        start(process, *args, **kwargs)
+        if (activity := current_activity.get()) is not None:
+            activity.add_process(process.pid)
+
+    setattr(kind, method, start_tracked)

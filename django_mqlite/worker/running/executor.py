@@ -1,0 +1,171 @@
+"""Run a delivery in its own context and span, within its timeout, and clean up after it.
+
+An exception fails only the delivery that raised it, even if its attributes or `__str__` raise too.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from functools import partial
+from threading import Thread, get_ident
+
+from django.db import connections
+
+from ...extensions.tasks import extension_for, handler_of
+from ...handlers import Handler
+from ...message import TASK, timeout_ms_of
+from ...models import Message
+from ...utils.tracing import delivery_span
+from .cancellation import Activity
+from .cleanup import clean_up_delivery, clear_frame_locals, close_old_connections
+from .context import DeliveryContexts, DeliveryThread
+from .handler_calls import handle, handle_async, is_overdue
+from .result import DeliveryResult, failed
+
+POLICY_TIMEOUT = 2.0
+"""Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Executor:
+    """Run handlers, each delivery in its own context."""
+
+    handlers: Mapping[str, Handler]
+    using: str
+    contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
+    in_main_thread: bool = False
+    """True if handlers run in the main thread, where each of them can be interrupted."""
+
+    def is_async(self, message: Message) -> bool:
+        """Return True if the message must be run with run_async()."""
+        if message.content_type != TASK:  # only a task may import code of the project
+            extension = extension_for(message.content_type)
+            if extension and not extension.has_async_tasks:
+                return False
+            return self._handler_of(message).is_async
+        of_queue = self.handlers.get(message.queue)
+        if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
+            self._start(message, timeout_ms)  # the import may hang
+        is_async = self.contexts.new_context().run(self._handler_of, message).is_async
+        if timeout_ms:
+            message.delivery.finish()
+        return is_async
+
+    def _handler_of(self, message: Message) -> Handler:
+        """Look the handler up, and keep it for the run that follows."""
+        message.delivery.handler = handler = handler_of(message, self.handlers)
+        return handler
+
+    def _start(self, message: Message, timeout_ms: int | None) -> bool:
+        """Start the delivery's timeout; return whether the delivery can be interrupted."""
+        message.delivery.start(timeout_ms)
+        return timeout_ms is not None or self.in_main_thread
+
+    def run(self, message: Message) -> DeliveryResult:
+        """Run the message's handler and return the result; exceptions are not propagated."""
+        return self.contexts.new_context().run(self._run, message)
+
+    def _run(self, message: Message) -> DeliveryResult:
+        handler = message.delivery.handler or handler_of(message, self.handlers)
+        own_thread = self.contexts.enter(message)
+        message.delivery.thread = get_ident()
+        close_old_connections()
+        with delivery_span(message) as finish:
+            if self._start(message, timeout_of(handler, self.handlers)):
+                result = self._handle_interruptibly(handler, message)
+            else:
+                result = handle(handler, message, self.using)
+            result = clean_up_delivery(handler, result)
+            if own_thread.is_used:  # by an event loop that the handler ran itself
+                result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
+            finish(result.error)
+        try:
+            return result
+        finally:
+            del result  # its error refers to this frame, and the cycle would keep the body alive
+
+    def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
+        with Activity(message.delivery).as_current() as activity:
+            result = activity.call(handle, handler, message, self.using)
+        if is_overdue(message) or message.delivery.is_interrupted:
+            activity.kill_processes()
+        return result
+
+    async def run_async(self, message: Message) -> DeliveryResult:
+        """Run a coroutine handler, in a context from `contexts.new_context()`; return the result.
+
+        Cancellation is returned as an error.
+        """
+        own_thread = self.contexts.enter(message)
+        with delivery_span(message) as finish:
+            result = await self._run_async(message, own_thread)
+            finish(result.error)
+        return result
+
+    async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
+        handler = message.delivery.handler or handler_of(message, self.handlers)
+        message.delivery.start(timeout_of(handler, self.handlers))
+        result = await self._handle_async_within(handler, message)
+        if own_thread.is_used or result.settled:
+            return await _wait_for_thread(
+                own_thread.end(partial(clean_up_delivery, handler, result))
+            )
+        clear_frame_locals(result.error)
+        return result
+
+    async def _handle_async_within(self, handler: Handler, message: Message) -> DeliveryResult:
+        with Activity(message.delivery).as_current() as activity:
+            result = await handle_async(handler, message)
+            if is_overdue(message):
+                if not _handles_cancel(message):
+                    result = failed(handler, message, message.delivery.timeout_error())
+                await activity.end()
+            elif message.delivery.is_lost:  # a call in to_thread() outlives its cancellation
+                await activity.end()
+        return result
+
+
+def timeout_of(handler: Handler, handlers: Mapping[str, Handler]) -> int | None:
+    """Return the timeout of a task's handler, or else that of its queue's handler."""
+    of_queue = handlers.get(handler.queue)
+    return handler.timeout_ms or (None if of_queue is None else of_queue.timeout_ms)
+
+
+def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResult:
+    """Return the result of an unfinished delivery that has exceeded its timeout.
+
+    The retry policy is read in another thread: the handler may be stuck in the import of its task,
+    and a backoff function is foreign code.
+    """
+    error = message.delivery.timeout_error()
+    results = [DeliveryResult(message, error)]
+
+    def apply_policy() -> None:
+        results.append(failed(handler_of(message, handlers), message, error))
+        connections.close_all()
+
+    thread = Thread(target=apply_policy, name="mqlite-policy", daemon=True)
+    thread.start()
+    thread.join(POLICY_TIMEOUT)
+    return results[-1]
+
+
+def _handles_cancel(message: Message) -> bool:
+    """Return True if the coroutine was cancelled at its timeout and still has its lease.
+
+    Such a coroutine may catch the cancellation and return. Its lease ends after the grace period.
+    """
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0 and not message.delivery.is_lost
+
+
+async def _wait_for_thread(future: Future[DeliveryResult]) -> DeliveryResult:
+    """Wait for the result even if the delivery is cancelled, because its thread is in use."""
+    wrapped = asyncio.wrap_future(future)
+    while True:
+        try:
+            return await asyncio.shield(wrapped)
+        except asyncio.CancelledError:
+            if wrapped.cancelled():
+                raise

@@ -1,0 +1,149 @@
+"""The database connections of the threads in which handlers run."""
+
+import socket
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
+from threading import get_ident
+from weakref import WeakSet
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from django.db.utils import load_backend
+from django.dispatch import receiver
+
+from ...conf import get_settings
+from ...libsql import is_libsql
+from ...logs import current_message
+from ...sqlite3.connection import Connection
+from ...store.base.connection_state import state_of
+from ...transactions import is_in_transaction
+from ...transactions.stale_connections import install_pool_checks
+from .cancellation import cancel_query, current_activity
+from .sqlite_calls import calls_of, track_calls
+
+WRITE_LOCK_TIMEOUT = 600.0
+"""Seconds that a handler waits for the write lock of the queue's SQLite database.
+
+The project's timeout suits requests. With it, one long transaction would fail every other task
+that writes. There is a limit because a handler can deadlock with itself on two connections."""
+
+_threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
+"""For each thread of handlers, the alias of the queue's database and the thread's connections."""
+
+context_connections: WeakSet[BaseDatabaseWrapper] = WeakSet()
+"""The connections of other threads with a delivery's context, as in asyncio.to_thread()."""
+
+
+@contextmanager
+def handler_thread(using: str) -> Iterator[None]:
+    """Treat the connections that this thread opens inside the block as those of handlers."""
+    _threads[get_ident()] = using, WeakSet()
+    install_pool_checks()  # a coroutine can query without close_old_connections(), in to_thread()
+    try:
+        with _reusing_sessions():
+            yield
+    finally:
+        del _threads[get_ident()]
+
+
+def _reusing_sessions() -> AbstractContextManager[None]:
+    if not (get_settings().reuse_sessions and any(map(_uses_psycopg3, list(connections)))):
+        return nullcontext()
+    from .spare_sessions import reusing_sessions  # noqa: PLC0415 - psycopg is optional
+
+    return reusing_sessions()
+
+
+def _uses_psycopg3(alias: str) -> bool:
+    """Do not create the alias's wrapper, which each delivery would then have to clean up."""
+    with suppress(ImproperlyConfigured):  # this process may never use the alias
+        wrapper = load_backend(connections.settings[alias]["ENGINE"]).DatabaseWrapper
+        return bool(wrapper.vendor == "postgresql" and wrapper.Database.__name__ == "psycopg")
+    return False
+
+
+@receiver(connection_created)
+def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
+    if is_libsql(connection):
+        connection.connection.before_statement = _raise_interruption
+    if connection.vendor == "postgresql" and (_threads or current_message.get() is not None):
+        install_pool_checks()  # a running handler may take its next connection from a new pool
+    if get_ident() not in _threads and current_message.get() is None:
+        return
+    using, opened = _threads.get(get_ident(), (None, context_connections))
+    if is_file := connection.vendor == "sqlite" and not is_libsql(connection):
+        track_calls(connection)
+    opened.add(connection)
+    if is_file and connection.alias == using:
+        seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
+        if isinstance(driver := connection.connection, Connection):
+            driver.timeout, driver.on_wait = seconds, _exclude_wait
+        else:
+            driver.execute(f"PRAGMA busy_timeout = {int(seconds * 1_000)}").fetchall()
+
+
+def _raise_interruption() -> None:
+    """Let a timeout end a loop of queries, which spends nearly all its time in requests."""
+    if (activity := current_activity.get()) is not None:
+        activity.delivery.raise_interruption()
+
+
+def _exclude_wait(seconds: float) -> None:
+    """Do not time a wait for the write lock, unless the handler's other thread may hold it."""
+    activity = current_activity.get()
+    if activity is not None and activity.delivery.thread in (None, get_ident()):
+        activity.delivery.exclude_wait(seconds)
+
+
+def open_transactions(thread: int | None) -> list[BaseDatabaseWrapper]:
+    """Return the connections of a handler's thread that are in a transaction."""
+    with suppress(Exception):  # the thread may end, or open or close a connection
+        return list(filter(_is_in_transaction, _threads[thread or 0][1]))
+    return []
+
+
+def _is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
+    calls = calls_of(connection)
+    return calls.is_in_transaction() if calls else is_in_transaction(connection)
+
+
+def has_open_transaction() -> bool:
+    """Return whether a handler of this process is in a transaction."""
+    return any(map(open_transactions, list(_threads)))
+
+
+def abort_transactions(thread: int | None) -> None:
+    """Roll back the transactions of a stuck thread, because others may wait for their locks.
+
+    The connections refuse writes afterwards, so code that goes on cannot commit half of its work.
+    """
+    for connection in open_transactions(thread):
+        abort_transaction(connection)
+
+
+def abort_transaction(connection: BaseDatabaseWrapper) -> None:
+    driver = connection.connection
+    state_of(connection).is_aborted = True
+    cancel_query(driver)
+    with suppress(Exception):  # the handler may have closed the connection
+        if is_libsql(connection):  # the server gives the lock to the next writer
+            driver.closed = True
+        elif calls := calls_of(connection):
+            connection.needs_rollback = connection.in_atomic_block
+            calls.when_idle(partial(_roll_back_sqlite, connection))
+        else:  # closing the driver would free memory that the thread may be using
+            with socket.socket(fileno=socket.dup(driver.fileno())) as stream:
+                stream.shutdown(socket.SHUT_RDWR)
+
+
+def _roll_back_sqlite(connection: BaseDatabaseWrapper) -> None:
+    with suppress(Exception):  # the handler may have closed the connection
+        # After an interruption, SQLite refuses every statement until all queries have ended.
+        for cursor in list(getattr(connection.connection, "cursors", ())):
+            if cursor.description:  # closing one that is inside executemany() can crash the driver
+                cursor.close()
+        connection.connection.execute("PRAGMA query_only = ON")
+        connection.connection.rollback()

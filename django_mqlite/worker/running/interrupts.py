@@ -1,0 +1,148 @@
+"""Raise an exception in the thread that runs a delivery's code, at a moment when that is safe.
+
+In the main thread of `--pool processes`, a signal raises it, which also ends a blocking call such
+as sleep() or recv(). Any other thread, and every thread on Windows, receives it when it next runs
+Python code.
+"""
+
+import ctypes
+import signal
+import sys
+import time
+from itertools import accumulate
+from threading import Thread, main_thread
+from traceback import walk_stack
+from types import FrameType
+
+from ...utils.platforms import system
+from ...verbs.delivery.state import Delivery, Phase
+from .cancellation import Activity, cancel_query
+
+FRAGILE_MODULES = frozenset({
+    "django_mqlite", "django.db.backends", "django.db.transaction", "django.db.utils", "psycopg",
+    "psycopg_binary", "psycopg_c", "psycopg_pool", "psycopg2", "contextlib", "weakref",
+    "_weakrefset",
+})  # fmt: skip
+"""An exception in this code could leave a lock held, a transaction open or a connection busy."""
+
+BLOCK_METHODS = ("__enter__", "__exit__")
+LOCK_METHODS = ("acquire", "release")
+"""The same applies to these methods, but only in the standard library: tasks have such names."""
+
+SERIALIZER = "kombu.serialization"
+"""It turns any exception into an EncodeError, which a task would not recognize as its limit."""
+
+LIBSQL = "django_mqlite.libsql.connection"
+"""Its requests share a pool of sockets with the worker's own threads."""
+
+RETRY_INTERVAL = 0.005
+
+QUERY_GRACE_MS = 100
+"""The time that a query may run past a limit. Cancelling it breaks the task's transaction."""
+
+SIGNAL = system.INTERRUPT_SIGNAL
+"""SIGALRM is left to the tasks."""
+
+_signalled: list[Delivery] = []
+"""The delivery for which the last signal was sent."""
+
+
+class Interruption(BaseException):
+    """End a handler. This is not a TimeoutError, which network code catches and retries."""
+
+
+def use_signal() -> None:
+    """Interrupt the main thread with a signal from now on. Call it in that thread."""
+    if SIGNAL is not None:
+        signal.signal(SIGNAL, _on_signal)
+
+
+def _on_signal(number: int, frame: FrameType | None) -> None:
+    if _signalled and frame is not None and _is_safe(frame):
+        _signalled[0].raise_interruption()
+
+
+def interrupt(delivery: Delivery, error: type[BaseException] = Interruption) -> None:
+    """Raise the error in the delivery's code as soon as possible, without waiting for that.
+
+    None follows an Interruption, so that `finally` blocks can finish.
+    """
+    with delivery.guard:
+        if delivery.is_interrupted:
+            return
+        delivery.interruption, delivery.is_interrupted = error, error is Interruption
+    arguments = (delivery, error)
+    Thread(target=_keep_trying, args=arguments, name="mqlite-interrupt", daemon=True).start()
+
+
+def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
+    """Wait until the thread is outside fragile code, and end the query or subprocess it awaits."""
+    cancel_at = delivery.elapsed_ms + QUERY_GRACE_MS
+    while delivery.interruption is error and delivery.phase is Phase.RUNNING and delivery.thread:
+        with delivery.guard:
+            activity: Activity | None = delivery.activity
+            if activity is None or activity.querying is None:
+                is_waiting = _is_in_subprocess(delivery)
+                if _try_to_raise(delivery) and is_waiting and activity is not None:
+                    activity.kill_processes()
+            elif delivery.is_interruptible and delivery.elapsed_ms >= cancel_at:
+                cancel_query(activity.querying.connection)
+                cancel_at += QUERY_GRACE_MS
+        time.sleep(RETRY_INTERVAL)
+
+
+def _try_to_raise(delivery: Delivery) -> bool:
+    """Send the due exception unless the thread is in fragile code; return whether it was sent."""
+    with delivery.guard:
+        thread, frame = delivery.thread, _frame_of(delivery)
+        if not (thread and frame and delivery.interruption and delivery.is_interruptible):
+            return False
+        if SIGNAL and thread == main_thread().ident and signal.getsignal(SIGNAL) is _on_signal:
+            _signalled[:] = [delivery]
+            signal.pthread_kill(thread, SIGNAL)
+            return _is_safe(frame)
+        if not _is_safe(frame) or _frame_of(delivery) is not frame:  # it may have moved on
+            return False
+        error, delivery.interruption = delivery.interruption, None
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(error))
+        return True
+
+
+def _is_in_subprocess(delivery: Delivery) -> bool:
+    """Return whether the delivery's thread is waiting for a subprocess."""
+    frame = _frame_of(delivery)
+    return frame is not None and any(_module(f) == "subprocess" for f, _ in walk_stack(frame))
+
+
+def _frame_of(delivery: Delivery) -> FrameType | None:
+    return sys._current_frames().get(delivery.thread or 0)  # noqa: SLF001
+
+
+def _is_safe(frame: FrameType) -> bool:
+    name, module = frame.f_code.co_name, _module(frame)
+    if name in BLOCK_METHODS or (name in LOCK_METHODS and _is_standard(module)):
+        return False
+    if _is_fragile(module):
+        return False
+    return not any(_protects_its_calls(outer) for outer, _ in walk_stack(frame))
+
+
+def _protects_its_calls(frame: FrameType) -> bool:
+    """A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
+    name, module = frame.f_code.co_name, _module(frame)
+    if name in (*BLOCK_METHODS, *LOCK_METHODS, "start_tracked"):
+        return _is_fragile(module)
+    return name == "__del__" or module in (SERIALIZER, LIBSQL)
+
+
+def _is_fragile(module: str) -> bool:
+    packages = accumulate(module.split("."), "{}.{}".format)
+    return not FRAGILE_MODULES.isdisjoint(packages)
+
+
+def _is_standard(module: str) -> bool:
+    return module.partition(".")[0] in sys.stdlib_module_names
+
+
+def _module(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))

@@ -1,0 +1,85 @@
+"""Roll back the handlers' transactions that outlast the shutdown timeout.
+
+The exit would roll them back too, but the worker needs their locks first, to settle and release
+its other messages.
+"""
+
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from threading import Event, Thread
+from typing import NoReturn
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...store.base.connection_state import state_of
+from ...transactions.django_internals import on_commit_first
+from ..shutdown import Shutdown
+from .handler_connections import abort_transaction, context_connections, open_transactions
+from .interrupts import Interruption
+from .pool import Pool
+
+CHECK_INTERVAL = 0.02
+"""Seconds between two checks: the lock may pass to another handler that has waited for it."""
+
+HALT_FOR = 10.0
+"""Seconds that a handler waits for the exit. It may hold a lock that the worker needs for that."""
+
+
+@contextmanager
+def ending_late_transactions(pool: Pool, shutdown: Shutdown, timeout: float) -> Iterator[None]:
+    """Use a thread, because the consumer may be waiting for one of the locks."""
+    is_stopping, has_ended = Event(), Event()
+    shutdown.on_request(is_stopping.set)
+    context_connections.clear()  # drain() may have opened the caller's own
+
+    def watch() -> None:
+        is_stopping.wait()
+        while not has_ended.wait(CHECK_INTERVAL):
+            if pool.is_busy and shutdown.seconds_left(timeout) <= 0:
+                _end_transactions(pool)
+
+    watcher = Thread(target=watch, name="mqlite-shutdown", daemon=True)
+    watcher.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        is_stopping.set()
+        watcher.join()
+
+
+def _end_transactions(pool: Pool) -> None:
+    for message in pool.running:
+        with (delivery := message.delivery).guard:
+            if not delivery.own_queries:  # it may be saving its result
+                _end_blocks(open_transactions(delivery.thread))
+                _end_blocks(open_transactions(delivery.sync_thread))
+    with suppress(RuntimeError):  # a thread has just connected
+        _end_blocks(context_connections)
+
+
+def _end_blocks(connections: Iterable[BaseDatabaseWrapper]) -> None:
+    for connection in connections:
+        if connection.in_atomic_block and not state_of(connection).is_aborted:
+            _halt_at_end_of_block(connection)
+            # In a thread, because a database server may be slow to cancel the query.
+            Thread(target=abort_transaction, args=[connection], daemon=True).start()
+
+
+def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
+    """Keep the handler from reporting a success or a failure: its message will run again."""
+    until = time.monotonic() + HALT_FOR
+
+    def halt() -> NoReturn:
+        time.sleep(max(0, until - time.monotonic()))
+        raise Interruption
+
+    def leave_block() -> NoReturn:
+        if connection.in_atomic_block:  # the query may be under a lock, such as that of logging
+            raise Interruption
+        halt()
+
+    vars(connection).update(cursor=leave_block, commit=halt, rollback=halt)
+    state_of(connection).is_aborted = True
+    on_commit_first(connection, halt)  # for a commit that has begun, or that bypasses commit()

@@ -1,0 +1,79 @@
+"""Lend the main thread to the handlers, and run the loop that feeds them in a new one."""
+
+import signal
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import cache
+from threading import Thread
+from typing import Any, Protocol, TypeVar
+
+from django.db import connections
+
+from ...utils.platforms import system
+from .interrupts import use_signal
+
+T = TypeVar("T")
+
+RESTORED = (signal.SIGTERM, *system.CONSOLE_SIGNALS, *system.TASK_SIGNALS)
+
+
+class Workable(Protocol):
+    """A pool without threads of its own."""
+
+    @property
+    def is_busy(self) -> bool: ...
+
+    def work(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
+def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T], None]) -> T:
+    """Run the pool's handlers here and `consume` in a new thread; return its result.
+
+    If a handler is still running then, this thread cannot return, so `exit_now` gets the result.
+    """
+    result: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(consume())
+        except BaseException as error:  # noqa: BLE001 - the main thread raises it
+            result.set_exception(error)
+        finally:
+            connections.close_all()
+            pool.close()
+        if pool.is_busy and result.exception() is None:
+            exit_now(result.result())
+
+    use_signal()
+    connections.close_all()  # those of the startup lack the settings for handlers
+    consumer = Thread(target=run, name="mqlite-consumer", daemon=True)
+    consumer.start()
+    pool.work()
+    consumer.join()
+    return result.result()
+
+
+def restoring_signals(deliver: Callable[[T], None]) -> Callable[[T], None]:
+    """Undo each delivery's changes to signals. asyncio, for one, removes the wakeup descriptor."""
+
+    @cache
+    def original() -> tuple[int, dict[signal.Signals, Any]]:
+        handlers = {number: signal.getsignal(number) for number in RESTORED}
+        signal.set_wakeup_fd(descriptor := signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
+        return descriptor, handlers
+
+    def call(message: T) -> None:
+        descriptor, handlers = original()
+        try:
+            deliver(message)
+        finally:
+            system.cancel_alarm()
+            signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
+            for number, handler in handlers.items():
+                # None: it was not installed from Python.
+                if handler is not None and signal.getsignal(number) is not handler:
+                    signal.signal(number, handler)
+
+    return call

@@ -1,0 +1,231 @@
+"""The threads in which handlers run, in a worker's only process or in one of its children."""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
+from queue import SimpleQueue
+from threading import Thread
+from typing import Protocol
+
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from ...logs import CurrentMessage, queue_and_task
+from ...models import Message
+from ...utils.foreign_code import get_logger
+from ...utils.platforms import system
+from ...verbs.delivery.settle import Settlement
+from ...verbs.delivery.state import Delivery
+from .event_loop import EventLoop
+from .handler_connections import handler_thread, has_open_transaction
+from .main_thread import restoring_signals
+from .pool import Pool
+from .result import DeliveryResult
+from .stacks import sample_stacks
+from .watcher import Watcher
+
+logger = get_logger("django_mqlite.worker")
+
+LARGE_BLOCK = 4 * 1024 * 1024
+"""After a body of this size, a process returns freed blocks of this size to the system."""
+
+
+class Parent(Protocol):
+    """The way from a child's pool to the main process, which can kill and replace the child."""
+
+    def report_start(self, delivery: Delivery) -> None: ...
+
+    def report_deadline(self, delivery: Delivery) -> None: ...
+
+
+class ThreadPool(Pool):
+    """A fixed number of slots and as many threads; an async handler moves on to the event loop.
+
+    Threads are woken one at a time, each by the previous one before it calls a handler. A thread
+    whose handler returns quickly takes the next message itself, which saves a thread switch.
+
+    Daemon threads, because a handler that never returns must not keep the process alive after its
+    message has been given back. This rules out ThreadPoolExecutor.
+    """
+
+    def __init__(  # noqa: PLR0913
+        self,
+        run: Callable[[Message], DeliveryResult],
+        *,
+        threads: int,
+        on_finished: Callable[[], None],
+        is_async: Callable[[Message], bool] = lambda message: False,
+        loop: EventLoop | None = None,
+        on_thread_died: Callable[[BaseException], None] = lambda error: None,
+        using: str = DEFAULT_DB_ALIAS,
+        in_main_thread: bool = False,
+        parent: Parent | None = None,
+    ) -> None:
+        """With `in_main_thread`, no thread is started: the main thread has to call work()."""
+        super().__init__(on_finished)
+        self._slots = threads
+        self._using = using
+        self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
+        self._run = run
+        self._is_async = is_async
+        self._loop = loop
+        self._on_thread_died = on_thread_died
+        self._parent = parent
+        self._watcher = Watcher(
+            lambda: self.running,
+            on_stuck=self._give_up,
+            in_main_thread=in_main_thread,
+            is_replaceable=parent is not None,
+        )
+        self._beside_stuck: set[Delivery] = set()
+        """The healthy deliveries that were running when the first handler became stuck."""
+        self._in_loop: set[int] = set()
+        self._given_up: set[int] = set()
+        self._waiting: deque[Message] = deque()
+        self._wakeups: SimpleQueue[bool] = SimpleQueue()
+        """True wakes an idle thread, and False ends one."""
+        self._is_waking = False
+        self._is_closed = False
+        self._threads = [
+            Thread(target=self.work, name=f"mqlite-handler-{n}", daemon=True)
+            for n in range(0 if in_main_thread else threads)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    @property
+    def awaited(self) -> list[Message]:
+        """The messages in `running` that are not stuck, or in the loop behind a stuck one."""
+        stuck = self._given_up.copy()
+        if stuck & self._in_loop and self._loop is not None and self._loop.is_blocked():
+            stuck |= self._in_loop
+        return [message for message in self.running if id(message) not in stuck]
+
+    def _give_up(self, message: Message) -> None:
+        """Do not wait for the message's handler when the process ends."""
+        with message.delivery.guard:
+            if not message.delivery.has_ended:
+                self._given_up.add(id(message))
+        if not self.is_retiring:
+            self._beside_stuck = {healthy.delivery for healthy in self.awaited}
+        self.is_retiring = True
+        self._on_finished()
+
+    @property
+    def free(self) -> int:
+        return max(0, self._slots - len(self._running))
+
+    @property
+    def is_spent(self) -> bool:
+        """Nothing replaces a worker's only process, so it works on beside its healthy handlers."""
+        return self.is_retiring and not any(m.delivery in self._beside_stuck for m in self.awaited)
+
+    @property
+    def is_saving(self) -> bool:
+        return any(m.delivery.own_queries or has_open_transaction() for m in self.awaited)
+
+    def _start(self, message: Message) -> None:
+        if len(message.body) >= LARGE_BLOCK:
+            system.release_freed_blocks(LARGE_BLOCK)
+        self._waiting.append(message)
+        self._wake_thread()
+
+    def _watch(self, delivery: Delivery) -> None:
+        self._watcher.watch(delivery)
+        if self._parent is not None:
+            self._parent.report_deadline(delivery)
+
+    def _commit_in_batch(self, settlement: Settlement) -> bool:
+        answer: SimpleQueue[bool] = SimpleQueue()
+        self._report(replace(settlement, on_written=answer.put, is_awaited=True))
+        return answer.get()
+
+    def end_lease(self, message: Message, *, discarded: bool) -> None:
+        self._watcher.end_lease(message, discarded=discarded)
+
+    def stacks(self) -> dict[str, list[str]]:
+        return sample_stacks(self.running)
+
+    def _free_slot(self, message: Message) -> None:
+        self._in_loop.discard(id(message))
+        self._given_up.discard(id(message))
+
+    def close(self) -> None:
+        """End idle threads and close their connections; do not wait for running handlers."""
+        self._is_closed = True
+        for _ in range(self._slots):
+            self._wakeups.put(False)
+        if not self._running:
+            for thread in self._threads:
+                thread.join()
+        if self._loop is not None:
+            self._loop.close()
+
+    def _wake_thread(self) -> None:
+        """Wake an idle thread if a message waits, unless one is already waking."""
+        if self._waiting and not self._is_waking:
+            self._is_waking = True
+            self._wakeups.put(True)
+
+    def work(self) -> None:
+        """Run handlers in this thread until the pool is closed."""
+        try:
+            with handler_thread(self._using):
+                while self._wakeups.get():
+                    self._is_waking = False  # before the messages are read, so that none is missed
+                    self._run_waiting()
+        except BaseException as error:
+            if not self._is_closed:
+                self._on_thread_died(error)
+            raise
+        connections.close_all()
+
+    def _run_waiting(self) -> None:
+        while True:
+            try:
+                message = self._waiting.popleft()
+            except IndexError:
+                return
+            self._wake_thread()
+            self._deliver(message)
+
+    def _begin(self, message: Message) -> None:
+        """Run the handler. is_async is called here because it may import the module of a task."""
+        delivery = message.delivery
+        delivery.on_deadline, delivery.commit_in_batch = self._watch, self._commit_in_batch
+        if self._parent is not None:
+            self._parent.report_start(delivery)
+        try:
+            is_async = self._loop is not None and self._is_async(message)
+        except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery
+            self._finish(DeliveryResult(message=message, error=error))
+            return
+        if is_async and self._loop is not None:
+            self._in_loop.add(id(message))
+            self._loop.start(message, self._finish)
+        else:
+            self._finish(self._run(message))
+
+    def _finish(self, finished: DeliveryResult) -> None:
+        finished.message.delivery.end()
+        if finished.error is not None and finished.settled:
+            _log_failed_after_settle(finished)
+        settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
+        if self.prefetch.messages and (successor := self._pass_slot(settlement)):
+            self._waiting.append(successor)
+            if is_in_loop:  # a thread goes on by itself
+                self._wake_thread()
+        else:
+            self._report(settlement)
+
+
+def _log_failed_after_settle(finished: DeliveryResult) -> None:
+    message = finished.message
+    if message.delivery.is_settled and finished.returned is not None:  # the settle has recorded it
+        return
+    logger.error(
+        "the handler of message #%s of %s failed after settling the message; it remains settled",
+        message.pk,
+        queue_and_task(message),
+        exc_info=finished.error,
+        extra=CurrentMessage.of(message)._asdict(),
+    )

@@ -1,0 +1,186 @@
+"""Stop handlers at their time limits, and when their leases end.
+
+Every pool, and an inline delivery, takes the same measures:
+
+1. At a soft limit, the code receives that limit's exception.
+2. At the timeout or after a discard, a coroutine is cancelled. A function sees its lease as lost,
+   and is interrupted if it runs in the main thread. A timeout also ends queries and subprocesses.
+3. CANCEL_GRACE_MS later, the handler is *stuck*: it is interrupted in any thread, its transactions
+   are rolled back, and its process retires.
+
+The lease is renewed until the code has stopped, so that no retry starts beside it.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from threading import Lock, Thread
+from weakref import WeakKeyDictionary
+
+from ...exceptions import Discarded, LockLost
+from ...logs import CurrentMessage, log_name
+from ...models import Message
+from ...utils.foreign_code import get_logger
+from ...verbs.delivery.state import Delivery
+from .cancellation import REPEAT_AFTER
+from .handler_calls import is_overdue
+from .handler_connections import abort_transactions
+from .interrupts import interrupt
+from .result import is_settled
+
+logger = get_logger("django_mqlite.worker")
+
+CHECK_INTERVAL = 0.05
+
+CANCEL_GRACE_MS = 5_000
+"""Milliseconds that a handler has to end after its timeout, or after its message was discarded."""
+
+
+@dataclass(slots=True)
+class Measures:
+    """The measures that one delivery has had or awaits."""
+
+    is_warned: bool = False
+    is_timed_out: bool = False
+    is_stuck: bool = False
+    lease_error: BaseException | None = None
+    """The end of the lease, until the handler has been notified of it."""
+    discarded_at: int | None = None
+
+
+class Watcher:
+    """A thread that never waits for the database, and runs only while there is a limit to watch."""
+
+    def __init__(
+        self,
+        running: Callable[[], Sequence[Message]],
+        *,
+        on_stuck: Callable[[Message], None] | None = None,
+        in_main_thread: bool = False,
+        is_replaceable: bool = False,
+    ) -> None:
+        """Without `on_stuck`, step 3 is left out. After a discard, it needs `is_replaceable`."""
+        self._running = running
+        self._on_stuck = on_stuck
+        self._in_main_thread = in_main_thread
+        self._is_replaceable = is_replaceable
+        self._measures: WeakKeyDictionary[Delivery, Measures] = WeakKeyDictionary()
+        self._guard = Lock()
+        self._is_watching = False
+
+    def watch(self, delivery: Delivery) -> Measures:
+        """Check the running delivery until it has ended."""
+        with self._guard:
+            if not self._is_watching:
+                Thread(target=self._run, name="mqlite-watcher", daemon=True).start()
+                self._is_watching = True
+            return self._measures.setdefault(delivery, Measures())
+
+    def end_lease(self, message: Message, *, discarded: bool) -> None:
+        """Notify the handler that its lease has ended, unless its own settle was the cause."""
+        self.watch(message.delivery).lease_error = (
+            Discarded(f"message #{message.pk} was discarded")
+            if discarded
+            else LockLost(message.queue, message.pk, "renew")
+        )
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(CHECK_INTERVAL)
+            self.poll()
+            with self._guard:
+                if not self._watched():
+                    self._is_watching = False
+                    return
+
+    def _watched(self) -> list[tuple[Message, Measures]]:
+        return [
+            (message, measures)
+            for message in self._running()
+            if (measures := self._measures.get(message.delivery)) and not message.delivery.has_ended
+        ]
+
+    def poll(self) -> None:
+        """Take the measures that are due."""
+        for message, measures in self._watched():
+            self._check_lease(message, measures)
+            self._check_limits(message, measures)
+
+    def _check_lease(self, message: Message, measures: Measures) -> None:
+        delivery, error = message.delivery, measures.lease_error
+        is_discarded = isinstance(error, Discarded)
+        if error is not None and (is_discarded or not delivery.own_queries):
+            measures.lease_error = None
+            if is_settled(message):
+                return
+            delivery.is_lost = delivery.is_loss_logged = True
+            _log_lost(message, "it was discarded" if is_discarded else "it expired or was released")
+            if delivery.cancel is not None:
+                delivery.cancel(error)
+            if is_discarded and self._in_main_thread:
+                _stop(delivery, raises=True)
+            if is_discarded and self._is_replaceable:
+                measures.discarded_at = delivery.clock()
+        elif measures.discarded_at is not None:
+            self._check_grace(message, measures, since=measures.discarded_at)
+
+    def _check_limits(self, message: Message, measures: Measures) -> None:
+        delivery = message.delivery
+        if (deadline := delivery.deadline) is not None and is_overdue(message):
+            if measures.is_timed_out:
+                self._check_grace(message, measures, since=deadline)
+            else:
+                measures.is_timed_out = True
+                self._time_out(message)
+        elif delivery.soft_limit and delivery.is_interruptible and not measures.is_warned:
+            limit_ms, error = delivery.soft_limit
+            if delivery.elapsed_ms > limit_ms:
+                measures.is_warned = True
+                _log(message, "%s is past its soft limit")
+                interrupt(delivery, error)
+
+    def _time_out(self, message: Message) -> None:
+        delivery = message.delivery
+        error, cancel = delivery.timeout_error(), delivery.cancel
+        _stop(delivery, raises=self._in_main_thread or delivery.raises_at_timeout)
+        if cancel is not None:
+            cancel(error)
+        else:
+            delivery.is_lost = True
+            _log(message, "%s: %s", error)
+
+    def _check_grace(self, message: Message, measures: Measures, *, since: int) -> None:
+        delivery = message.delivery
+        if self._on_stuck and not measures.is_stuck and delivery.clock() >= since + CANCEL_GRACE_MS:
+            measures.is_stuck = delivery.is_lost = True
+            log = logger.error if delivery.is_overdue else logger.warning
+            log("%s is stuck; this process will exit after its other work", log_name(message))
+            self._on_stuck(message)
+            interrupt(delivery)
+            Thread(target=_roll_back, args=[delivery], name="mqlite-rollback", daemon=True).start()
+
+
+def _stop(delivery: Delivery, *, raises: bool) -> None:
+    if raises:
+        interrupt(delivery)
+    if (activity := delivery.activity) is not None:
+        activity.interrupt()
+
+
+def _roll_back(delivery: Delivery) -> None:
+    """Keep a stuck handler from holding locks until its process ends, which may take long."""
+    while not delivery.has_ended:
+        with delivery.guard:
+            abort_transactions(delivery.thread)
+            abort_transactions(delivery.sync_thread)
+        time.sleep(REPEAT_AFTER)
+
+
+def _log_lost(message: Message, reason: str) -> None:
+    text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
+    _log(message, text, reason)
+
+
+def _log(message: Message, text: str, *arguments: object) -> None:
+    facts = CurrentMessage.of(message)._asdict()
+    logger.warning(text, log_name(message), *arguments, extra=facts)

@@ -1,0 +1,1 @@
+"""Cancel, redrive and resume runs."""

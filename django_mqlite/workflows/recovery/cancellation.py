@@ -1,0 +1,57 @@
+"""Cancel a run: store the request, and pass it on to the run's descendants."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from django.db import connections
+
+from ...models import Message
+from ...store import for_connection
+from ...transactions import after_commit, write_transaction
+from ...verbs.support.batches import change_ids, repeat_step
+from ...verbs.support.decorator import verb
+from ..store import steps_of
+from ..sweep import PROMPT_BATCH, discard_unstarted, sweep_promptly
+from .redrives import has_ended
+
+
+@verb(retries=True)
+def store_cancel(using: str, run: int) -> bool:
+    """Do what cancel() does, given the run's sequence number.
+
+    The request reaches the nearest descendants at once, and the others through stop_children().
+    """
+    with write_transaction(using) as (connection, now):
+        if has_ended(using, run):
+            return False
+        steps, runs, requested = steps_of(connection), [run], []
+        unique = Message.objects.using(using).filter(pk=run, unique_key__isnull=False)
+        for queue, key in unique.values_list("queue", "unique_key"):
+            # An enqueue also locks the key before the message that holds it.
+            for_connection(connection).duplicates.holders(queue, [str(key)])
+            steps.free_unique_key(run)
+        for id in runs:
+            if steps.request_cancel(id, now=now):
+                requested.append(id)
+            runs += steps.started_runs(id, again=True)[: PROMPT_BATCH - len(runs)]
+        if requested:
+            after_commit(using, partial(sweep_promptly, using, requested))
+    return bool(requested)
+
+
+def stop_children(using: str, run: int) -> None:
+    """If the run is being cancelled, discard its unstarted children, and cancel its workflows."""
+    steps = steps_of(connections[using])
+
+    def discard(size: int, done: int) -> tuple[int, int]:
+        with write_transaction(using):
+            count = discard_unstarted(using, run, limit=size)
+        return count, count
+
+    def request(runs: Sequence[int]) -> int:
+        with write_transaction(using) as (_, now):
+            after_commit(using, partial(sweep_promptly, using, runs))
+            return sum(steps.request_cancel(id, now=now) for id in runs)
+
+    repeat_step(using, discard)
+    change_ids(using, steps.started_runs(run, again=False), request)

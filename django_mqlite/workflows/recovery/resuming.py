@@ -1,0 +1,217 @@
+"""Resume a run that cannot know whether a step or a child has had its effect."""
+
+import json
+from collections.abc import Collection, Sequence
+from typing import Any, Literal, get_args
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+from ...models import DeadLetter, Message
+from ...store import for_connection
+from ...task_backend import ReturnValueRefused
+from ...task_backend.eager import resume_when_committed
+from ...task_backend.from_messages import shared_backend
+from ...transactions import write_transaction
+from ...types import State
+from ...utils.foreign_code import safe_repr
+from ...verbs.support.batches import BATCH as QUERY_SIZE
+from ...verbs.support.decorator import verb
+from ..events import run_of
+from ..models import Step
+from ..replaying.run_state import RunState
+from ..store import IN_DOUBT, STATE, Row, steps_of
+from ..validation import checked_name
+from ..values import encoded
+from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
+
+Outcome = Literal["done", "failed", "retry", "reopen"]
+
+DECLARED_FAILED = json.dumps({"class": "Interrupted", "message": "the run was resumed as failed"})
+
+
+def resume(
+    run: Any,
+    outcome: Outcome,
+    value: Any = None,
+    *,
+    children: Collection[int] | None = None,
+    step: str | None = None,
+) -> bool:
+    """Resume a run in doubt as "done", as "failed" or to "retry", or "reopen" its failed `step`.
+
+    Work that is done returns `value`. The outcome applies to all children in doubt, or to those
+    with the ids in `children`; the run goes on once none is left. With `step`, nothing happens
+    unless that is the step in doubt.
+    "reopen" retries the `step` whose failure has ended the run, although later steps have run.
+    Returns False if there is nothing to resume. Raises TypeError or ValueError for an invalid
+    argument, or if the run cannot be resumed yet.
+    """
+    if outcome not in get_args(Outcome):
+        allowed = '"done", "failed", "retry" or "reopen"'
+        raise ValueError(f"outcome must be {allowed}, not {safe_repr(outcome)}")
+    if outcome == "reopen" and (step is None or children is not None):
+        raise ValueError('"reopen" needs the name of the step, and takes no children.')
+    if value is not None and outcome != "done":
+        raise ValueError(f'Only a step that is "done" has a value, not one resumed as "{outcome}".')
+    if (message := run_of(run)) is None:
+        return False
+    using = str(message._state.db)
+    if outcome == "reopen":
+        is_resumed = _reopen(using, message.pk, checked_name(step))
+    else:
+        doubts = _chosen(using, message.pk, step, None if children is None else {*children})
+        is_resumed = store_outcome(using, message.pk, doubts, outcome, _encoded(message, value))
+    if is_resumed:
+        resume_when_committed(message)
+    return is_resumed
+
+
+async def aresume(
+    run: Any,
+    outcome: Outcome,
+    value: Any = None,
+    *,
+    children: Collection[int] | None = None,
+    step: str | None = None,
+) -> bool:
+    """Run resume() from a coroutine; the arguments, result and errors are the same."""
+    return await sync_to_async(resume)(run, outcome, value, children=children, step=step)
+
+
+def _chosen(using: str, run: int, step: str | None, children: set[int] | None) -> list[Doubt]:
+    letter = Message.objects.using(using).filter(pk=run).first()
+    doubts = [
+        doubt
+        for doubt in (doubts_of(letter) if letter else ())
+        if step in (None, doubt.step) and (children is None or doubt.child in children)
+    ]
+    if children and (others := children - {doubt.child for doubt in doubts}):
+        raise ValueError(f"{safe_repr(others.pop())} is not a child in doubt of run #{run}.")
+    return doubts
+
+
+def _encoded(run: Message, value: object) -> str:
+    """Return the value of a step of this run as JSON. Raises TypeError."""
+    typed = shared_backend(run.properties.get("backend", "default")).conversion.typed
+    try:
+        return encoded(value, typed=typed)
+    except ReturnValueRefused as error:
+        raise TypeError(f"The value cannot be stored: {error.description}") from error
+
+
+@verb(retries=True)
+def store_outcome(
+    using: str, run: int, doubts: Sequence[Doubt], outcome: Outcome, value: str
+) -> bool:
+    """Do what resume() does, given the value as JSON; False unless all of these are in doubt."""
+    children = [doubt.child for doubt in doubts if doubt.child]
+    with write_transaction(using) as (_, now):
+        letter = _locked(using, run, children)
+        if not (letter and doubts) or not {*doubts} <= {*(current := doubts_of(letter))}:
+            return False
+        if outcome == "failed":
+            _check_stopped(using, {*children} or {run})
+        for start in range(0, len(children), QUERY_SIZE):
+            batch = children[start : start + QUERY_SIZE]
+            _decide_children(using, run, batch, outcome, value, now=now)
+        # The other children of a discarded run have not failed, so they run as after a redrive.
+        retries_others = letter.dead_letter_reason == "Discarded" and outcome != "failed"
+        if len({*doubts}) == len(current):
+            _go_on(using, run, retries_children=retries_others)
+        if not children and outcome != "retry":  # after the redrive, which deletes a failed step
+            _decide_step(using, run, doubts[0].step, outcome, value, now=now)
+    return True
+
+
+def _locked(using: str, run: int, children: Sequence[int] = ()) -> Message | None:
+    """Lock the run, its ancestors and these children; return the run if it is a dead letter."""
+    steps, ids = steps_of(connections[using]), [run]
+    while parent := steps.parent(ids[-1]):
+        ids.append(parent[0])
+    unique = Message.objects.using(using).filter(pk__in=ids, unique_key__isnull=False)
+    for queue, key in unique.values_list("queue", "unique_key"):  # first, as in a redrive
+        for_connection(steps.connection).duplicates.holders(queue, [str(key)])
+    steps.lock_messages(sorted([*ids, *children]))
+    return Message.objects.using(using).filter(pk=run, state=State.DEAD_LETTERED).first()
+
+
+def _check_stopped(using: str, ids: Collection[int]) -> None:
+    for hold in for_connection(connections[using]).holds.stored():
+        if hold.id in ids:
+            raise ValueError(
+                f"#{hold.id} was discarded, but its code is still running and may yet succeed: "
+                "try again when it has stopped."
+            )
+
+
+def _decide_step(
+    using: str, run: int, name: str, outcome: Outcome, value: str, *, now: int
+) -> None:
+    steps, state = steps_of(connections[using]), RunState.of(using, run)
+    value = value if outcome == "done" else DECLARED_FAILED
+    steps.reach(run, Row(name, "step", outcome, state.ordinal, now, finished_at=now, value=value))
+    _store_state(using, run, state._replace(interrupted=()))
+
+
+def _decide_children(
+    using: str, run: int, ids: Sequence[int], outcome: Outcome, value: str, *, now: int
+) -> None:
+    if outcome == "retry":
+        _redrive(using, ids)
+        return
+    rows = Step.objects.using(using).filter(child__in=ids)
+    for child in halfway_runs(using, ids):
+        if inner := doubts_of(child):
+            raise ValueError(
+                f"#{child.pk} is a workflow whose {inner[0]} is in doubt: resume #{child.pk}."
+            )
+    if outcome == "done":
+        rows.update(state="done", value=value, finished_at=now)
+    else:
+        amend_errors(using, ids, {IN_DOUBT: False})
+        store_interruptions(using, run, ids, "decided", at=now)
+
+
+def _redrive(using: str, ids: Sequence[int]) -> None:
+    if DeadLetter.objects.db_manager(using).redrive(ids, force=True) < len(ids):
+        name = f"#{ids[0]}" if len(ids) == 1 else "One of the children"
+        raise ValueError(
+            f"{name} cannot run again: it has been deleted, or a newer call has its unique key."
+        )
+
+
+def _go_on(using: str, run: int, *, retries_children: bool) -> None:
+    """Redrive the run, and the ancestors that have stopped with it."""
+    _redrive(using, [run])
+    if not retries_children:
+        Step.objects.using(using).filter(run=run, redriven=True).update(redriven=False)
+    if (parent := steps_of(connections[using]).parent(run)) and parent[2] == "open":
+        letters = DeadLetter.objects.using(using).filter(pk=parent[0])
+        letter = letters.filter(dead_letter_reason__in=("StepFailed", "InDoubt")).first()
+        if letter and not doubts_of(letter):
+            _go_on(using, letter.pk, retries_children=False)
+
+
+@verb(retries=True)
+def _reopen(using: str, run: int, name: str) -> bool:
+    """Make a failed step the last one, and redrive the run, which then tries that step again."""
+    with write_transaction(using) as (connection, _):
+        steps, letter = steps_of(connection), _locked(using, run)
+        step, cause = steps.find(run, name), letter and letter.dead_letter_description
+        if not (step and step.state == "failed" and f"{cause}".startswith(f"step {name!r} failed")):
+            return False
+        last = 1 + max(row.ordinal for row in steps.load(run))
+        steps.reach(run, step._replace(ordinal=last))
+        _store_state(using, run, RunState.of(using, run)._replace(begun=(name,), ordinal=last))
+        # Later versions belong to the handlers of its error, which the replay no longer enters.
+        versions = Step.objects.using(using).filter(run=run, state="pinned")
+        versions.filter(started_at__gte=step.finished_at).update(state="done")
+        _go_on(using, run, retries_children=True)
+    return True
+
+
+def _store_state(using: str, run: int, state: RunState) -> None:
+    row = state.as_row()
+    stored = Step.objects.using(using).filter(pk=(run, STATE, 0))
+    stored.update(value=row.value, ordinal=row.ordinal)

@@ -1,0 +1,41 @@
+"""The timeout in a workflow: it starts over with each step, and does not undo finished work."""
+
+from django.db import connections
+
+from ...logs import log_name
+from ...models import Message
+from ...types import State
+from ...utils.foreign_code import get_logger
+from ...verbs.delivery.state import Delivery
+
+logger = get_logger("django_mqlite.tasks")
+
+
+def restart_timeout(delivery: Delivery) -> None:
+    """Give the code that follows the full timeout. Raises TimeoutError if it has expired."""
+    if delivery.timeout_ms is not None:
+        if delivery.is_overdue:
+            raise delivery.timeout_error()
+        delivery.restart_timeout()
+
+
+def accept_late_return(message: Message) -> bool:
+    """Let the return of a function count even after the timeout; return False if it cannot.
+
+    A function that the timeout has disturbed may return with its work half done: it has seen
+    `lease_lost`, caught the interruption or the error of a cancelled query, or lost a subprocess.
+    """
+    delivery = message.delivery
+    if not (delivery.is_overdue and message.state == State.LOCKED):
+        return True
+    if delivery.activity is not None:
+        delivery.activity.end_calls()  # or the worker would cancel the queries that record it
+    with delivery.guard:
+        has_caught = delivery.is_interrupted and delivery.interruption is None
+        has_failed = any(db.errors_occurred for db in connections.all(initialized_only=True))
+        if delivery.is_cut_short or has_caught or has_failed:
+            return False
+        delivery.restart_timeout()
+    text = "%s: a function returned after its timeout, and has succeeded"
+    logger.warning(text, log_name(message))
+    return True

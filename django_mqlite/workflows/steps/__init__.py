@@ -1,0 +1,1 @@
+"""Run and record each kind of step."""

@@ -1,0 +1,125 @@
+"""Call the function of a step, and record its value or its final failure."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import cast
+
+from django.db import transaction
+
+from ...exceptions import NothingHasRun
+from ...handlers import check_has_run
+from ...logs import queue_and_task
+from ...task_backend import ReturnValueRefused
+from ...task_backend.from_messages import shared_backend
+from ...task_backend.results import MqliteTaskContext
+from ...verbs.delivery.under_lease import run_atomically
+from ..exceptions import InDoubt, WorkflowError
+from ..recovery.doubts import interrupted_steps
+from ..replaying.replay import AT_ONCE, Replay, logger
+from ..replaying.timeouts import accept_late_return, restart_timeout
+from ..store import Row
+from ..values import encoded, error_as_json, warn_of_unstored
+
+
+class Attempts:
+    """The attempts of a run's steps, which follow the retry options of its task."""
+
+    def __init__(self, context: MqliteTaskContext, replay: Replay) -> None:
+        self._message = context.message
+        self._typed = shared_backend(context.task_result.backend).conversion.typed
+        self._replay = replay
+        self._journal = replay.journal
+        self._earlier = interrupted_steps(self._journal.state, self._message, replay.history.begun)
+        """The steps that an earlier delivery has left interrupted."""
+
+    def make(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
+        """Run and record the step. Raise its error instead if the run has another attempt."""
+        delivery = self._message.delivery
+        if delivery.is_worker_stopping:
+            self._replay.suspend_if_open(AT_ONCE)
+        others = tuple(name for name in self._earlier if name != step.name)
+        restart_timeout(delivery)
+        # An atomic step that is interrupted is rolled back.
+        self._replay.begin(step, interrupted=others if atomic else (*others, step.name))
+        step = self._attempt(step, function, atomic=atomic)
+        if delivery.is_lost:  # the step has ended after its timeout
+            self._replay.suspend_if_open(AT_ONCE)
+        return step
+
+    def _attempt(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
+        attempt = self._message.delivery_count
+        committed: list[bool] = []
+        try:
+            if atomic:
+                return run_atomically(
+                    self._message,
+                    partial(self._atomic_value_of, step, function, committed),
+                    lambda value, now: self._journal.record_end(step, "done", value),
+                    find=partial(self._journal.find_recorded, step.name),
+                )
+            returned = self._call(step, function)
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - _fail() raises or records it
+            if committed:
+                return self._despite_callback(step)
+            self._message.delivery_count = attempt  # a failed commit has not reset it
+            return self._fail(step, error)
+        return self._record_value(step, returned)
+
+    def _fail(self, step: Row, error: BaseException) -> Row:
+        """Record the failure of the last attempt, unless an attempt was interrupted."""
+        if self._message.delivery.is_overdue:
+            raise error
+        restart_timeout(self._message.delivery)
+        self._journal.update(interrupted=self._earlier)
+        if not self._journal.is_last_attempt(error):
+            raise error
+        if step.name in self._earlier:
+            raise InDoubt(step.name) from error
+        failed = self._journal.record_end(step, "failed", error_as_json(error))
+        # The workflow may catch StepFailed, whose traceback lacks the frames of the step anyway.
+        text, run = "run #%s of %s: step %r has failed and is not retried", self._journal.run
+        logger.warning(text, run, queue_and_task(self._message), step.name, exc_info=error)
+        return failed
+
+    def _despite_callback(self, step: Row) -> Row:
+        """Return an atomic step that has committed, although an on_commit() callback has raised."""
+        text = "run #%s of %s: an on_commit() callback of step %r failed; the step has succeeded"
+        logger.exception(text, self._journal.run, queue_and_task(self._message), step.name)
+        find = partial(self._journal.steps.find, self._journal.run, step.name)
+        return cast(Row, self._journal.retrying(find))
+
+    def _record_value(self, step: Row, value: object) -> Row:
+        try:
+            return self._journal.record_end(step, "done", encoded(value, typed=self._typed))
+        except ReturnValueRefused as error:  # the work is done, so neither repeat nor undo it
+            warn_of_unstored(self._message, f"step {step.name!r}", value)
+            return self._journal.record_end(step, "unstored", error_as_json(error))
+
+    def _atomic_value_of(
+        self, step: Row, function: Callable[[], object], committed: list[bool]
+    ) -> str:
+        transaction.on_commit(partial(committed.append, True), using=self._journal.using)
+        value = encoded(self._call(step, function), typed=self._typed)
+        if transaction.get_rollback(self._journal.using):
+            raise transaction.TransactionManagementError(
+                f"Step {step.name!r} returned, but its transaction is marked for "
+                "rollback: catch database errors outside an inner atomic()."
+            )
+        return value
+
+    def _call(self, step: Row, function: Callable[[], object]) -> object:
+        try:
+            value = function()
+        finally:
+            self._replay.raise_if_ending()
+        if not accept_late_return(self._message):
+            raise self._message.delivery.timeout_error()
+        restart_timeout(self._message.delivery)
+        try:
+            check_has_run(value)
+        except NothingHasRun:
+            self._journal.update(interrupted=self._earlier)
+            problem = "a coroutine or a generator: use async_to_sync(), or return a list."
+            error = WorkflowError(f"Step {step.name!r} returned {problem}")
+            raise self._replay.abort(error) from None
+        return value

@@ -1,0 +1,120 @@
+"""The delivery of a child: keep its value, store the siblings that it adds, and wake its run."""
+
+from asyncio import Task, current_task
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from functools import cached_property, partial
+from typing import Any, Self, cast
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+from ...handlers import Handler
+from ...message.task_properties import WORKFLOW_ROLE
+from ...models import Message
+from ...task_backend import Call
+from ...types import Completion, HandlerResult, State
+from ...verbs.delivery.settle import Settlement
+from ...verbs.delivery.under_lease import commit, settle_in_transaction
+from ..batches import Batch
+from ..exceptions import WorkflowError
+from ..journal import retrying_database_errors
+from ..replaying.timeouts import accept_late_return
+from ..store import steps_of
+from ..sweep import discard_unstarted, wake_parents
+from ..validation import as_misuse
+from ..values import encoded_result
+from .children import MAX_CHILDREN, Children
+
+
+class Member(Batch):
+    """The `context.batch` of a child, which collects the siblings that the child adds."""
+
+    def __init__(self, message: Message) -> None:
+        super().__init__(message)
+        self.siblings: list[Children] = []
+        self._can_add = message.properties[WORKFLOW_ROLE] == "child"
+
+    def __enter__(self) -> Self:
+        self._message.delivery.batch = self
+        self._message.delivery.encode_result = partial(encoded_result, self._message)
+        return self
+
+    def __exit__(self, *details: object) -> None:
+        self._can_add = False
+
+    @cached_property
+    def _step(self) -> tuple[int, str]:
+        parent = steps_of(connections[self._using]).parent(self._message.pk)
+        return (0, "") if parent is None else parent[:2]
+
+    def add(self, calls: Iterable[Call]) -> None:
+        if not self._can_add:
+            super().add(calls)
+        self.siblings.append(Children(calls, "batch.add()", beside=sum(map(len, self.siblings))))
+
+
+def as_member(handler: Handler) -> Handler:
+    """Return the handler of a task, extended for a child."""
+    return replace(handler, function=partial(_arun if handler.is_async else _run, handler.function))
+
+
+def _run(function: Any, message: Message) -> HandlerResult:
+    with Member(message) as member:
+        result = function(message)
+    accept_late_return(message)
+    return _finish(message, result, member.siblings)
+
+
+async def _arun(function: Any, message: Message) -> HandlerResult:
+    with Member(message) as member:
+        result = await function(message)
+    if not cast(Task[object], current_task()).cancelling():  # it has blocked its event loop
+        accept_late_return(message)
+    if member.siblings:
+        return await sync_to_async(_finish)(message, result, member.siblings)
+    return _finish(message, result, [])
+
+
+def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -> HandlerResult:
+    outcome = result.outcome
+    if not isinstance(outcome, Completion) or message.state != State.LOCKED:
+        return result
+    message.delivery.follow_up = _wake_parents
+    if not outcome.retain_ms:  # the trigger would not see the value of a message that is deleted
+        outcome = replace(outcome, retain_ms=1)
+    if siblings:
+        _complete_with(message, outcome, siblings)
+    return HandlerResult(outcome=outcome)
+
+
+@retrying_database_errors()
+def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
+    if message.delivery.is_overdue:  # the worker's own check would follow the completion
+        raise message.delivery.timeout_error()
+    using, settlement = str(message._state.db), Settlement(message, completion)
+
+    def write(now: int) -> None:
+        parent = steps_of(connections[using]).parent(message.pk)
+        if parent is None or parent[2] != "open":
+            raise WorkflowError(
+                "batch.add() came too late, because nothing waits for this member any more: "
+                "enqueue it in a new batch()."
+            )
+        run, name, _ = parent
+        key = (
+            Message.objects.using(using).filter(pk=run).values_list("limit_key", flat=True).first()
+        )
+        for children in siblings:
+            with as_misuse(name):
+                children.store(using, run, name, key=key, now=now, new=False)
+        discard_unstarted(using, run, limit=MAX_CHILDREN)
+        settle_in_transaction(settlement, now=now)
+
+    commit(settlement, write)
+    for children in siblings:
+        children.announce()
+
+
+def _wake_parents(messages: Sequence[Message]) -> None:
+    wake_parents(str(messages[0]._state.db), [message.pk for message in messages])
