@@ -1,6 +1,10 @@
 """The database engine `django_mqlite.libsql`: SQLite's dialect on a Turso or libSQL server.
 
-The rest of the package imports only this module and `errors`, which do not need the extra.
+The engine's vendor is "sqlite", so it uses SQLite's store and migrations; code that needs a file
+calls is_libsql() first. `server.py` sends a request, `stream.py` speaks the protocol, and
+`connection.py` decides what is retried. `transactions/libsql.py` supplies the server's time.
+
+The rest of the package imports only this module and `errors.py`, which do not need the extra.
 """
 
 from .errors import OutcomeUnknown, ServerUnavailable, TransactionLost

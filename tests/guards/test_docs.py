@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tests.support.pages import pages
-from tests.support.source import ROOT
+from tests.support.source import ROOT, text_files
 
 PAGES = pages()
 MANUAL = [page for page in PAGES if page.parent != ROOT]
@@ -51,3 +51,18 @@ def test_pages_need_no_sphinx():
     assert SPHINX.search("```{toctree}")
     assert SPHINX.search("See {py:func}`enqueue`.")
     assert [page.name for page in PAGES if SPHINX.search(page.read_text(encoding="utf-8"))] == []
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "ARCHITECTURE.md",
+        *(f"django_mqlite/{app}/__init__.py" for app in ("celery", "libsql", "workflows")),
+    ],
+)
+def test_guide_to_the_code_names_existing_files(name):
+    named = re.findall(r"`(?:\.\./)?([\w/]+(?:\.py|/))`", prose_of(ROOT / name))
+    files = "".join(f"{path.as_posix()}\n" for path in [*text_files(), ROOT / "schema/README.md"])
+
+    assert named
+    assert [path for path in named if f"/{path}" not in files] == []
