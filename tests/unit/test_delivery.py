@@ -43,6 +43,34 @@ def test_code_after_the_handler_has_its_own_deadline(delivery, clock):
     assert delivery.is_overdue
 
 
+def test_elapsed_time_survives_the_end_of_the_handler(delivery, clock):
+    clock.advance(0.9)
+
+    delivery.finish()
+
+    assert (delivery.elapsed_ms, delivery.deadline) == (900, clock.ms + 31_000)
+
+
+def test_waits_move_the_deadline_and_use_no_time(delivery, clock):
+    clock.advance(0.7)
+
+    delivery.exclude_wait(0.3)
+    with delivery.querying():
+        clock.advance(60)
+
+    assert (delivery.elapsed_ms, delivery.deadline) == (400, clock.ms + 600)
+
+
+@pytest.mark.parametrize("restart", [Delivery.restart_timeout, lambda d: d.start(1_000)])
+def test_restart_forgets_earlier_waits(delivery, clock, restart):
+    with delivery.querying():
+        clock.advance(60)
+
+    restart(delivery)
+
+    assert (delivery.elapsed_ms, delivery.deadline) == (0, clock.ms + 1_000)
+
+
 def test_wait_for_the_settle_is_not_timed(delivery, clock):
     delivery.end()
 

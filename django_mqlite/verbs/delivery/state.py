@@ -146,7 +146,16 @@ class Delivery:
     """The number of open querying() blocks."""
 
     _started_at = 0
+    """The time on `clock` of the last start() or restart_timeout()."""
+
+    _untimed_ms = 0
+    """The waits for the database since then, which count towards no time limit."""
+
+    _deadline = 0
+    """The time on `clock` after which the delivery is overdue, if it has a `timeout_ms`."""
+
     _stopped_at: int | None = 0
+    """The time on `clock` at which the timer was stopped; None while it runs."""
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
         self.token = token
@@ -176,25 +185,30 @@ class Delivery:
 
     @property
     def elapsed_ms(self) -> int:
-        """The time that the project's code has used."""
+        """The time that the project's code has used. Only the process that runs it knows this."""
         stopped_at = self._stopped_at
-        return (self.clock() if stopped_at is None else stopped_at) - self._started_at
+        now = self.clock() if stopped_at is None else stopped_at
+        return now - self._untimed_ms - self._started_at
 
     @property
     def is_overdue(self) -> bool:
-        return self.timeout_ms is not None and self.elapsed_ms > self.timeout_ms
+        if self.timeout_ms is None:
+            return False
+        stopped_at = self._stopped_at
+        return (self.clock() if stopped_at is None else stopped_at) > self._deadline
 
     @property
     def deadline(self) -> int | None:
         """The time on `clock` at which the timeout expires; None while it does not apply."""
-        is_stopped, timeout_ms = self._stopped_at is not None, self.timeout_ms
-        return None if is_stopped or timeout_ms is None else self._started_at + timeout_ms
+        return None if self._stopped_at is not None or self.timeout_ms is None else self._deadline
 
     def start(self, timeout_ms: int | None) -> None:
         """Start the timeout, or restart it unless it has expired."""
         self.phase = Phase.RUNNING
         if not self.is_overdue:
-            self._started_at, self.timeout_ms = self.clock(), timeout_ms
+            self._started_at, self._untimed_ms = self.clock(), 0
+            self._deadline = self._started_at + (timeout_ms or 0)
+            self.timeout_ms = timeout_ms  # last, or another thread could see an old deadline expire
         if timeout_ms is not None or self.soft_limit is not None:
             self.has_limit = True
         self._set_stopped_at(None)
@@ -202,7 +216,8 @@ class Delivery:
     def restart_timeout(self) -> None:
         """Start the timeout over, even if it has expired, and withdraw a due interruption."""
         with self.guard:
-            self._started_at = self.clock()
+            self._started_at, self._untimed_ms = self.clock(), 0
+            self._deadline = self._started_at + (self.timeout_ms or 0)
             self.interruption, self.is_interrupted = None, False
             self._set_stopped_at(None)
 
@@ -216,7 +231,7 @@ class Delivery:
         """Follow the timeout of the child process that runs the handler."""
         self.timeout_ms = None
         if deadline is not None and timeout_ms is not None:
-            self._started_at, self._stopped_at = deadline - timeout_ms, None
+            self._deadline, self._stopped_at = deadline, None
             self.timeout_ms = timeout_ms
 
     def finish(self) -> None:
@@ -224,8 +239,8 @@ class Delivery:
         with self.guard:  # an interruption that has been sent arrives here
             if self.phase is Phase.RUNNING:
                 self.phase = Phase.FINISHED
-                if self.timeout_ms is not None and not self.is_overdue:
-                    self._started_at = self.clock() + WIND_DOWN_MS
+                if (timeout_ms := self.timeout_ms) is not None and not self.is_overdue:
+                    self._deadline = self.clock() + timeout_ms + WIND_DOWN_MS
                     self._set_stopped_at(None)
 
     def mark_settled(self, *, suspended: bool = False) -> None:
@@ -254,14 +269,17 @@ class Delivery:
             with self.guard:
                 self.own_queries -= 1
                 if paused_at is not None:
-                    waited_ms = self.clock() - paused_at
-                    self._started_at += waited_ms if waited_ms >= SLOW_QUERY_MS else 0
+                    if (waited_ms := self.clock() - paused_at) >= SLOW_QUERY_MS:
+                        self._untimed_ms += waited_ms
+                        self._deadline += waited_ms
                     self._set_stopped_at(None)
 
     def exclude_wait(self, seconds: float) -> None:
         """Move the deadline by the time that the handler has waited for another writer."""
         if self._stopped_at is None and not self.is_overdue:
-            self._started_at += round(seconds * 1_000)
+            waited_ms = round(seconds * 1_000)
+            self._untimed_ms += waited_ms
+            self._deadline += waited_ms
             self._set_stopped_at(None)
 
     def raise_interruption(self) -> None:
