@@ -131,7 +131,10 @@ def one_statement(connection: BaseDatabaseWrapper) -> Transaction:
 
 
 def service_timeouts(connection: BaseDatabaseWrapper) -> tuple[float, float] | None:
-    """Return the lock and client timeouts of a service connection in seconds, otherwise None."""
+    """Return the timeouts of a connection whose waits are limited, or None for any other.
+
+    They are the seconds that it waits for a lock, and that the server waits for its next statement.
+    """
     seconds = state_of(connection).lock_timeout
     return None if seconds is None else (seconds, vendor_module("postgresql").ANSWER_TIMEOUT)
 
@@ -159,7 +162,9 @@ def after_commit(using: str, callback: Callable[[], object]) -> None:
 
 
 def _run_callback(connection: BaseDatabaseWrapper, callback: Callable[[], object]) -> None:
-    end_short_waits(connection)  # nobody would repeat a write of the project's receivers
+    # The callback may run the project's receivers. Give them the usual lock timeout: unlike the
+    # worker's own writes, theirs are not retried after a short one.
+    end_short_waits(connection)
     if connection.execute_wrappers:
         callback = partial(through_wrappers, connection, callback)
     run_guarded(callback)
@@ -179,10 +184,11 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
 
 @contextmanager
 def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]:
-    """Use this thread's connection for a loop that others depend on, such as a worker's.
+    """Make this thread's connection a *service connection*, for a loop such as a worker's.
 
-    On a server, every wait of the connection has a timeout, and the process follows the clock of
-    the server. The connection is not from Django's pool. `lock_timeout` is in seconds.
+    If such a loop hung, leases would expire. On a server, every wait therefore has a timeout, and
+    the connection bypasses Django's pool, which handlers can exhaust. The process also follows the
+    server's clock. `lock_timeout` is in seconds.
     """
     connection = connections[using]
     with (
@@ -201,7 +207,7 @@ def would_hold_rows(using: str) -> bool:
 
 @contextmanager
 def beside_callers_transaction(using: str) -> Iterator[None]:
-    """Run the block on a second connection, which commits at once and hardly waits for locks."""
+    """Run the block on a second connection, which commits at once and has a short lock timeout."""
     with second_connection(using), service_connection(using, lock_timeout=SHORT_LOCK_TIMEOUT):
         yield
 

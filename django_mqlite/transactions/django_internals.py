@@ -1,4 +1,4 @@
-"""The private state of Django's transactions that the package uses; see tests/private_apis."""
+"""All uses of the private state of Django's transactions; tests/private_apis checks them."""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -42,7 +42,9 @@ def after_test_transaction(connection: BaseDatabaseWrapper, function: Callable[[
     if (outermost := next(filter(None, own_savepoints(connection)), None)) is None:
         function()
         return
-    connection.on_commit(function)  # only so that a rollback removes it
+    # A TestCase never runs commit hooks. Django drops this one if its savepoint is rolled back,
+    # which tells _release_savepoint() not to call the function.
+    connection.on_commit(function)
     state_of(connection).after_savepoint.setdefault(outermost, []).append(function)
     vars(connection)["savepoint_commit"] = partial(_release_savepoint, connection)
 
@@ -106,7 +108,9 @@ class DirectAtomic(transaction.Atomic):
                 raise
         connection.autocommit = False
         connection.in_atomic_block = connection.commit_on_exit = True
-        connection.atomic_blocks += [self]  # append() would let a signal handler interrupt here
+        # Not append(): Python may run a signal handler after a call, and its exception would leave
+        # the transaction open without a block that ends it.
+        connection.atomic_blocks += [self]
         return connection, now
 
     def __exit__(

@@ -33,8 +33,8 @@ class Lag(NamedTuple):
 def find_lag(connection: BaseDatabaseWrapper, *, thorough: bool = True) -> Lag | None:
     """Return the lag of the sequence; None if it has none, or the role may not read it.
 
-    Without `thorough`, the tables that name deleted messages are read only if the messages
-    themselves show a lag.
+    Other tables may still refer to the ids of deleted messages. Without `thorough`, they are read
+    only if the table of messages already shows a lag.
     """
     tables = ids.readable_tables(connection)
     if ids.SEQUENCE not in tables:

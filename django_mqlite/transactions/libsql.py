@@ -16,7 +16,7 @@ ANSWER_TIMEOUT = 10
 
 @contextmanager
 def write_transaction(connection: Any) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
-    """Hold the write lock from the first line of the block, under which the time is read."""
+    """Acquire the write lock, then yield the connection and the server's time."""
     with sqlite.write_transaction(connection):
         with connection.wrap_database_errors:
             now = connection.connection.wait_for_begin()
@@ -25,13 +25,16 @@ def write_transaction(connection: Any) -> Iterator[tuple[BaseDatabaseWrapper, in
 
 @contextmanager
 def write_lock(connection: Any) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
-    """Send BEGIN with the one statement, whose time is therefore that before the lock."""
+    """Send BEGIN together with the block's one statement, which saves a request.
+
+    The time is therefore an estimate from before the write lock is held.
+    """
     with sqlite.write_lock(connection):
         yield connection, _estimated_time(connection)
 
 
 def limited_end(connection: Any) -> AbstractContextManager[int]:
-    """Yield the time. The server itself limits the transaction."""
+    """Yield the time. No timeout has to be set, because the server limits every transaction."""
     return nullcontext(_estimated_time(connection))
 
 

@@ -69,10 +69,11 @@ def optional_write(using: str, subject: str) -> Iterator[None]:
 
 @contextmanager
 def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> Iterator[None]:
-    """Give the project's connection the timeouts of a service, for the package's own queries.
+    """Limit the waits of the package's queries on one of the project's connections.
 
-    Without `lock_timeout`, only the wait for an answer is limited, so the transaction can go on
-    after the block. This does nothing in a transaction, on a service connection, or on SQLite.
+    A locked row or a silent server would otherwise block the caller indefinitely. With
+    `lock_timeout=None`, only the wait for an answer is limited, so a transaction can continue after
+    the block. This does nothing in a transaction, on a service connection, or on SQLite.
     """
     connection = connections[using]
     state = state_of(connection)
@@ -89,7 +90,11 @@ def limited_waits(using: str, *, lock_timeout: float | None = LOCK_TIMEOUT) -> I
 
 
 def limited_end(using: str) -> AbstractContextManager[int]:
-    """Limit the silence of both sides for the rest of the project's transaction; yield the time."""
+    """Set timeouts for the rest of the project's transaction, and yield the time.
+
+    If the connection hung during the completion or the commit, the client would wait forever and
+    the server would keep the transaction's locks.
+    """
     connection = connections[using]
     block: AbstractContextManager[int] = engine_module(connection).limited_end(connection)
     return block

@@ -1,4 +1,4 @@
-"""The queue's own connections, which the project's code cannot hold up."""
+"""Adjust a connection for the package's own queries: its pool, timeouts, logs and wrappers."""
 
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -19,12 +19,16 @@ SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
 
 DEFAULT_OPTIONS = {"connect_timeout": 10, "target_session_attrs": "read-write"}
-"""A standby refuses writes, and its reads may be old enough to make a lease look lost."""
+"""The defaults of the package's own connections. They avoid a standby, which refuses writes, and
+whose reads may be old enough to make a lease look lost."""
 
 
 @contextmanager
 def own_settings(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Connect past Django's pool, which handlers can use up, and only to a primary."""
+    """Connect only to a primary, and bypass Django's pool.
+
+    Handlers can take all connections of the pool, and the worker could then not renew their leases.
+    """
     if connection.vendor != "postgresql" or connection.in_atomic_block:
         yield
         return
@@ -90,9 +94,11 @@ def own_wrapper(wrapper: T) -> T:
 
 
 class _OwnWrappers(list[Any]):
-    """A connection's execute wrappers. Django's cursor calls those that reversed() yields.
+    """A list of execute wrappers of which Django calls only the package's own.
 
-    The others stay in the list, or a receiver of connection_created would add its own again.
+    Django iterates over the list with reversed(), so that is where the project's wrappers are
+    hidden. They are not removed, because a receiver of connection_created would then add them
+    again.
     """
 
     def __reversed__(self) -> Iterator[Any]:

@@ -69,8 +69,8 @@ def write_transaction(connection: "Connection") -> Iterator[tuple["Connection", 
 def write_lock(connection: "Connection") -> AbstractContextManager[tuple["Connection", int]]:
     """Run one statement without a transaction or a savepoint; it reads the server's time itself.
 
-    That saves three round trips. The timeouts of a service and a configured isolation level apply
-    only in a transaction.
+    That saves three round trips. A service connection, or one with a configured isolation level,
+    still gets a transaction: its timeouts and READ COMMITTED can be set only there.
     """
     has_level = "isolation_level" in connection.settings_dict["OPTIONS"]
     if (has_level or state_of(connection).is_service) and connection.get_autocommit():
@@ -134,10 +134,11 @@ def yield_to_other_writers(connection: "Connection") -> AbstractContextManager[N
 
 
 def _now(connection: "Connection", *, is_outermost: bool) -> int:
-    """Return the time of the server, or of the clock in use if that is not the system's.
+    """Return the server's time, or that of a test's clock; set any timeouts of the connection.
 
-    Such a clock is also given to the statements that read the time themselves. The end of a
-    transaction takes it back; within one, another verb may have set it.
+    Some statements read the time themselves, so a test's clock is also stored in a setting that
+    lasts until the transaction ends. In the caller's transaction, an earlier verb may have left
+    such a time, so it is cleared if the system's clock is in use.
     """
     clock = timing.clock_in_use()
     if is_outermost and (lock_timeout := state_of(connection).lock_timeout) is not None:
@@ -167,7 +168,10 @@ def service_connection(connection: "Connection", lock_timeout: float) -> Iterato
 
 @contextmanager
 def borrowed_connection(connection: "Connection", lock_timeout: float | None) -> Iterator[None]:
-    """Limit the waits as for a service, but keep single statements out of a transaction."""
+    """Limit the waits of one of the project's connections inside the block.
+
+    Unlike on a service connection, write_lock() still runs its statement without a transaction.
+    """
     state = state_of(connection)
     state.is_borrowed, state.lock_timeout = True, lock_timeout
     try:
@@ -219,7 +223,7 @@ def _prepare_service(connection: "Connection", **_: Any) -> None:
 
 
 def limit_silence(driver: Any, seconds: float | None = None) -> None:
-    """Break the driver's connection after this silence of the server, or ANSWER_TIMEOUT."""
+    """Close the connection if the server does not answer for `seconds`, or else ANSWER_TIMEOUT."""
     driver.wait = partial(_wait, driver, seconds)
 
 

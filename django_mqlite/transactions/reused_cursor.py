@@ -7,9 +7,10 @@ from typing import Any
 
 
 class ReusedCursor:
-    """A cursor of the driver. It prepares its statements only on a service's direct connection.
+    """A cursor of the driver. It prepares statements only on a service connection without a pooler.
 
-    The project may reset its own sessions, and a pooler may pass the next statement to another one.
+    Elsewhere, a prepared statement could vanish: the project may reset its own sessions, and a
+    pooler may send the next statement to another session.
     """
 
     def __init__(self, driver: Any, *, is_service: bool) -> None:
@@ -34,7 +35,10 @@ class ReusedCursor:
 
 
 def is_direct(driver: Any) -> bool:
-    """Return whether the connection reaches the server without a pooler, which invents its ids."""
+    """Return whether the connection reaches the server without a pooler.
+
+    A pooler gives its client an invented process id, which differs from that of the real session.
+    """
     return bool(session_id(driver) == driver.info.backend_pid)
 
 

@@ -1,12 +1,13 @@
-"""Writes that join the caller's transaction, and are made again if it is rolled back.
+"""Writes that join the caller's transaction, and are repeated if it is rolled back.
 
-A second connection would wait for the caller's own lock on SQLite, and would let a task start
-before the data that it needs is committed. Django has no hook for rollbacks, so methods of the
-connection are wrapped until the transaction ends.
+A second connection is no alternative: on SQLite it would wait for the caller's own lock, and a task
+could start before the data that it needs is committed. Django has no hook for rollbacks, so methods
+of the connection are wrapped until the transaction ends.
 
-If the reply to COMMIT is lost, a receipt in the transaction shows whether it was committed. The
-task's own row cannot: it is invisible while the commit is running, and may be deleted soon after.
-The receipt is written with the task, because the caller may change its role or schema afterwards.
+If the reply to COMMIT is lost, repeating the write could enqueue a task twice. The transaction
+therefore contains a *receipt*, a row that shows afterwards whether it was committed. The task's own
+row cannot show that: it is invisible while the commit is running, and may be deleted soon after.
+The receipt is written with the task, because the caller may change its role or schema later.
 """
 
 from collections.abc import Callable, Hashable
@@ -45,7 +46,8 @@ def write_despite_rollback(
     call follows the end of the transaction.
     """
     connection = connections[using]
-    is_in_block = connection.in_atomic_block and connection.commit_on_exit  # not without autocommit
+    # With autocommit off, the end of the block does not end the transaction.
+    is_in_block = connection.in_atomic_block and connection.commit_on_exit
     if not (is_in_block and in_callers_transaction(using)):
         write()
         return
@@ -61,7 +63,10 @@ def _is_aborted(connection: Any) -> bool:
 
 
 def _was_rolled_back(using: str, receipt: str) -> bool:
-    """Wait for the end of the receipt's transaction; return False if its outcome stays unknown."""
+    """Return whether the transaction that wrote the receipt was rolled back; False if unknown.
+
+    Inserting the same receipt waits for that transaction, and succeeds only if it was rolled back.
+    """
     try:
         with (
             short_lock_waits(using, OUTCOME_TIMEOUT),
@@ -80,7 +85,8 @@ class PendingWrites:
         self._connection = connection
         self._writes: dict[Hashable, tuple[int, Write]] = {}
         self._unwritten: set[Hashable] = set()
-        """The writes that even a commit would not store, because they have not been made."""
+        """The writes that have not been made, so that they have to follow even a successful
+        commit."""
         self._is_in_test_case = is_in_test_case(connection)
         is_remote = connection.vendor == "postgresql" or is_libsql(connection)
         self._receipt = f"commit:{uuid4().hex}" if is_remote and not self._is_in_test_case else None
@@ -155,7 +161,10 @@ class PendingWrites:
         self._is_commit_unanswered = False
 
     def _close(self) -> None:
-        """Closing ends the transaction, but Django keeps the connection until the block ends."""
+        """Close the connection, which rolls the transaction back, and repeat the writes.
+
+        They need a second connection, because Django cannot reopen this one until the block ends.
+        """
         connection = self._connection
         type(connection).close(connection)
         if connection.closed_in_transaction and not self._is_in_test_case:
@@ -167,7 +176,8 @@ class PendingWrites:
     def _set_autocommit(self, *args: Any, **options: Any) -> None:
         """End the transaction. The outermost block calls this after its commit or rollback."""
         connection = self._connection
-        is_committed = self._remove_hooks in commit_hooks(connection)  # a rollback drops them
+        # Django drops its commit hooks on a rollback, so this one is left only after a commit.
+        is_committed = self._remove_hooks in commit_hooks(connection)
         self._remove_hooks()
         try:
             connection.set_autocommit(*args, **options)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 def write_transaction(
     connection: "Connection",
 ) -> AbstractContextManager[tuple[BaseDatabaseWrapper, int]]:
-    """Hold the write lock from the first line of the block, under which the time is read."""
+    """Acquire the write lock, then yield the connection and the time."""
     if getattr(connection, "can_begin_directly", False):
         return DirectAtomic(connection)
     return _atomic(connection)
@@ -98,7 +98,7 @@ def _write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper,
             for_connection(connection).storage.acquire_write_lock()
         yield connection, timing.now_ms()
         return
-    if connection.connection.in_transaction:  # a TestCase's, in which drain() runs in autocommit
+    if connection.connection.in_transaction:  # drain() simulates autocommit inside a TestCase
         with transaction.atomic(connection.alias):
             yield connection, timing.now_ms()
         return
@@ -121,7 +121,7 @@ def _holds_write_lock(connection: "Connection") -> bool:
 
 
 MAX_PAUSE = 0.05
-"""Seconds."""
+"""The longest pause between two batches, in seconds."""
 
 
 @contextmanager
@@ -145,7 +145,7 @@ def service_connection(
 
 
 def limited_end(connection: "Connection") -> AbstractContextManager[int]:
-    """Yield the time: there is no server that could end a transaction."""
+    """Yield the time. No timeout has to be set, because there is no server that could hang."""
     return nullcontext(timing.now_ms())
 
 

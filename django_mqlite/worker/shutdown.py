@@ -149,7 +149,7 @@ def _watch(
             now = time.monotonic()
             if number[0] in signals:
                 first_at = min(first_at, now)
-            elif number[0]:  # 0 is the substitute for TERM
+            elif number[0]:  # another signal; 0 is a stop request on Windows, which has no SIGTERM
                 continue
             if insist and number[0] and now - first_at >= REPEAT_PERIOD:
                 with suppress(OSError):

@@ -1,9 +1,11 @@
 """End the processes that handlers have started, so that none runs beside the next delivery.
 
 A process in a session of its own (`start_new_session=True`, `setsid`) is meant to outlive its
-parent, and is left alone. After a crash, the main process or the next worker on the machine finds
-the processes by MARK. It misses programs that were started without that variable, and the forks of
-a worker without children.
+parent, and is left alone.
+
+After a crash, the main process or the next worker on the machine finds the others by the
+environment variable MARK. That misses programs that were started without the variable, and the
+processes that a handler has forked in a worker without children.
 """
 
 import os

@@ -50,7 +50,8 @@ class Doorbell(Protocol):
 
 
 RECENT_HOOKS = 16
-"""The number of commit hooks that are searched for a ring, so that the search stays short."""
+"""The number of recent commit hooks that are searched for an earlier ring. Searching all of them
+for each message would make a long transaction quadratic."""
 
 
 def ring_after_commit(
@@ -79,7 +80,8 @@ def ring_results_after_commit(connection: BaseDatabaseWrapper) -> None:
 
 def announce_waiting(using: str) -> None:
     """Ask the workers to ring when a task ends. Repeat it every few seconds while waiting."""
-    if (connection := connections[using]).vendor == "postgresql":  # SQLite's file announces itself
+    # On SQLite, the waiter has created the doorbell's file, which is announcement enough.
+    if (connection := connections[using]).vendor == "postgresql":
         BY_VENDOR[connection.vendor].announce_waiting(connection)
 
 

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 SLOW_POLL = 1.0
 FAST_POLL = 0.2
-"""Seconds between two queries for commits that were not heard: with and without a listener."""
+"""Seconds between two polls for commits without a notification: with and without a listener."""
 
 CONNECT_TIMEOUT = 5
 """Seconds, unless OPTIONS of the database has a `connect_timeout`."""
@@ -90,7 +90,8 @@ MUTE_AFTER = 0.1
 """Seconds that a process must be busy before it mutes its listener."""
 
 FIRST_PAUSE = 0.002
-"""Seconds between unmuting and the first poll for messages that were committed unannounced."""
+"""Seconds from unmuting to the first poll. A transaction that enqueued while the listener was muted
+may still commit, and sends no notification."""
 
 
 class Listener:
@@ -185,7 +186,8 @@ def _connect(connection: "DatabaseWrapper", parameters: dict[str, Any]) -> Any:
 
 
 PROBES = 5
-"""Rounds of the test below. In a busy pool, a client can get the same session again by chance."""
+"""Rounds of _keeps_session(). One is not enough, because a busy transaction pooler can give a
+client the same session again by chance."""
 
 
 def _keeps_session(driver: Any, connect: Callable[[], Any]) -> bool:

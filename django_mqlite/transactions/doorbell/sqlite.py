@@ -1,7 +1,7 @@
 """The doorbell of a SQLite database: a file beside it, touched after each commit.
 
-Never the database file itself: closing any descriptor of it would drop the process's locks. The
-doorbell exists only if a process that waits has created it.
+The database file itself is never watched or touched: closing any descriptor of it would drop this
+process's locks. The doorbell exists only if a waiting process has created it.
 """
 
 import contextlib
@@ -68,7 +68,11 @@ _missing_until: dict[str, float] = {}
 
 
 def is_awaited(connection: BaseDatabaseWrapper) -> bool:
-    """Return False if the doorbell of results, which the first waiter creates, was just missing."""
+    """Return whether a process may be waiting for results.
+
+    The first waiter creates the doorbell's file. If that was missing at the last ring, this returns
+    False for MISSING_FOR seconds, so that not every completion pays for a failing system call.
+    """
     return time.monotonic() >= _missing_until.get(connection.alias, 0)
 
 

@@ -87,7 +87,8 @@ class Wakeup:
         started = time.monotonic()
         open_doorbell = doorbell.open_results_doorbell if self._results else doorbell.open_doorbell
         self._doorbell = open_doorbell(self._using)
-        # The worker claims nothing while it waits for an address that does not answer.
+        # Connecting to an address that does not answer blocks the worker's claims. The longer an
+        # attempt took, the later the next one follows.
         took = time.monotonic() - started
         self._reopen_at = started + max(REOPEN_INTERVAL, took / MAX_OPENING_SHARE)
         if self._doorbell is not None:

@@ -11,7 +11,8 @@ from ...timing import monotonic_ms
 from ...types import WORKER_TOKEN
 
 SLOW_QUERY_MS = 100
-"""Quicker queries of the package count towards a timeout, so that a loop of them still ends."""
+"""The package's own queries count towards a timeout if they are quicker than this. Otherwise a
+handler that only calls the package in a loop would never time out."""
 
 TIMED_OUT = "ran longer than its timeout"
 """The text that distinguishes an exceeded timeout from a TimeoutError of the project's code."""
@@ -42,10 +43,11 @@ class Delivery:
     """True once the worker knows that the outcome will be ignored. The code may still run."""
 
     is_loss_logged = False
-    """True once the end of the lease has been logged, so that the failed settle is not."""
+    """True once the lost lease has been logged, so that the failed settle does not log it again."""
 
     is_cut_short = False
-    """True if the code may return with work left: it has seen `is_lost`, or lost a subprocess."""
+    """True if the code may return with its work half done, because it has seen `is_lost` or because
+    the worker has killed one of its subprocesses."""
 
     is_worker_stopping = False
     """True once the worker is shutting down. A workflow then stops before its next step."""
@@ -99,7 +101,7 @@ class Delivery:
     One call may cover several messages."""
 
     follow_up: Callable[[Sequence[Any]], object] | None = None
-    """The same for the package's own work: a function that runs in the process that settles."""
+    """Like `on_completed`, but for the package's own work. It runs in the process that settles."""
 
     commit_in_batch: Callable[[Any], bool] | None = None
     """Add a completion to the worker's next batch, wait, and return whether it was committed."""
@@ -120,7 +122,7 @@ class Delivery:
     """The queries and subprocesses of the project's code, while they can be interrupted."""
 
     interruption: type[BaseException] | None = None
-    """An exception that is due in that thread."""
+    """The exception that is waiting to be raised in the handler's thread."""
 
     is_interrupted = False
     """True once an exception that ends the code has been requested."""
@@ -163,7 +165,8 @@ class Delivery:
         self.claimed_at = claimed_at
         self.clock = monotonic_ms
         self.guard = RLock()
-        """Held to interrupt the project's code, so that this cannot hit the code after it."""
+        """The lock for interrupting the handler. The handler's thread takes it when the handler
+        ends, so that a late interruption cannot hit the worker's own code."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Keep only the lease in a copy, for example one for a subprocess."""
@@ -236,7 +239,7 @@ class Delivery:
 
     def finish(self) -> None:
         """Record the end of the handler. Unless it is overdue, later code gets a new deadline."""
-        with self.guard:  # an interruption that has been sent arrives here
+        with self.guard:  # an interruption that is already on its way is raised here
             if self.phase is Phase.RUNNING:
                 self.phase = Phase.FINISHED
                 if (timeout_ms := self.timeout_ms) is not None and not self.is_overdue:

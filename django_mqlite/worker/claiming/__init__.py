@@ -1,0 +1,1 @@
+"""The worker's main loop: choose queues, claim messages, and write the outcomes of handlers."""

@@ -8,7 +8,10 @@ from ..upkeep.watchdogs import Memory
 
 
 class Allowance:
-    """The count of a worker's claims. If it has children, they observe the limits instead."""
+    """The messages that a worker has claimed, and may still claim.
+
+    A worker with children has no limit here, because each child has its own.
+    """
 
     def __init__(self, options: WorkerOptions) -> None:
         self.claimed = 0

@@ -1,7 +1,8 @@
-"""Queues, declared or created on first use, that a worker serves only once a task is next in them.
+"""Dormant queues: those without a handler or a known task, which may still receive tasks.
 
 A call can name any declared queue with `.using(queue_name=…)`. A worker cannot simply serve them
-all: a queue without a handler may belong to an HTTP client, whose messages would fail here.
+all: a queue without a handler may belong to an HTTP client, whose messages would fail here. It
+starts to serve such a queue once the queue's next message is a task.
 """
 
 import time

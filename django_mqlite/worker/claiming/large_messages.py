@@ -1,4 +1,4 @@
-"""The limit on the bytes that a worker runs at once, where its slots do not bound them."""
+"""Limit the total size of the large messages that a worker runs at once, to bound its memory."""
 
 from collections.abc import Sequence
 
@@ -13,9 +13,10 @@ MAX_RUNNING_BYTES = 32 * 1024 * 1024
 
 
 class LargeMessages:
-    """The sizes of a worker's large mails, and of other large messages above MAX_BODY_BYTES.
+    """The sizes of the running messages that count towards MAX_RUNNING_BYTES.
 
-    A project that raises that setting expects each slot to run such a message.
+    Large mails count, and other large messages only above MAX_BODY_BYTES. A project that raises
+    that setting expects every slot to be able to run a message of that size.
     """
 
     def __init__(self, pool: Pool) -> None:

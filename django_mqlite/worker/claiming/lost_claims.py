@@ -10,7 +10,8 @@ from ...verbs.statistics.workers import held_leases
 
 CHECKS = 60
 CHECK_INTERVAL = 1.0
-"""The search is repeated, because the server may commit after the connection has broken."""
+"""Seconds between two searches. One is not enough, because the server may commit the claim after
+the connection has broken."""
 
 
 def new_secret() -> str:
@@ -19,7 +20,11 @@ def new_secret() -> str:
 
 
 class LostClaims:
-    """The secrets of a worker's claims whose outcome is unknown."""
+    """The claims that may have been committed although they raised an error.
+
+    Their messages would stay locked until their leases expire, and lose an attempt without having
+    run. All lock tokens of a claim begin with its *secret*, by which they are found.
+    """
 
     def __init__(self, using: str, worker: str) -> None:
         self._using = using

@@ -40,11 +40,11 @@ def give_back(suspect: Message) -> Settlement:
 
 
 class PoisonMessages:
-    """Decide which claimed messages start in a worker without children, and hold back claims.
+    """Run each *suspect* alone in a worker without children: its worker has died twice.
 
-    A suspect that cannot start is given back for MAX_WAIT, so that it stops no other worker, and
-    recalled when this one is empty. If it waited under its lease, it would use up its timeout, and
-    the next death would count against it.
+    If other handlers are running, the suspect is given back with a delay of MAX_WAIT, so that it
+    stops no other worker. This one stops claiming, and makes the suspect due again once it is idle.
+    If the suspect waited under its lease, another handler's crash would count against it.
     """
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class PoisonMessages:
     def holds_back(self, *, is_busy: bool) -> bool:
         """Return True if the worker must claim nothing but a suspect."""
         self._runs_alone = self._runs_alone and is_busy
-        if self._waiting and time.monotonic() >= self._until:  # they are due again by themselves
+        if self._waiting and time.monotonic() >= self._until:  # any worker can claim them again
             if is_busy and not self._runs_alone:
                 self._waited_in_vain = {message.pk for message in self._waiting}
             self._waiting = []

@@ -1,4 +1,10 @@
-"""The choice of the queues that a worker claims from: their order, limits and backlog."""
+"""Choose the queues that a worker claims from next, with as few queries as possible.
+
+Normally a query finds the queues that have claimable messages. On PostgreSQL, a worker can *guess*
+instead: it claims from all its queues in a *round trip*, one statement that also completes the
+finished messages. A round trip *declines* a queue that has limits, which then needs a transaction.
+While such a queue is empty, it is *watched*: the round trip only checks that it still is.
+"""
 
 import math
 import time
@@ -36,8 +42,8 @@ GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
 WATCH_INTERVAL = 1.0
-"""Seconds between attempts to watch empty queues. A round trip declines one that only seems empty,
-because its messages wait for their keys."""
+"""Seconds between two attempts to watch declined queues. A queue only seems empty if its messages
+wait for their limit keys. Each attempt to watch it wastes a round trip, which declines it again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +101,8 @@ class QueueChoice:
             self.expect_messages()
         outcomes = [settlement.outcome for settlement in settlements]
         if watched := self.positions.watched:
-            # A round trip checks them before it settles, which may make a message claimable.
+            # A round trip checks that the watched queues are empty before it settles. It would miss
+            # a message that these settles make claimable, such as the next one of a group.
             self.positions.declined.update(
                 watched.intersection(settlement.message.queue for settlement in settlements),
                 watched.intersection(new.queue for new in successors_of(outcomes)),
@@ -117,11 +124,14 @@ class QueueChoice:
         return Plan(queues=self._claimable(full, expected), limit=free, shares=shares)
 
     def record(self, plan: Plan, *, claimed: int, has_settles: bool) -> None:
-        """Draw the conclusions from a transaction."""
+        """Decide from the result of a claim whether the next poll claims again, and when to
+        sweep."""
         if not plan.is_guess:
             self._empty_claims = 0 if claimed or has_settles else self._empty_claims + 1
             self.expect_messages()  # settling the head of a group makes the next one claimable
-            if plan.queues and self._key_period < math.inf:  # it may have scheduled a message
+            # A claim may postpone a message until its key's rate allows it. Only a sweep makes it
+            # claimable again, and a late sweep would lower the rate.
+            if plan.queues and self._key_period < math.inf:
                 self._sweeps.run_soon(within=self._key_period / 2)
             return
         self._sweeps.run_soon(has_backlog=claimed == plan.limit > 1)
@@ -132,7 +142,11 @@ class QueueChoice:
         self._empty_claims = 0
 
     def record_full_claim(self, last_queue: str) -> None:
-        """Record a claim that filled every slot. If the first queue alone did, it is next again."""
+        """Record a claim that has filled every slot.
+
+        If all its messages came from the first queue, that queue probably has more. The next claim
+        then goes there without a query, unless the queues take turns.
+        """
         first, *others = self.dormant.served
         takes_turns = others and (self._options.round_robin or self._options.queue_threads)
         self._has_backlog = last_queue == first and not takes_turns
@@ -150,7 +164,9 @@ class QueueChoice:
     def seconds_to_wait(self) -> float:
         """The time until the next claim.
 
-        Claims find nothing while another transaction holds the messages or their queue.
+        A queue can look claimable while another transaction locks its messages or its row. The
+        pause grows with each empty claim, so that the worker does not spin until that transaction
+        ends.
         """
         if self._may_have_work:
             return min(max(0, self._empty_claims - 1) * EMPTY_CLAIM_PAUSE, MAX_EMPTY_CLAIM_PAUSE)
@@ -185,7 +201,8 @@ class QueueChoice:
         if version != known:
             self.dormant.notice_commit()
             self._sweeps.run_soon()
-        # Even without a commit, a message may wait behind a position.
+        # Claims that start at a scan position skip older ids, such as that of a retry. A message
+        # may therefore be waiting although nothing has been committed since the last claim.
         if version != known or any(map(self.positions.covers, self.dormant.served)):
             self.expect_messages()
 
@@ -238,13 +255,17 @@ class QueueChoice:
             return self._messages.claimable_limits()
         positions, own = self.positions, (*self.dormant.served, *self.dormant.waiting)
         lanes = positions.lanes(own)
-        unread = {queue for queue in own if positions.is_at_beginning(queue)}  # a claim reads them
+        # Reading these queues from their start is slow, because of dead index entries. The next
+        # claim does it anyway, so assume that they have messages instead of reading them twice.
+        unread = {queue for queue in own if positions.is_at_beginning(queue)}
         limits = self._messages.claimable_limits(
             [lane for lane in lanes if lane.queue not in unread]
         )
         may_end = self._options.burst and unread.union(limits).issubset(self.dormant.waiting)
         if may_end and any(map(positions.covers, own)):
-            limits = self._messages.claimable_limits()  # a message may be behind a position
+            # Before a burst ends, read the whole queues: a scan position may have skipped a
+            # message.
+            limits = self._messages.claimable_limits()
             positions.start_again()
         if positions.declined:
             self._watch(positions.declined - limits.keys())
@@ -254,7 +275,11 @@ class QueueChoice:
         return dict.fromkeys(unread, UNLIMITED) | limits
 
     def _watch(self, empty: set[str]) -> None:
-        """Let the other queues use round trips while these declined ones are empty."""
+        """Watch these declined queues while they are empty.
+
+        One declined queue would otherwise keep the worker from guessing, and slow down all its
+        queues.
+        """
         if empty and (now := time.monotonic()) >= self._watch_at:
             self._watch_at = now + WATCH_INTERVAL
             self.positions.declined -= empty

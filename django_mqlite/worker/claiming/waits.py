@@ -9,7 +9,7 @@ MAX_GATHER = 0.01
 """Maximum seconds that a busy worker waits for handlers, so that one commit settles all of them."""
 
 MAX_BUSY_GATHER = 0.02
-"""The same while the handlers keep this process busy, so that new ones could not run any sooner."""
+"""The longer limit while the handlers keep the CPU busy. New ones could not run any sooner."""
 
 BUSY_SHARE = 0.6
 """The share of a core above which the process counts as busy."""

@@ -128,14 +128,20 @@ class _Nested(_Shared):
 def _in_savepoint(
     execute: Callable[..., object], sql: str, params: object, many: bool, context: dict[str, Any]
 ) -> object:
-    """Let a statement in autocommit fail alone: PostgreSQL would abort the test's transaction."""
+    """Run a statement in a savepoint, or its error would abort the TestCase's transaction.
+
+    In a worker, the statement would run in autocommit and fail alone.
+    """
     connection = context["connection"]
     with connection.connection.transaction() if connection.autocommit else nullcontext():
         return execute(sql, params, many, context)
 
 
 def _wrapper(outer: BaseDatabaseWrapper) -> _Shared:
-    """Return a wrapper for a wrapper of the engine, or for one of these in a handler of drain()."""
+    """Return a connection in autocommit that shares the driver's connection with `outer`.
+
+    `outer` may itself be such a connection, if a handler calls drain().
+    """
     engine = getattr(outer, "engine", type(outer))
     kind = _Nested if outer.in_atomic_block or isinstance(outer, _Nested) else _Shared
     cls: type[_Shared] = type(kind.__name__, (kind, engine), {"engine": engine})

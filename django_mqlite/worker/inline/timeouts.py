@@ -42,7 +42,10 @@ def within_timeout(handler: Handler, message: Message, timeout_ms: int | None) -
 
 
 def _real_and_moved_ms(clock: timing.Clock) -> int:
-    """Return the real time plus that of a FakeClock, because both count."""
+    """Return the real time plus that of a FakeClock.
+
+    A handler in a test can exceed its timeout by running long, or by advancing the clock.
+    """
     moved_ms = 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
     return time.monotonic_ns() // 1_000_000 + moved_ms
 

@@ -29,7 +29,7 @@ LEASE = timedelta(hours=1)
 """The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
 
 LONG_LEASE = timedelta(days=365)
-"""The same under a FakeClock, which the handler may move."""
+"""The lease under a FakeClock, which a handler may advance by far more than LEASE."""
 
 MAX_DELIVERIES = 10_000
 """The deliveries after which an InlineWorker gives up: tasks may enqueue tasks forever."""
@@ -89,7 +89,7 @@ class InlineWorker:
         return []
 
     def _unfinished_children(self, run: Message) -> list[tuple[str, str]]:
-        """Return the task id and the queue of each."""
+        """Return the task id and the queue of each unfinished child of the workflow run."""
         messages = self._messages.using(self._messages.database)
         children = messages.filter(state__in=UNFINISHED, reply_to=f"{REPLY_TO}{run.pk}")
         rows = children.order_by("pk").values_list("message_id", "queue")

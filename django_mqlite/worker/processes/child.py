@@ -28,7 +28,9 @@ LATE_START, LATE_HEARTBEAT = 0.2, 1.5
 class Child:
     """A process that runs handlers. It is forked by `forks`, or else spawned. Raises OSError.
 
-    A child whose `place` is beyond the number of children exists for one suspect.
+    Its `place` is its number in the pool, which its replacement takes over. An *extra* child has a
+    place beyond the pool's size. It runs one message that has crashed its process twice, so that a
+    third crash hits no other handler.
     """
 
     def __init__(self, options: WorkerOptions, place: int, forks: ForkServer | None) -> None:

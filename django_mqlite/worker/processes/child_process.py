@@ -25,7 +25,8 @@ EXIT_TIMEOUT = 10.0
 def work(end: socket.socket, forks: socket.socket) -> None:
     """Run the messages that arrive at `end`, until the main process orders an exit or dies.
 
-    Each fork of this process sends its pid to `forks`, because its environment has no mark.
+    If a handler forks, the new process sends its pid to `forks`. The main process kills such
+    processes after a crash of this one, and could not find them by their environment.
     """
     # Ctrl-C reaches the whole process group; the main process handles it and stops this one.
     for number in system.CONSOLE_SIGNALS:
@@ -47,7 +48,9 @@ def work(end: socket.socket, forks: socket.socket) -> None:
     with shutdown_on_signals(shutdown, [signal.SIGTERM], insist=False):
         code = ChildRunner(Channel(end, blocking=True), shutdown).run()
     forks.close()
-    end.detach()  # it stays open, because the main process takes its closing for the exit
+    # Keep the socket open until the process exits. The main process takes a closed socket for an
+    # exit, and would kill this process before its `atexit` functions have had their time.
+    end.detach()
     ignore(signal.SIGTERM)
     flush_streams()
     timer = Timer(EXIT_TIMEOUT, shutdown.exit_now, [code])

@@ -100,7 +100,7 @@ class ChildRunner:
             if not options.embedded and self._memory.exceeded:
                 return 1
             shutdown.on_request(self._retire)
-            connections.close_all()  # those of the startup would stay idle
+            connections.close_all()  # the connections of the startup would stay open and unused
             if options.in_main_thread:
                 swap_threads(self._serve, self._pool, shutdown.exit_now)
             else:
@@ -142,7 +142,9 @@ class ChildRunner:
     def _receive(self) -> None:
         try:
             self._orders += self._channel.receive()
-        except EOFError:  # nobody renews the leases, so the handlers would overlap their retries
+        # The main process has died, so nobody renews the leases. If the handlers went on, they
+        # would run beside their own retries.
+        except EOFError:
             self._shutdown.exit_now(1)
 
     def _follow(self, order: Any) -> None:
@@ -208,7 +210,8 @@ class ChildRunner:
                     self._report_commit(settlement)
                     continue
                 self._has_run = True
-                if self._memory.exceeded:  # first, or the next message could arrive
+                # Retire before reporting the end, or the main process could send another message.
+                if self._memory.exceeded:
                     self._retire()
                 self._report_end(settlement)
             if self._pool.is_retiring:
@@ -249,7 +252,9 @@ class ChildRunner:
 
     def report_start(self, delivery: Delivery) -> None:
         if self._options.in_main_thread and self._side_calls:
-            wait(self._side_calls)  # no receiver runs beside the next task, or dies with it
+            # Let the signal receivers of the last task finish. They must not run beside the next
+            # task, which could crash the process.
+            wait(self._side_calls)
         self._channel.send(protocol.Started(delivery.token))
 
     def report_deadline(self, delivery: Delivery) -> None:
@@ -292,10 +297,11 @@ class ChildRunner:
         return not is_saving or left <= -self._pool.save_timeout
 
     def _blocks_sqlite(self) -> bool:
-        """Return True if everything here has long been waiting for the database, or for an answer.
+        """Return True if this process has to exit so that SQLite's write lock is released.
 
-        A stuck handler may hold the write lock on a connection that Django does not know. Only an
-        exit releases it.
+        A stuck handler may hold the lock on a connection that Django does not know, so it cannot be
+        rolled back. The other handlers then cannot store their outcomes, and waiting for them would
+        never end. The sign of this is that they have all waited for GIVE_UP_AFTER.
         """
         is_waiting = all(message.delivery.own_queries for message in self._pool.awaited)
         if not (self._pool.is_retiring and is_waiting) or has_open_transaction():

@@ -40,7 +40,8 @@ class EndLease(NamedTuple):
 
 
 class DeadLettered(NamedTuple):
-    """Send the signal about a dead letter, because its receivers expect the exception itself."""
+    """Send the dead-letter signal in the child: receivers expect the exception, and only it has
+    that."""
 
     token: Token
     reason: str | None
@@ -72,13 +73,17 @@ class Ready(NamedTuple):
 
 
 class Started(NamedTuple):
-    """The child is about to run the message. Until then, its death costs no attempt."""
+    """The child is about to run the message. If it dies before this report, no attempt is
+    counted."""
 
     token: Token
 
 
 class Deadline(NamedTuple):
-    """A change of the timeout, so that a handler that holds the GIL can be killed."""
+    """A delivery's new deadline, so that the main process can kill a child that misses it.
+
+    The child cannot enforce the timeout itself while a handler holds the GIL.
+    """
 
     token: Token
     deadline: int | None

@@ -46,7 +46,8 @@ SILENT_AFTER = 5.0
 """Seconds without a heartbeat after which a handler of the child must be holding the GIL."""
 
 RETIRING_SILENT_AFTER = 300.0
-"""The same for a child that has noticed its stuck handler: a healthy one may hold the GIL now."""
+"""The longer limit for a child that has reported a stuck handler. A healthy handler may be holding
+the GIL now, and killing the child would repeat its work."""
 
 MAX_GROWTH = 4
 """The limit on all children, including the retiring ones, as a multiple of --processes."""
@@ -60,7 +61,7 @@ class Deliveries(Protocol):
 
     @property
     def waiting_suspects(self) -> int:
-        """The number of messages that each wait for an extra child."""
+        """The number of messages that wait for a child of their own, after two crashes."""
 
     def on_report(self, child: Child, report: Any) -> None: ...
 
@@ -118,7 +119,11 @@ class Supervisor:
             self._waker.send(b"!")
 
     def retire(self, child: Child) -> None:
-        """Replace the child. In a burst of threads, a child's limits end its work instead."""
+        """Let the child exit after its running handlers, and start a replacement.
+
+        With --burst, a child with threads is replaced only if a handler is stuck in it. If it has
+        reached --max-messages or --max-memory, its share of the burst is over.
+        """
         is_final = self._options.burst and not (self._options.in_main_thread or child.is_stuck)
         if is_final and not child.is_retiring:
             self._places.discard(child.place)
@@ -354,6 +359,7 @@ class Supervisor:
 
     def _prepare_exit(self) -> None:
         """Kill the children before an immediate exit, which leaves their leases as they are."""
-        self.guard.acquire(timeout=1)  # never released, so that their ends are not recorded
+        # Never released, so that the supervisor's thread does not record these kills as failures.
+        self.guard.acquire(timeout=1)
         for child in self.children.copy():
             child.kill("its worker exits")

@@ -1,4 +1,4 @@
-"""The work that a delivery with a timeout has started, so that it can be stopped with it."""
+"""Track a delivery's queries, subprocesses and asyncio tasks, so that a timeout can stop them."""
 
 import asyncio
 import subprocess
@@ -55,7 +55,11 @@ class Activity:
 
     @contextmanager
     def raising_at_queries(self) -> Iterator[None]:
-        """Raise a due exception instead of a query, or instead of the error of a cancelled one."""
+        """Raise the exception of an exceeded time limit at the handler's queries.
+
+        It is raised before a query starts. If the limit has cancelled a running query, it replaces
+        the database error, which the task would not recognize as its limit.
+        """
         with ExitStack() as wrappers:
             for connection in connections.all():
                 wrappers.enter_context(connection.execute_wrapper(self._execute))
@@ -87,7 +91,8 @@ class Activity:
                 self._calls.pop(key, None)
 
     def end_calls(self) -> None:
-        """Stop interrupting the calls in progress, because they only record the timeout."""
+        """Stop cancelling this delivery's queries, so that those which record its timeout
+        succeed."""
         with self._guard:
             self._calls.clear()
 

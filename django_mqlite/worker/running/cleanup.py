@@ -1,7 +1,7 @@
 """Clean up after a delivery, so that nothing carries over to the next one.
 
-Open transactions are rolled back, and SQLite's half-read cursors are closed. If the handler's own
-settle was rolled back, the way the handler ended decides.
+Open transactions are rolled back, and SQLite's half-read cursors are closed. If a rollback has
+undone the handler's own settle, the worker settles the message as if there had been none.
 """
 
 import gc
@@ -56,7 +56,10 @@ def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResul
 
 
 def _end_sessions_if_stopped(delivery: Delivery) -> None:
-    """Keep the sessions of a handler that was stopped at an arbitrary point from being reused."""
+    """Do not pass the PostgreSQL sessions of a stopped handler on to the next one.
+
+    The handler may have been stopped at any point, so the state of its sessions is unknown.
+    """
     if delivery.is_overdue or delivery.is_interrupted or delivery.is_lost:
         for connection in connections.all(initialized_only=True):
             if hasattr(driver := connection.connection, "end_reuse"):
@@ -109,8 +112,9 @@ def sync_state_from_database(message: Message) -> None:
     if message.state == State.LOCKED:
         return
     messages = Message.objects.using(message._state.db)
-    with suppress(Exception):  # if the state is unknown, the lease decides
-        # A discard may have waited for the rollback. The worker then has to end its hold.
+    with suppress(Exception):  # if the query fails, a lease that is left expires
+        # An operator's discard may have waited for the rollback, and then succeeded. The worker has
+        # to settle then too, or the messages behind this one would keep waiting for its hold.
         is_unsettled = Q(lock_token=message.claimed_token) | Q(dead_letter_reason="Discarded")
         if messages.filter(is_unsettled, pk=message.pk).exists():
             message.state = State.LOCKED
@@ -174,7 +178,11 @@ def clean_up_connections() -> list[str]:
 
 
 def _was_dropped_while_idle(connection: BaseDatabaseWrapper) -> bool:
-    """Return True for a broken connection in autocommit, whose driver knows no status."""
+    """Return True if the server has closed a connection that was in autocommit.
+
+    The driver's status is then "unknown", which looks like an open transaction. The delivery would
+    fail with TransactionLeftOpen although nothing was rolled back.
+    """
     return connection.autocommit and bool(getattr(connection.connection, "closed", False))
 
 

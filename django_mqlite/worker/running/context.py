@@ -159,6 +159,7 @@ class SyncThread:
 
 
 def _first_call(call: Callable[[], T]) -> T:
+    """Make a delivery's first call, without the connections that went stale in the idle thread."""
     close_old_connections()
     return call()
 

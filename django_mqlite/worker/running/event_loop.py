@@ -71,7 +71,10 @@ class EventLoop:
             self._run_while(lambda: not message.delivery.has_ended)
 
     def is_blocked(self) -> bool:
-        """Return whether the loop has long ignored the callback that an earlier call scheduled."""
+        """Return whether a handler has blocked the loop for BLOCKED_AFTER seconds.
+
+        Call it repeatedly: one call schedules a callback, and later calls check whether it has run.
+        """
         if self._pinged_at == math.inf:
             self._pinged_at = time.monotonic()
             self._running_loop().call_soon_threadsafe(setattr, self, "_pinged_at", math.inf)
@@ -114,7 +117,7 @@ class EventLoop:
             return self._loop
 
     def _run_while(self, is_needed: Callable[[], bool]) -> None:
-        """Run the loop; restart it if a handler stops it, because other tasks run."""
+        """Run the loop. Restart it if a handler stops it, or the other handlers would hang."""
         assert self._loop is not None  # noqa: S101 - set before the thread starts
         try:
             while is_needed():

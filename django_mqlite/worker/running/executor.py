@@ -39,7 +39,7 @@ class Executor:
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
-        if message.content_type != TASK:  # only a task may import code of the project
+        if message.content_type != TASK:  # only the lookup of a task imports the project's code
             extension = extension_for(message.content_type)
             if extension and not extension.has_async_tasks:
                 return False
@@ -152,9 +152,10 @@ def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResu
 
 
 def _handles_cancel(message: Message) -> bool:
-    """Return True if the coroutine was cancelled at its timeout and still has its lease.
+    """Return True if a coroutine that was cancelled at its timeout keeps its own result.
 
-    Such a coroutine may catch the cancellation and return. Its lease ends after the grace period.
+    It may catch the cancellation, finish its work and return. That counts as a success unless it
+    takes so long that the watcher has marked the delivery as lost.
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0 and not message.delivery.is_lost

@@ -95,7 +95,7 @@ class ForkGuard(Coroutine[Any, Any, T]):
             _exit_if_forked(self._pid, error)
             raise
         finally:
-            del arguments  # see throw()
+            del arguments  # an exception among them would form a cycle with this frame
         if os.getpid() != self._pid:
             os._exit(1)
         return awaited

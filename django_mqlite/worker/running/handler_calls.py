@@ -83,7 +83,7 @@ def run_handler(handler: Handler, message: Message, using: str) -> object:
         if get_settings().middleware:
             return call_in_middleware(message, partial(run, handler, message))
         return run(handler, message)
-    except BaseException as error:  # possibly of a middleware, before call()
+    except BaseException as error:  # a middleware may raise before call() has run
         message.delivery.finish()
         if type(error) is Interruption and is_overdue(message):
             raise message.delivery.timeout_error() from error
@@ -94,7 +94,8 @@ def _run_atomic(handler: Handler, message: Message, using: str) -> object:
     settlement = Settlement(message, COMPLETION)
 
     def run() -> object:
-        # Registered first, so that a hook of the handler that raises runs after it.
+        # Registered before the handler's hooks. If one of those raises, the message must already
+        # count as settled, because its completion has been committed.
         transaction.on_commit(message.delivery.mark_settled, using=using)
         return call(handler, message)
 

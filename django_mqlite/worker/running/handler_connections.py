@@ -58,7 +58,10 @@ def _reusing_sessions() -> AbstractContextManager[None]:
 
 
 def _uses_psycopg3(alias: str) -> bool:
-    """Do not create the alias's wrapper, which each delivery would then have to clean up."""
+    """Return whether the alias uses psycopg 3, without reading `connections[alias]`.
+
+    That would create a connection object, which every delivery would then have to clean up.
+    """
     with suppress(ImproperlyConfigured):  # this process may never use the alias
         wrapper = load_backend(connections.settings[alias]["ENGINE"]).DatabaseWrapper
         return bool(wrapper.vendor == "postgresql" and wrapper.Database.__name__ == "psycopg")
@@ -86,13 +89,21 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
 
 
 def _raise_interruption() -> None:
-    """Let a timeout end a loop of queries, which spends nearly all its time in requests."""
+    """Raise a pending interruption before each statement on libSQL.
+
+    A thread is never interrupted during a request to the server. A loop of queries spends nearly
+    all its time there, so it could otherwise run far past its timeout.
+    """
     if (activity := current_activity.get()) is not None:
         activity.delivery.raise_interruption()
 
 
 def _exclude_wait(seconds: float) -> None:
-    """Do not time a wait for the write lock, unless the handler's other thread may hold it."""
+    """Extend the timeout by the time that the handler has waited for SQLite's write lock.
+
+    A second thread of a synchronous handler does not extend it. That thread may be waiting for the
+    handler's own transaction, and the timeout has to end such a deadlock.
+    """
     activity = current_activity.get()
     if activity is not None and activity.delivery.thread in (None, get_ident()):
         activity.delivery.exclude_wait(seconds)

@@ -27,13 +27,16 @@ FRAGILE_MODULES = frozenset({
 
 BLOCK_METHODS = ("__enter__", "__exit__")
 LOCK_METHODS = ("acquire", "release")
-"""The same applies to these methods, but only in the standard library: tasks have such names."""
+"""Methods that an exception must not interrupt, or a lock could stay held. LOCK_METHODS count only
+in the standard library, because a task may also be named `release`."""
 
 SERIALIZER = "kombu.serialization"
-"""It turns any exception into an EncodeError, which a task would not recognize as its limit."""
+"""Never interrupted: it would wrap the exception in an EncodeError, which the task would not
+recognize as its time limit."""
 
 LIBSQL = "django_mqlite.libsql.connection"
-"""Its requests share a pool of sockets with the worker's own threads."""
+"""Never interrupted: a broken request could damage the pool of sockets that the worker's own
+threads use too."""
 
 RETRY_INTERVAL = 0.005
 
@@ -41,7 +44,7 @@ QUERY_GRACE_MS = 100
 """The time that a query may run past a limit. Cancelling it breaks the task's transaction."""
 
 SIGNAL = system.INTERRUPT_SIGNAL
-"""SIGALRM is left to the tasks."""
+"""The signal that interrupts the main thread. It is not SIGALRM, which tasks may use themselves."""
 
 _signalled: list[Delivery] = []
 """The delivery for which the last signal was sent."""
@@ -65,7 +68,8 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
 def interrupt(delivery: Delivery, error: type[BaseException] = Interruption) -> None:
     """Raise the error in the delivery's code as soon as possible, without waiting for that.
 
-    None follows an Interruption, so that `finally` blocks can finish.
+    After an Interruption, further calls do nothing: a second exception would abort the handler's
+    `finally` blocks.
     """
     with delivery.guard:
         if delivery.is_interrupted:
@@ -128,7 +132,11 @@ def _is_safe(frame: FrameType) -> bool:
 
 
 def _protects_its_calls(frame: FrameType) -> bool:
-    """A finalizer ignores exceptions, and a subprocess that is starting cannot be killed yet."""
+    """Return whether it is unsafe to interrupt anything that this frame calls.
+
+    For example, Python ignores an exception in `__del__`, so the handler would run on. An exception
+    while a subprocess starts would leave it running before its pid has been recorded.
+    """
     name, module = frame.f_code.co_name, _module(frame)
     if name in (*BLOCK_METHODS, *LOCK_METHODS, "start_tracked"):
         return _is_fragile(module)

@@ -23,15 +23,19 @@ CHECK_INTERVAL = 0.02
 """Seconds between two checks: the lock may pass to another handler that has waited for it."""
 
 HALT_FOR = 10.0
-"""Seconds that a handler waits for the exit. It may hold a lock that the worker needs for that."""
+"""Seconds that a handler is paused after its rollback, so that the process can exit first. The
+pause has a limit, because the handler may hold a lock that the worker needs in order to exit."""
 
 
 @contextmanager
 def ending_late_transactions(pool: Pool, shutdown: Shutdown, timeout: float) -> Iterator[None]:
-    """Use a thread, because the consumer may be waiting for one of the locks."""
+    """Roll back the handlers' transactions once the shutdown timeout has passed.
+
+    A separate thread does this, because the main loop may be waiting for one of their locks.
+    """
     is_stopping, has_ended = Event(), Event()
     shutdown.on_request(is_stopping.set)
-    context_connections.clear()  # drain() may have opened the caller's own
+    context_connections.clear()  # an earlier drain() may have added the caller's own connection
 
     def watch() -> None:
         is_stopping.wait()
@@ -68,7 +72,11 @@ def _end_blocks(connections: Iterable[BaseDatabaseWrapper]) -> None:
 
 
 def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
-    """Keep the handler from reporting a success or a failure: its message will run again."""
+    """Pause the handler when it leaves the atomic() block that is being rolled back.
+
+    Otherwise it would go on and report a success for work that was undone, or a failure that costs
+    an attempt. The worker releases its message instead, so that it runs again.
+    """
     until = time.monotonic() + HALT_FOR
 
     def halt() -> NoReturn:
@@ -76,7 +84,9 @@ def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
         raise Interruption
 
     def leave_block() -> NoReturn:
-        if connection.in_atomic_block:  # the query may be under a lock, such as that of logging
+        # Leave the block before pausing. The code around this query may hold a lock that the worker
+        # needs, such as that of a log handler.
+        if connection.in_atomic_block:
             raise Interruption
         halt()
 

@@ -1,4 +1,4 @@
-"""Renewal of running handlers' leases, at a third of their duration, and notice of their end."""
+"""Renew the leases of running handlers, and notify a handler whose lease has ended."""
 
 import time
 from collections.abc import Callable
@@ -90,9 +90,9 @@ class LeaseRenewer:
             self._shutdown.wait(MIN_CHECK_INTERVAL)  # let the new handler take the GIL first
 
     def poll(self) -> float:
-        """Notice ended leases and renew others, one statement each; return seconds to wait.
+        """Find ended leases and renew due ones, with one statement each; return seconds to wait.
 
-        Leases are renewed once a third of them has passed.
+        A lease is due once a third of it has passed.
         """
         self._forget_ended()
         try:
@@ -107,10 +107,11 @@ class LeaseRenewer:
                 logger.error("could not renew leases: %s (%s); retrying", error, advice(error))
             self._failing = True
             close_broken_connection(self._using)
-            self._version = None  # a new connection counts from another number
+            self._version = None  # the versions of two connections cannot be compared
             return MAX_CHECK_INTERVAL
         self._failing = False
-        # A lease that is still due has its row in use, which can last long.
+        # A lease that is still due has expired while another transaction locks its row. That can
+        # last long, so it must not make this thread poll at the shortest interval.
         next_renewals = [left for left in map(self._renew_in, self._under_lease()) if left > 0]
         return max(MIN_CHECK_INTERVAL, min([MAX_CHECK_INTERVAL, *next_renewals]))
 
@@ -123,7 +124,7 @@ class LeaseRenewer:
         self._renewed = {token: at for token, at in self._renewed.items() if token in running}
 
     def _notice_ended_leases(self) -> None:
-        """Tell the handlers whose leases an operator or a reaper has ended.
+        """Notify the handlers whose leases an operator or a reaper has ended.
 
         Reads all leases at once, and only if another connection has committed since the last time.
         """
@@ -141,7 +142,7 @@ class LeaseRenewer:
                 self._end_lost(message, discarded=ended[message.claimed_token])
 
     def _end_lost(self, message: Message, *, discarded: bool) -> None:
-        if is_settled(message):  # the state is set before a settle is committed
+        if is_settled(message):  # its own settle, which sets the state before it commits
             return
         self._lost.add(message.claimed_token)
         if self._pool.prefetch.has(message):
@@ -163,7 +164,10 @@ class LeaseRenewer:
         return remaining.total_seconds()
 
     def _renew(self, due: list[Message]) -> None:
-        """Renew the leases. One whose row is in use is due again after a third of its rest."""
+        """Renew the leases, without waiting for rows that another transaction has locked.
+
+        Such a lease is due again after a third of its remaining time.
+        """
         if not due:
             return
         now = _now()  # before the renewal, so that a stall after it cannot delay the next one

@@ -1,4 +1,7 @@
-"""Lend the main thread to the handlers, and run the loop that feeds them in a new one."""
+"""Run handlers in the main thread, where a signal can interrupt them.
+
+The loop that would normally run there moves to a new thread.
+"""
 
 import signal
 from collections.abc import Callable
@@ -47,7 +50,9 @@ def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T
             exit_now(result.result())
 
     use_signal()
-    connections.close_all()  # those of the startup lack the settings for handlers
+    # Handlers must not inherit the connections of the startup, which lack their settings, such as
+    # the long wait for SQLite's write lock.
+    connections.close_all()
     consumer = Thread(target=run, name="mqlite-consumer", daemon=True)
     consumer.start()
     pool.work()
@@ -56,7 +61,11 @@ def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T
 
 
 def restoring_signals(deliver: Callable[[T], None]) -> Callable[[T], None]:
-    """Undo each delivery's changes to signals. asyncio, for one, removes the wakeup descriptor."""
+    """Wrap `deliver` so that it restores the signal handlers and the wakeup descriptor afterwards.
+
+    A handler in the main thread can change them; asyncio, for example, removes the descriptor. The
+    worker would then no longer notice SIGTERM.
+    """
 
     @cache
     def original() -> tuple[int, dict[signal.Signals, Any]]:

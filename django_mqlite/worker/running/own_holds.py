@@ -1,4 +1,8 @@
-"""Renew the holds of a worker's discarded calls while their code runs, and end them afterwards."""
+"""Renew and end the holds of messages that were discarded while this worker ran them.
+
+A discard ends the lease, but the handler may still be running. A *hold* replaces the lease until
+the handler stops, so that the next message of its group does not start beside it.
+"""
 
 import math
 import time
@@ -44,7 +48,10 @@ class StoppedCalls:
 
 
 class HoldRenewal:
-    """Renew each hold at once, because its lease may be late, and then as often as that lease."""
+    """The renewal of holds: first at once, and then whenever a third of the time has passed.
+
+    A hold replaces a lease that may be about to expire, so its first renewal cannot wait.
+    """
 
     def __init__(self, using: str) -> None:
         self._using = using

@@ -1,4 +1,7 @@
-"""The slots of a worker: all that its main loop knows about the threads or processes in them."""
+"""The interface between a worker's main loop and the threads or processes that run handlers.
+
+A *slot* is the capacity to run one message.
+"""
 
 from abc import ABC, abstractmethod
 from collections import deque
@@ -19,7 +22,10 @@ class Unfinished(NamedTuple):
 
 
 def unstarted(message: Message) -> Settlement:
-    """Return the undoing of a claim. After an interruption, a Celery task would count as lost."""
+    """Return the settlement that gives a message back as if it had never been claimed.
+
+    If it were released as interrupted, a Celery task would count as lost although it never started.
+    """
     return Settlement(message, UNSTARTED)
 
 
@@ -27,7 +33,7 @@ class Pool(ABC):
     """Run claimed messages, and collect their outcomes for the thread that settles them."""
 
     has_children = False
-    """True if handlers run in other processes. A crash there repeats no work of this one."""
+    """True if handlers run in child processes, so that their crashes do not end this process."""
 
     save_timeout = 1.0
     """Seconds after the shutdown timeout for which the worker waits while `is_saving`."""
@@ -127,9 +133,10 @@ class Pool(ABC):
         return len(self._finished) >= len(self._running)
 
     def take_finished(self) -> list[Settlement | Unfinished]:
-        """Return the outcomes since the last call, and free the slots of those that have ended.
+        """Return the outcomes since the last call, and free the slots of the handlers that ended.
 
-        The handler of a settlement that `is_awaited` keeps its slot, and is returned again later.
+        If a settlement `is_awaited`, its handler is still running and waits for the commit. It
+        keeps its slot, and a later call returns a second outcome when it ends.
         """
         outcomes = []
         while self._finished:
@@ -145,7 +152,8 @@ class Pool(ABC):
     def _pass_slot(self, ended: Settlement) -> Message | None:
         """Give the slot to the next prefetched message, and return that for the caller to run.
 
-        If there is one, the outcome is kept, and only the last of them wakes the main loop.
+        If there is one, `ended` is queued without waking the main loop. The loop wakes when the
+        last prefetched message starts, and settles all these outcomes in one transaction.
         """
         if successor := self.prefetch.take():
             self._running[id(successor)] = successor  # first, so that the slot is never free

@@ -12,7 +12,8 @@ PATIENCE_MS = 250
 """The time within which a prefetched message has to start. After that, it is given back."""
 
 PAUSE_MS = 2_000
-"""The time without prefetching after that, because other workers cannot claim waiting messages."""
+"""The pause in prefetching after messages were given back. While they waited here, other workers
+could not claim them."""
 
 QUICK_MS = 100
 """A worker prefetches only if its last handler has ended within this time."""
@@ -46,7 +47,8 @@ class Prefetch:
         self._claimed_at = timing.monotonic_ms()
         self._start_by = self._claimed_at + PATIENCE_MS
         self.messages += prefetched
-        if wanted and not prefetched:  # the attempt costs statements
+        # Nothing could be prefetched. Pause, because each attempt costs extra statements.
+        if wanted and not prefetched:
             self._paused_until = self._start_by
 
     def take(self) -> Message | None:

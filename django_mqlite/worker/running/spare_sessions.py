@@ -101,7 +101,10 @@ class Session:
 
 
 class WatchedCursor:
-    """A mixin for cursors that ends the reuse of a session after an error or a custom setting."""
+    """A cursor mixin that prevents the reuse of a session after an error or a custom setting.
+
+    No reset removes a setting such as `app.tenant`: the next handler would read '' instead of NULL.
+    """
 
     connection: "Connection"
 
@@ -117,7 +120,8 @@ class WatchedCursor:
             self.connection.end_reuse()
         try:
             return execute(query, *args, **options)
-        except (psycopg.DataError, psycopg.IntegrityError):  # harmless, also by Django's rule
+        # Django keeps its connection after these too
+        except (psycopg.DataError, psycopg.IntegrityError):
             raise
         except BaseException:
             self.connection.end_reuse()

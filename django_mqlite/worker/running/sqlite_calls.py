@@ -87,9 +87,10 @@ def calls_of(connection: BaseDatabaseWrapper) -> DriverCalls | None:
 
 @contextmanager
 def calls_row_by_row() -> Iterator[None]:
-    """Keep the project's code out of the calls, because a handler may get stuck there.
+    """Track each fetched row as a call of its own, and likewise each row of executemany().
 
-    For Django, a whole loop over a cursor is one call, and so is executemany() with its generator.
+    For Django, a whole loop over a cursor is one call. The worker rolls back only between calls, so
+    a handler that is stuck in the body of such a loop would keep the write lock.
     """
     iterate, execute_many = CursorWrapper.__iter__, CursorWrapper.executemany
 

@@ -29,9 +29,10 @@ def close_unread_cursors(connection: BaseDatabaseWrapper) -> None:
 
 @contextmanager
 def tracked_cursors() -> Iterator[None]:
-    """Give new connections of Django's engine `cursors`, which the package's engine always has.
+    """Record the cursors of new connections of Django's SQLite engine in `connection.cursors`.
 
-    A `factory` in OPTIONS that is not a class cannot be extended, and its cursors are not tracked.
+    The package's engine does that itself. A `factory` in OPTIONS that is not a class cannot be
+    subclassed, so its cursors are not tracked.
     """
     original = DjangoEngine.get_connection_params
 

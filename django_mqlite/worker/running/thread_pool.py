@@ -30,7 +30,7 @@ LARGE_BLOCK = 4 * 1024 * 1024
 
 
 class Parent(Protocol):
-    """The way from a child's pool to the main process, which can kill and replace the child."""
+    """The reports of a child process to the main process, which can kill and replace it."""
 
     def report_start(self, delivery: Delivery) -> None: ...
 
@@ -94,7 +94,10 @@ class ThreadPool(Pool):
 
     @property
     def awaited(self) -> list[Message]:
-        """The messages in `running` that are not stuck, or in the loop behind a stuck one."""
+        """The running messages that can still end, so that the worker waits for them.
+
+        That excludes stuck handlers, and all coroutines while a stuck one blocks the event loop.
+        """
         stuck = self._given_up.copy()
         if stuck & self._in_loop and self._loop is not None and self._loop.is_blocked():
             stuck |= self._in_loop
@@ -116,7 +119,11 @@ class ThreadPool(Pool):
 
     @property
     def is_spent(self) -> bool:
-        """Nothing replaces a worker's only process, so it works on beside its healthy handlers."""
+        """True once a handler is stuck, and the healthy ones that ran beside it have ended.
+
+        The process has to exit, but no other process takes over while it waits for those handlers.
+        It keeps claiming until then, or one long handler would stop the queue.
+        """
         return self.is_retiring and not any(m.delivery in self._beside_stuck for m in self.awaited)
 
     @property
@@ -212,7 +219,7 @@ class ThreadPool(Pool):
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
         if self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
-            if is_in_loop:  # a thread goes on by itself
+            if is_in_loop:  # a handler thread would take the next message itself
                 self._wake_thread()
         else:
             self._report(settlement)

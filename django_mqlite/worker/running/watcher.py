@@ -38,7 +38,7 @@ CANCEL_GRACE_MS = 5_000
 
 @dataclass(slots=True)
 class Measures:
-    """The measures that one delivery has had or awaits."""
+    """The steps that the watcher has taken against one delivery, and those that are pending."""
 
     is_warned: bool = False
     is_timed_out: bool = False
@@ -59,7 +59,11 @@ class Watcher:
         in_main_thread: bool = False,
         is_replaceable: bool = False,
     ) -> None:
-        """Without `on_stuck`, step 3 is left out. After a discard, it needs `is_replaceable`."""
+        """Create a watcher for the messages that `running` returns.
+
+        Without `on_stuck`, no handler ever counts as stuck. A handler that ignores a discard counts
+        as stuck only if the process `is_replaceable`, which means that it is a child.
+        """
         self._running = running
         self._on_stuck = on_stuck
         self._in_main_thread = in_main_thread

@@ -24,10 +24,12 @@ CHECK_INTERVAL = 15.0
 """Seconds between two checks."""
 
 CRASH_LOOP = 2
-"""A process checks before its first claim if this many workers have just died: it may be next."""
+"""If this many workers have died in the last minute, a new one checks before its first claim. It
+may crash on the same message, and the problem would never be announced."""
 
 CHECKS_APART = 100
-"""The least time between two checks as a multiple of their duration, which a backlog prolongs."""
+"""The minimum pause after a check, as a multiple of its duration. A backlog makes checks slow, and
+they must not take the worker's time when it is needed most."""
 
 MAX_INTERVAL = 60.0
 
@@ -44,7 +46,10 @@ def within_max_age(interval: float) -> float:
 
 
 class Alerts:
-    """The checks of one process. Only the last to start checks, because it has the newest code."""
+    """The health checks of one process.
+
+    Only the worker that started last runs them, because it has the newest code.
+    """
 
     def __init__(self, using: str, worker: str) -> None:
         self._using = using
@@ -85,7 +90,8 @@ class Alerts:
 
     def _check(self) -> None:
         watching = (worker for worker in live_workers(self._using) if worker.alerts)
-        # One that keeps crashing would always be the newest, and might never check.
+        # Prefer workers that have run for most of an interval (900 ms for each of its seconds). One
+        # that keeps crashing would always be the newest, and might die before each check.
         lasting_ms = self._interval * 900
         newest = max(
             watching,

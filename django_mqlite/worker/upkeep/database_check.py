@@ -15,10 +15,10 @@ logger = get_logger("django_mqlite.worker")
 
 
 class DatabaseCheck:
-    """A check for a restored copy and for a sequence that is behind.
+    """Check whether the database is now a restored copy, or its id sequence is behind.
 
-    It is due after each database error, which precedes a reconnect. It is also due at intervals,
-    because a pooler can switch to another server without an error.
+    The check runs after each database error, because the worker may reconnect to another server. It
+    also runs at intervals, because a pooler can switch servers without an error.
     """
 
     def __init__(self, using: str, shutdown: Shutdown) -> None:

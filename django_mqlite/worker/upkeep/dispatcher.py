@@ -28,10 +28,12 @@ CHECK_INTERVAL = 5.0
 """Seconds between two checks whether another process has replaced the records."""
 
 SILENT_AFTER_MS = 40_000
-"""Two missed heartbeats. With two checks, schedules are taken back within a minute of a kill."""
+"""A worker that has missed two heartbeats no longer decides which schedules apply. With the two
+checks that follow, another takes over within a minute of its death."""
 
 POSTPONE_FOR = 1.0
-"""Seconds between two attempts of any held ticks, because each attempt waits for a moment."""
+"""Seconds between two retries of ticks whose schedule another transaction has locked. All schedules
+share this pause, because each retry blocks the worker for a moment."""
 
 
 class Dispatcher:
@@ -120,7 +122,10 @@ class Dispatcher:
             self._due[name] = at
 
     def _postpone(self, name: str) -> None:
-        """Log only the second attempt: the first may have met another dispatcher."""
+        """Retry a locked schedule later. Warn only the second time: the first is often harmless.
+
+        Another dispatcher may simply have been enqueueing the same tick.
+        """
         if name in self._postponed and name not in self._logged_as_held:
             self._logged_as_held.add(name)
             logger.warning(HELD, name)
@@ -133,9 +138,10 @@ class Dispatcher:
         self._check_at = time.monotonic() + CHECK_INTERVAL
 
     def _check(self) -> None:
-        """Take the schedules back from a process with other code that has ended.
+        """Restore this code's schedules after the end of a process that has stored other ones.
 
-        That waits for a second check, because a process registers after it has written its records.
+        This happens only at the second check that finds a difference. A new process stores its
+        schedules before it registers, so at the first check it would look as if it had ended.
         """
         self._check_at = time.monotonic() + CHECK_INTERVAL
         stored = stored_schedules(self._using)

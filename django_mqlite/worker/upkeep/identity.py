@@ -105,6 +105,7 @@ def _is_known(boot: str) -> bool:
     return not boot.startswith(HOST_NAME_PREFIX)
 
 
+# Cached, because on Windows it may be a random number, which has to stay the same in a process.
 pid_namespace = cache(system.pid_namespace)
 
 

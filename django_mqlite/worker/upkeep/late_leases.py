@@ -1,8 +1,9 @@
-"""Decide when a worker's expired lease is released.
+"""Give a worker time to renew an expired lease before the reaper releases it.
 
-Time in which nobody could renew does not count. The reaper knows that the database is available
-only from its own transactions. A long gap between two of them is a stall: the write lock was held,
-or the server was away.
+No worker can renew while the database *stalls*: the write lock is held, or the server is away.
+Releasing all expired leases right after a stall would run healthy handlers a second time. The
+reaper detects a stall as a long gap between two of its own transactions, and extends the grace
+period.
 """
 
 import time
@@ -27,8 +28,9 @@ STALL = 1.5
 """The shortest gap that counts as a stall, in seconds. An idle reaper queries once a second."""
 
 MAX_CREDIT = 0.2
-"""The seconds of availability that one transaction proves. It always proves some, so a grace period
-ends even on a database that stalls all the time."""
+"""The most seconds that one transaction of the reaper takes off a grace period. A longer gap since
+the last one may have been a stall. Each takes some off, so the period ends even on a database that
+stalls all the time."""
 
 
 class LateLeases:

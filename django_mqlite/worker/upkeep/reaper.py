@@ -114,8 +114,8 @@ WORKER_CHECK_INTERVAL = 0.3
 """Minimum seconds between two checks for dead workers."""
 
 SUPERVISOR_GRACE = 30.0
-"""Seconds that a dead child of version 0.3 is left to its supervisor, which knows which deliveries
-count and which have timed out. It normally needs a moment, so this limit is for one that hangs."""
+"""Seconds that the leases of a dead child of version 0.3 are left to its supervisor, which knows
+which deliveries count and which have timed out. The limit is for a supervisor that hangs."""
 
 HOUSEKEEPING_INTERVAL = 10.0
 """Seconds between two rounds of housekeeping()."""
@@ -124,20 +124,21 @@ BATCH_PAUSE = 0.005
 """Seconds between two batches, about the duration of one, so that other writers get a turn."""
 
 BATCHES_APART = 10
-"""The time between two batches beside an old transaction, as a multiple of their duration."""
+"""The pause between two batches, as a multiple of their duration, while an old transaction keeps
+PostgreSQL from removing dead rows. Batches are slow then, because they read all those rows."""
 
 SLOW_BATCH = 0.05
 """A housekeeping batch that takes this many seconds or more is followed by an equal pause."""
 
 IN_USE_PAUSE = 0.1
-"""Seconds until messages are looked at again that are due, but in use by another transaction."""
+"""Seconds until a sweep retries due messages that another transaction has locked."""
 
 STANDALONE_POLL_INTERVAL = 0.1
 """Maximum seconds until a standalone reaper, which has no doorbell, notices a new schedule."""
 
 
 class Reaper:
-    """Run sweeps when they are due. Several reapers may run at once: each sweep is fenced."""
+    """Run sweeps when they are due. Several reapers may run at once without repeating any work."""
 
     def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
         self.is_dispatching = False
@@ -216,13 +217,16 @@ class Reaper:
         started = time.monotonic()
         self._round_started = self._round_started or timing.now_ms()
         swept = self._run_batch(self._housekeeping)
-        # A lease in its grace period is due, and would keep the round going.
+        # An expired lease in its grace period counts as unfinished work. Ignore it, or housekeeping
+        # would run batch after batch until the grace period ends.
         due_at = 0 if self.late_leases.is_waiting else self._round_started
         if not _has_more(self._using, self._retention, swept=swept, started=due_at):
             self._round_started = 0
             return time.monotonic() + HOUSEKEEPING_INTERVAL * self.query_cost
         seconds = time.monotonic() - started
-        if self._window.since:  # each batch reads the dead rows of all earlier ones
+        # An old transaction keeps PostgreSQL from removing the deleted rows, so each batch reads
+        # those of all earlier ones.
+        if self._window.since:
             return started + seconds * BATCHES_APART
         return started + 2 * seconds if seconds >= SLOW_BATCH else started
 

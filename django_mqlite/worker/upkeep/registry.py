@@ -42,7 +42,8 @@ MEMORY_INTERVAL = 1.0
 """Seconds between two checks of a busy worker's memory."""
 
 MEMORY_GROWTH = 1.5
-"""The factor by which the memory must grow to be written early, in case a kill follows."""
+"""If the memory grows by this factor, the registration is written at once. If the system then kills
+the process for lack of memory, the report of its death shows a recent figure."""
 
 MAX_UNKNOWN_TASKS = 50
 
@@ -66,7 +67,10 @@ def resident_memory(pid: int) -> int:
 
 
 def _only_reports_death(message: Message, outcome: Outcome | None) -> bool:
-    """Return True if a Celery task was refused after a lost run, which has been counted."""
+    """Return True if this delivery only dead-lettered a Celery task whose worker had died.
+
+    That death has been counted as a failed run of the task, which must not be counted twice.
+    """
     if not (isinstance(outcome, Rejection) and outcome.reason == "WorkerLost"):
         return False
     return any(failure.get("class") in DEATHS for failure in stored_failures(message.errors))
@@ -187,7 +191,9 @@ class WorkerEntry:
     def _write(self, in_flight: int, stacks: Stacks = dict, *, is_last: bool = False) -> None:
         options = self._options
         slots = options.threads * options.processes
-        since = timing.now_ms() - 2 * LONGEST_POSTPONEMENT_MS  # a call would have returned by now
+        # Forget the tasks that have not been postponed for a while. A call that still existed would
+        # have been delivered again by now.
+        since = timing.now_ms() - 2 * LONGEST_POSTPONEMENT_MS
         self._unknown_tasks = {task: at for task, at in self._unknown_tasks.items() if at > since}
         deliveries, self._written_memory = self._recent(), self._memory()
         register(
@@ -237,7 +243,7 @@ class WorkerEntry:
 def _import_errors() -> tuple[str, ...]:
     try:
         return tuple(import_errors()[:MAX_UNKNOWN_TASKS])
-    except HandlersNotImported as error:  # only a standalone reaper runs nevertheless
+    except HandlersNotImported as error:  # only a standalone reaper starts despite this error
         return (str(error),)
 
 

@@ -16,7 +16,8 @@ REAP_AFTER_COMMIT = 0.05
 """Maximum seconds between a commit and the next sweep; one sweep serves many commits."""
 
 REAP_BESIDE_BACKLOG = 0.25
-"""The same while a server's queues fill every thread, because its search costs a whole claim."""
+"""The longer limit while a backlog on PostgreSQL fills every slot. The reaper's search for due work
+costs as much as a claim, and would lower the throughput."""
 
 REAP_DELAY_LIMIT = 0.005
 """Maximum seconds that a sweep which is due may be delayed by claims."""
@@ -61,7 +62,11 @@ class SweepTimer:
         self.due_at = min(self.due_at, max(time.monotonic() + seconds, self._not_before))
 
     def record_poll(self, *, has_written: bool) -> None:
-        """Tell a reaper that polls rarely what its own queries would have shown."""
+        """Pass the result of the main loop's poll on to a reaper that queries rarely, as on libSQL.
+
+        That reaper would take its own long pauses for stalls of the database, and would be late for
+        the retries that this worker has just scheduled.
+        """
         if self.reaper is not None and self._query_cost > 1:
             self.reaper.late_leases.record_availability()
             if has_written:
