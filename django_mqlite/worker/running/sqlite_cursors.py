@@ -6,7 +6,6 @@ WAL and make the next write transaction fail.
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache
 from typing import Any
 from weakref import WeakSet
 
@@ -51,7 +50,6 @@ def tracked_cursors() -> Iterator[None]:
         DjangoEngine.get_connection_params = original  # type: ignore[method-assign]
 
 
-@cache
 def _tracking(factory: type) -> type:
     """Return a subclass of the driver's connection class, or of the project's, with `cursors`."""
 

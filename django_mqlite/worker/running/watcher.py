@@ -118,7 +118,10 @@ class Watcher:
             if is_settled(message):
                 return
             delivery.is_lost = delivery.is_loss_logged = True
-            _log_lost(message, "it was discarded" if is_discarded else "it expired or was released")
+            text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
+            _log(
+                message, text, "it was discarded" if is_discarded else "it expired or was released"
+            )
             if delivery.cancel is not None:
                 delivery.cancel(error)
             if is_discarded and self._in_main_thread:
@@ -178,11 +181,6 @@ def _roll_back(delivery: Delivery) -> None:
             abort_transactions(delivery.thread)
             abort_transactions(delivery.sync_thread)
         time.sleep(REPEAT_AFTER)
-
-
-def _log_lost(message: Message, reason: str) -> None:
-    text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
-    _log(message, text, reason)
 
 
 def _log(message: Message, text: str, *arguments: object) -> None:
