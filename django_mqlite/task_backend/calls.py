@@ -9,23 +9,28 @@ from ..utils.foreign_code import safe_repr
 from .compat import P, R_co, Task
 
 
-class CallOptions(TypedDict, total=False):
+class SharedOptions(TypedDict, total=False):
+    """The options that have the same type in @task and in using()."""
+
+    max_attempts: int | None
+    group_id: str | None
+    ttl: Duration | None
+    unique: bool | str | None
+    timeout: Duration | None
+    debounce: Duration | None
+    debounce_max: Duration | None
+
+
+class CallOptions(SharedOptions, total=False):
     """The options of using()."""
 
     priority: int | None
     queue_name: str | None
     backend: str | None
     run_after: datetime | Duration | None
-    max_attempts: int | None
     backoff: Duration | None
-    group_id: str | None
     message_id: str | None
-    ttl: Duration | None
-    unique: bool | str | None
-    timeout: Duration | None
     limit_key: str | Literal[False] | None
-    debounce: Duration | None
-    debounce_max: Duration | None
 
 
 if TYPE_CHECKING:

@@ -2,24 +2,14 @@
 
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import (
-    Any,
-    Concatenate,
-    Literal,
-    ParamSpec,
-    Protocol,
-    TypedDict,
-    TypeVar,
-    Unpack,
-    overload,
-)
+from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff
-from ..timing import Duration
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import suggestion
 from . import compat
+from .calls import CallOptions, SharedOptions
 from .options import MqliteTask, add_options
 
 P = ParamSpec("P")
@@ -28,25 +18,18 @@ R = TypeVar("R")
 FRAMEWORK_OPTIONS = ("priority", "queue_name", "backend", "takes_context")
 
 
-class DeclaredOptions(TypedDict, total=False):
+class DeclaredOptions(SharedOptions, total=False):
     """The options of @task and @workflow."""
 
     priority: int
     queue_name: str
     backend: str
-    max_attempts: int | None
     backoff: Backoff | None
     retry_on: ExceptionClasses | None
     give_up_on: ExceptionClasses | None
-    group_id: str | None
-    ttl: Duration | None
-    unique: bool | str | None
-    timeout: Duration | None
     atomic: bool | None
     schedulable: bool
     limit_key: str | None
-    debounce: Duration | None
-    debounce_max: Duration | None
     former_names: list[str] | tuple[str, ...]
 
 
@@ -88,7 +71,7 @@ def task(function: Any = None, **options: Any) -> Any:
     """
     known = {*DeclaredOptions.__annotations__, *FRAMEWORK_OPTIONS}
     for name in options.keys() - known:
-        is_per_call = name in ("run_after", "message_id")
+        is_per_call = name in CallOptions.__annotations__
         advice = ": set it for one call with .using()" if is_per_call else suggestion(name, known)
         raise TypeError(f"@task has no option {name!r}{advice}")
     if function is None:

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, get_args
 
 from asgiref.sync import sync_to_async
 
@@ -30,6 +30,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 class TaskOptions:
     """The options of task_options(), which the framework does not have.
 
+    Type checkers cannot derive a signature from these fields, so task_options(), MqliteTask,
+    CallOptions and DeclaredOptions repeat them. A test compares each with this class.
+
     `message_id`: the result's id, and the deduplication key within the queue's `dedup_window`.
     """
 
@@ -52,12 +55,9 @@ class TaskOptions:
 
 NO_OPTIONS = TaskOptions()
 
-NAMES = (
-    "max_attempts", "backoff", "group_id", "message_id", "ttl", "unique", "timeout", "limit_key",
-    "debounce", "debounce_max",
-)  # fmt: skip
+NAMES = tuple(f.name for f in fields(TaskOptions) if f.name in CallOptions.__annotations__)
 """The options that a single call can set. They are stored with it, because a worker runs it."""
-DURATIONS = ("backoff", "ttl", "timeout", "debounce", "debounce_max")
+DURATIONS = tuple(f.name for f in fields(TaskOptions) if timedelta in get_args(f.type))
 NO_DEBOUNCE = {"debounce": None, "debounce_max": None}
 FIRST_TIMESTAMP = 1_000_000_000
 """Seconds: as a timestamp the year 2001, as a delay 31 years."""
@@ -113,24 +113,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     Works on every version of Django; other backends ignore it. A `message_id` identifies one call,
     so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
     """
-    options = checked_options(
-        TaskOptions(
-            max_attempts=integer_from_text(max_attempts),
-            backoff=backoff,
-            retry_on=retry_on,
-            give_up_on=give_up_on,
-            group_id=group_id,
-            ttl=ttl,
-            unique=unique,
-            timeout=timeout,
-            atomic=atomic,
-            schedulable=schedulable,
-            limit_key=limit_key,
-            debounce=debounce,
-            debounce_max=debounce_max,
-            former_names=former_names,
-        )
-    )
+    max_attempts = integer_from_text(max_attempts)
+    options = checked_options(TaskOptions(**locals()))  # so far, only the parameters
     check_consistent(options)
 
     def set_options(function: F) -> F:
@@ -366,8 +350,8 @@ def _check_values(options: TaskOptions) -> None:
     key = options.limit_key
     if not (key is None or key is False or (isinstance(key, str) and key)):
         raise ValueError(f"limit_key must be a format string such as 'tenant-{{0}}', not {key!r}")
-    for name in ("ttl", "timeout", "debounce", "debounce_max"):
-        if getattr(options, name) is not None:
+    for name in DURATIONS:
+        if name != "backoff" and getattr(options, name) is not None:  # retry_policy() checks it
             milliseconds(getattr(options, name), name, minimum=1)
     for name in ("group_id", "message_id"):
         value = getattr(options, name)

@@ -1,7 +1,5 @@
 """`from django_mqlite import task` defines a Django task with the options of both packages."""
 
-import inspect
-
 import pytest
 
 import django_mqlite
@@ -9,7 +7,6 @@ from django_mqlite import task
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import Call, MqliteTask, MqliteTaskResult, task_options
 from django_mqlite.task_backend.compat import InvalidTask, Task, TaskResultDoesNotExist
-from django_mqlite.task_backend.decorator import DeclaredOptions
 from django_mqlite.testing import drain
 from django_mqlite.workflows import workflow
 
@@ -66,10 +63,6 @@ def test_other_backend_ignores_the_options(set_tasks):
     set_tasks({"now": {"BACKEND": f"{framework}.backends.immediate.ImmediateBackend"}})
 
     assert task(plain, backend="now", max_attempts=3).enqueue().return_value == 7
-
-
-def test_decorator_has_every_option_of_task_options():
-    assert inspect.signature(task_options).parameters.keys() <= {*DeclaredOptions.__annotations__}
 
 
 @pytest.mark.parametrize(
