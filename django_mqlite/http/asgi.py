@@ -2,33 +2,30 @@
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Any
+from typing import Any, TypeVar
 
 from django.db import Error
 
 from ..verbs.inspection.waiting import await_task
-from . import wire
-from .access_keys import Key
-from .broker import Broker, Headers, Reply, decoded, error_reply, readable, record_request, required
+from .broker import Broker, Headers, record_request
+from .dispatch import ClientGone, Dispatch
 from .errors import invalid_argument
 from .lifespan import Application, Receive, Scope, Send, lifespan
 from .limits import LimitedBody, check_request_size
 from .rpcs import RECEIVE
 from .rpcs.context import Context
-from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
+from .rpcs.receive import MessagesResponse, ReceiveRequest
 from .rpcs.services import Rpc
-from .rpcs.tasks import TaskResult, is_unfinished, result_after_wait
+from .rpcs.tasks import TaskResult, result_after_wait
 from .threads import Threads
 
 LARGE = 256 * 1024
 """Bytes of JSON that are converted in a thread, because they would hold up other requests."""
 
-
-class ClientGone(Exception):
-    """The client closed the connection before it was answered."""
+T = TypeVar("T")
 
 
 class MqliteBroker:
@@ -106,8 +103,9 @@ class MqliteBroker:
     async def _respond(self, scope: Scope, path: str, receive: Receive, send: Send) -> None:
         started = time.perf_counter()
         method = scope["method"]
+        dispatch = _AsgiDispatch(self.broker, scope, receive, self._started, self._read_timeout)
         try:
-            reply = await self._reply(scope, method, path, receive)
+            reply = await dispatch.reply(method, path)
         except ClientGone:
             return
         headers = list(_encoded_headers(self.broker.headers(method, reply)))
@@ -117,52 +115,43 @@ class MqliteBroker:
         await send({"type": "http.response.body", "body": reply.body})
         record_request(method, path, reply, time.perf_counter() - started)
 
-    async def _reply(self, scope: Scope, method: str, path: str, receive: Receive) -> Reply:
-        broker = self.broker
-        if (reply := broker.open_reply(method, path)) is not None:
-            return reply
-        try:
-            headers = dict(reversed(list(scope["headers"])))  # the first of equal names counts
-            header = partial(_header, headers)
-            broker.check_origin(header)
-            authorization = headers.get(b"authorization", b"")
-            key = await self._authenticate(authorization)
-            if path == "/metrics":
-                return await self._started().read(partial(broker.metrics, key))
-            rpc = broker.rpc(method, path)
-            body = readable(await self._read_body(headers, receive), header)
-            request = await _decoded(rpc, body, key)
-            context = broker.context(key, header)
-            if rpc is RECEIVE:
-                response = await self._receive(request, context, receive, authorization)
-                return Reply(200, await _encoded(response), is_quiet=not response.messages)
-            answer = await self._started().run(rpc, request, context)
-            if is_unfinished(answer) and (seconds := wait_seconds(request.wait_time_ms)):
-                answer = await self._await_result(answer, seconds, receive, authorization)
-            return Reply(200, await _encoded(answer))
-        except (ClientGone, asyncio.CancelledError):
-            raise
-        except Exception as error:  # noqa: BLE001 - every error is an answer
-            return error_reply(error)
 
-    async def _authenticate(self, authorization: bytes) -> Key:
-        keyring = self.broker.keyring
-        key = keyring.known_key(authorization)
-        if key is None and authorization:
-            key = await self._started().read(partial(keyring.stored_key, authorization))
-        return required(key)
+class _AsgiDispatch(Dispatch):
+    """A request whose queries and large conversions run in threads, not in the event loop."""
 
-    async def _read_body(self, headers: Mapping[bytes, bytes], receive: Receive) -> bytes:
-        """Return the request's body; raise Refusal if it is too large or takes too long."""
-        announced = headers.get(b"content-length", b"")
-        if b"expect" in headers and announced.isdigit():
+    def __init__(
+        self,
+        broker: Broker,
+        scope: Scope,
+        receive: Receive,
+        threads: Callable[[], Threads],
+        read_timeout: float,
+    ) -> None:
+        self._headers = dict(reversed(list(scope["headers"])))  # the first of equal names counts
+        super().__init__(broker, partial(_header, self._headers))
+        self._receive = receive
+        self._threads = threads
+        self._read_timeout = read_timeout
+
+    async def read(self, call: Callable[[], T]) -> T:
+        return await self._threads().read(call)
+
+    async def convert(self, call: Callable[[], T], *, size: int) -> T:
+        return call() if size < LARGE else await asyncio.to_thread(call)
+
+    async def run(self, rpc: Rpc, request: Any, context: Context) -> Any:
+        return await self._threads().run(rpc, request, context)
+
+    async def read_body(self) -> bytes:
+        announced = self._headers.get(b"content-length", b"")
+        if b"expect" in self._headers and announced.isdigit():
             check_request_size(int(announced))
         body = LimitedBody()
         try:
             async with asyncio.timeout(self._read_timeout):
                 has_more = True
                 while has_more and body.accepts_more:
-                    event = await receive()
+                    event = await self._receive()
                     if event["type"] == "http.disconnect":
                         raise ClientGone
                     body.add(event.get("body", b""))
@@ -173,14 +162,11 @@ class MqliteBroker:
             ) from None
         return body.joined()
 
-    async def _receive(
-        self, request: ReceiveRequest, context: Context, receive: Receive, authorization: bytes
-    ) -> MessagesResponse:
-        """Claim messages; if there are none, wait until there are some, or for the given time."""
-        threads = self._started()
+    async def claim_or_wait(self, request: ReceiveRequest, context: Context) -> MessagesResponse:
+        threads = self._threads()
         polls = threads.polls
-        ends_at = time.monotonic() + wait_seconds(request.wait_time_ms)
-        disconnect = asyncio.ensure_future(_disconnected(receive))
+        ends_at = time.monotonic() + self.wait_seconds(request.wait_time_ms)
+        disconnect = asyncio.ensure_future(_disconnected(self._receive))
         claim = partial(_claim_if_connected, request, context, disconnect)
         try:
             while True:
@@ -195,7 +181,7 @@ class MqliteBroker:
                     )
                     if not waiter.woken:
                         break
-                    await self._authenticate(authorization)  # the key may have been revoked
+                    await self.authenticate()  # the key may have been revoked
                     if disconnect.done() or not waiter.take_wake():
                         break
         finally:
@@ -204,16 +190,10 @@ class MqliteBroker:
             polls.wake_after_success(request.queue)
         return response
 
-    async def _await_result(
-        self, known: TaskResult, seconds: float, receive: Receive, authorization: bytes
-    ) -> TaskResult:
-        """Wait until the task has finished or the time is up, and return its result.
-
-        At shutdown or without a database, return the known result: the client needs its id.
-        """
+    async def wait_for_result(self, known: TaskResult, seconds: float) -> TaskResult:
         read = asyncio.ensure_future(await_task(self.broker.using, known.id, seconds))
-        disconnect = asyncio.ensure_future(_disconnected(receive))
-        events = (read, disconnect, self._started().polls_ended)
+        disconnect = asyncio.ensure_future(_disconnected(self._receive))
+        events = (read, disconnect, self._threads().polls_ended)
         try:
             done, _ = await asyncio.wait(events, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -221,7 +201,7 @@ class MqliteBroker:
             disconnect.cancel()
         if read not in done or isinstance(read.exception(), Error | TimeoutError):
             return known
-        key = await self._authenticate(authorization)  # it may have been revoked
+        key = await self.authenticate()  # it may have been revoked
         return result_after_wait(read.result(), key)
 
 
@@ -247,19 +227,6 @@ def _header(headers: Mapping[bytes, bytes], name: str) -> str | None:
 async def _disconnected(receive: Receive) -> None:
     while (await receive())["type"] != "http.disconnect":
         pass
-
-
-async def _decoded(rpc: Rpc, body: bytes, key: Key) -> Any:
-    if len(body) < LARGE:
-        return decoded(rpc, body, key)
-    return await asyncio.to_thread(decoded, rpc, body, key)
-
-
-async def _encoded(response: wire.Response) -> bytes:
-    messages = getattr(response, "messages", ())
-    if not messages or sum(len(message.body) for message in messages) < LARGE:
-        return wire.encode(response)
-    return await asyncio.to_thread(wire.encode, response)
 
 
 @lru_cache(maxsize=32)

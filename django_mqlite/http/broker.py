@@ -1,11 +1,11 @@
-"""The answers of the broker, whatever serves it: paths, authentication, headers, errors."""
+"""The answers of the broker, whatever serves it: paths, headers, errors."""
 
 import logging
 import os
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from django.conf import settings
 
@@ -16,8 +16,7 @@ from ..utils.foreign_code import get_logger
 from ..utils.formatting import printable
 from . import wire
 from .access_keys import Key, Keyring, configured_keyring
-from .errors import Refusal, invalid_argument, refusal_of
-from .limits import check_items, check_json
+from .errors import Refusal, refusal_of
 from .metrics import process_counts, render
 from .openapi import document
 from .origins import check_origin
@@ -176,42 +175,6 @@ def _allowed_origin(*, has_auth: bool) -> str:
     if not origin:
         return "*" if has_auth else ""
     return "" if origin.lower() == "off" else origin
-
-
-def decoded(rpc: Rpc, body: bytes, key: Key) -> Any:
-    """Return the request; raise Refusal if it is wrong, or if the key may not send it."""
-    request = None
-    if rpc.decode is not None:
-        check_json(body)
-        try:
-            request = rpc.decode(body)
-        except ValueError as error:
-            raise invalid_argument(str(error)) from error
-    check_items(request, rpc.max_items)
-    rpc.check_rights(request, key)
-    return request
-
-
-def readable(body: bytes, header: Callable[[str], str | None]) -> bytes:
-    """Return the body; raise Refusal if it is compressed, or if the server has dropped it."""
-    if (header("content-encoding") or "identity").lower() != "identity":
-        raise Refusal(415, "unimplemented", "Send the request without a Content-Encoding.")
-    has_body = header("transfer-encoding") or (header("content-length") or "0") != "0"
-    if not body and has_body and header("upgrade"):
-        raise invalid_argument(
-            "The server dropped the body of a request with an Upgrade header: run uvicorn with "
-            "--http h11, or set the client to HTTP/1.1."
-        )
-    return body
-
-
-def required(key: Key | None) -> Key:
-    """Return the key; raise Refusal if there is none."""
-    if key is None:
-        raise Refusal(
-            401, "unauthenticated", "Send a valid access key as 'Authorization: Bearer KEY'."
-        )
-    return key
 
 
 def error_reply(error: Exception) -> Reply:

@@ -6,10 +6,11 @@ the size of a request, its protection against cross-site requests, or its login.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Coroutine
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache
 from threading import Event
+from typing import Any, cast
 
 from django.contrib.auth.decorators import login_not_required
 from django.db import Error, connections
@@ -19,16 +20,15 @@ from django.views.decorators.csrf import csrf_exempt
 
 from ..transactions.pools import release_pooled_connections
 from ..verbs.inspection.waiting import wait_for_task
-from . import wire
-from .access_keys import Key
-from .broker import Broker, Reply, decoded, error_reply, readable, record_request, required
+from .broker import Broker, Reply, record_request
+from .dispatch import Dispatch
 from .errors import invalid_argument
 from .limits import LimitedBody
 from .long_polls import Polls
 from .rpcs import RECEIVE
 from .rpcs.context import Context
-from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
-from .rpcs.tasks import TaskResult, is_unfinished, result_after_wait
+from .rpcs.receive import MessagesResponse, ReceiveRequest
+from .rpcs.tasks import TaskResult, result_after_wait
 
 MAX_WAIT = 5.0
 """Seconds that a request waits at most."""
@@ -43,7 +43,7 @@ def serve(request: HttpRequest, path: str) -> HttpResponse:
     started = time.perf_counter()
     broker = _broker()
     method, path = str(request.method), f"/{path}"
-    reply = _reply(broker, request, method, path)
+    reply = _run_to_end(_WsgiDispatch(broker, request).reply(method, path))
     response = HttpResponse(reply.body, status=reply.status)
     for name, value in broker.headers(method, reply):
         response[name] = value
@@ -68,90 +68,66 @@ def _polls() -> Polls:
     return Polls(_broker().using)
 
 
-def _reply(broker: Broker, request: HttpRequest, method: str, path: str) -> Reply:
-    if (reply := broker.open_reply(method, path)) is not None:
-        return reply
+def _run_to_end(coroutine: Coroutine[Any, Any, Reply]) -> Reply:
+    """Run a coroutine that never suspends, without an event loop: Django refuses queries in one."""
     try:
-        broker.check_origin(request.headers.get)
-        key = _authenticate(broker, request)
-        if path == "/metrics":
-            return broker.metrics(key)
-        rpc = broker.rpc(method, path)
-        rpc_request = decoded(rpc, readable(_read_body(request), request.headers.get), key)
-        context = broker.context(key, request.headers.get)
-        authenticate = partial(_authenticate, broker, request)
-        if rpc is RECEIVE:
-            response = _receive(rpc_request, context, authenticate)
-            return Reply(200, wire.encode(response), is_quiet=not response.messages)
-        answer = rpc.call(rpc_request, context)
-        if is_unfinished(answer) and (seconds := _wait_seconds(rpc_request.wait_time_ms)):
-            answer = _wait_for_result(answer, seconds, context, authenticate)
-        return Reply(200, wire.encode(answer))
-    except Exception as error:  # noqa: BLE001 - every error is an answer
-        return error_reply(error)
+        coroutine.send(None)
+    except StopIteration as end:
+        return cast("Reply", end.value)
+    raise AssertionError("_WsgiDispatch awaits no future")
 
 
-def _authenticate(broker: Broker, request: HttpRequest) -> Key:
-    authorization = request.headers.get("Authorization", "").encode("latin-1", "replace")
-    keyring = broker.keyring
-    return required(keyring.known_key(authorization) or keyring.stored_key(authorization))
+class _WsgiDispatch(Dispatch):
+    """A request that runs and waits in the server's thread. Its methods block, never suspend."""
 
+    def __init__(self, broker: Broker, request: HttpRequest) -> None:
+        super().__init__(broker, request.headers.get)
+        self._request = request
 
-def _receive(
-    request: ReceiveRequest, context: Context, authenticate: Callable[[], Key]
-) -> MessagesResponse:
-    """Claim messages; if there are none, wait until there are some, or for the given time."""
-    polls = _polls()
-    ends_at = time.monotonic() + _wait_seconds(request.wait_time_ms)
-    while True:
-        woken = Event()
-        with polls.waiting(request.queue, woken.set) as waiter:
-            response: MessagesResponse = RECEIVE.call(request, context)
-            if response.messages or (left := ends_at - time.monotonic()) <= 0:
-                break
-            polls.watch()
-            release_pooled_connections()
-            if not woken.wait(left):
-                break
-            authenticate()  # the key may have been revoked
-            if not waiter.take_wake():
-                break
-    if response.messages:
-        polls.wake_after_success(request.queue)
-    return response
+    def wait_seconds(self, wait_time_ms: int) -> float:
+        return min(super().wait_seconds(wait_time_ms), MAX_WAIT)
 
+    async def claim_or_wait(self, request: ReceiveRequest, context: Context) -> MessagesResponse:
+        polls = _polls()
+        ends_at = time.monotonic() + self.wait_seconds(request.wait_time_ms)
+        while True:
+            woken = Event()
+            with polls.waiting(request.queue, woken.set) as waiter:
+                response: MessagesResponse = RECEIVE.call(request, context)
+                if response.messages or (left := ends_at - time.monotonic()) <= 0:
+                    break
+                polls.watch()
+                release_pooled_connections()
+                if not woken.wait(left):
+                    break
+                await self.authenticate()  # the key may have been revoked
+                if not waiter.take_wake():
+                    break
+        if response.messages:
+            polls.wake_after_success(request.queue)
+        return response
 
-def _wait_for_result(
-    known: TaskResult, seconds: float, context: Context, authenticate: Callable[[], Key]
-) -> TaskResult:
-    """Wait until the task has finished or the time is up, and return its result."""
-    release_pooled_connections()
-    try:
-        message = wait_for_task(context.using, known.id, seconds)
-    except (Error, TimeoutError):
-        return known  # the client needs its id
-    return result_after_wait(message, authenticate())  # the key may have been revoked
+    async def wait_for_result(self, known: TaskResult, seconds: float) -> TaskResult:
+        release_pooled_connections()
+        try:
+            message = wait_for_task(self.broker.using, known.id, seconds)
+        except (Error, TimeoutError):
+            return known
+        key = await self.authenticate()  # it may have been revoked
+        return result_after_wait(message, key)
 
-
-def _wait_seconds(wait_time_ms: int) -> float:
-    return min(wait_seconds(wait_time_ms), MAX_WAIT)
-
-
-def _read_body(request: HttpRequest) -> bytes:
-    """Return the request's body; raise Refusal if it is too large.
-
-    It is read from the stream, because `request.body` obeys DATA_UPLOAD_MAX_MEMORY_SIZE.
-    """
-    stream = request
-    if request.META.get("wsgi.input_terminated") and not request.META.get("CONTENT_LENGTH"):
-        stream = request.META["wsgi.input"]  # of a chunked request, Django's stream is empty
-    body = LimitedBody()
-    try:
-        body.add(request.read(CHUNK))
-        with suppress(RawPostDataException):  # raised after read(), unless the body is cached
-            return request.body  # a middleware has read it
-        while body.accepts_more and (chunk := stream.read(CHUNK)):
-            body.add(chunk)
-    except OSError as error:
-        raise invalid_argument(f"Could not read the request: {error}.") from error
-    return body.joined()
+    async def read_body(self) -> bytes:
+        """Read from the stream, because `request.body` obeys DATA_UPLOAD_MAX_MEMORY_SIZE."""
+        stream = request = self._request
+        if request.META.get("wsgi.input_terminated") and not request.META.get("CONTENT_LENGTH"):
+            stream = request.META["wsgi.input"]  # of a chunked request, Django's stream is empty
+        body = LimitedBody()
+        try:
+            body.add(request.read(CHUNK))
+            with suppress(RawPostDataException):  # raised after read(), unless the body is cached
+                return request.body  # a middleware has read it
+            while body.accepts_more and (chunk := stream.read(CHUNK)):
+                body.add(chunk)
+        except OSError as error:
+            raise invalid_argument(f"Could not read the request: {error}.") from error
+        return body.joined()
