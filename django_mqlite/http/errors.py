@@ -91,11 +91,6 @@ MESSAGES: Mapping[type[Exception], Callable[[Any], str]] = {
 """The messages of errors whose own text names Python calls or settings."""
 
 
-def no_queue(name: str) -> Refusal:
-    """Return the refusal of a queue that does not exist."""
-    return refusal_of(QueueNotFound(name))
-
-
 def invalid_argument(message: str) -> Refusal:
     """Return the refusal of a request that is wrong."""
     return Refusal(400, "invalid_argument", message)

@@ -39,11 +39,10 @@ def _log_ignored(error: BaseException) -> None:
 
 def safe_repr(value: object) -> str:
     """Return the `repr` of a value for an error message, even if its `__repr__` raises."""
-    return call_guarded(lambda: str.__str__(repr(value))[:100], lambda error: _kind(value))
-
-
-def _kind(value: object) -> str:
-    return f"a value of type {type(value).__name__}"
+    return call_guarded(
+        lambda: str.__str__(repr(value))[:100],
+        lambda error: f"a value of type {type(value).__name__}",
+    )
 
 
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:

@@ -8,7 +8,7 @@ from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext
 
 from ...limits import KeyLimits
-from ...types import DeliveryTimes, KeyStats, QueueOverview, State
+from ...types import KeyStats, QueueOverview, State
 from ...utils.formatting import (
     format_duration,
     format_key_limits,
@@ -214,7 +214,9 @@ def figures_of(overview: QueueOverview, situation: Situation, urls: Urls) -> lis
     has_deadlines = plain.waiting > stats.counts[State.DEFERRED] or plain.is_partial
     waiting = count(plain.waiting, state=WAITING if has_deadlines else State.DEFERRED)
     is_part = plain.scheduled < stats.counts[State.SCHEDULED]
-    recent = _noted(gettext("%(count)s last hour"), stats.recent_dead_letters, ALARM)
+    recent = "", QUIET
+    if died := stats.recent_dead_letters:
+        recent = gettext("%(count)s last hour") % {"count": grouped(died)}, ALARM
     dead = count(stats.counts[State.DEAD_LETTERED], recent, state=State.DEAD_LETTERED)
     return [
         count(plain.ready, _due_for(overview, problems, situation.now), state=State.ACTIVE),
@@ -226,10 +228,6 @@ def figures_of(overview: QueueOverview, situation: Situation, urls: Urls) -> lis
         count(stats.counts[State.COMPLETED], state=State.COMPLETED),
         _times(overview),
     ]
-
-
-def _noted(text: str, count: int, level: str) -> tuple[str, str]:
-    return (text % {"count": grouped(count)}, level) if count else ("", QUIET)
 
 
 def _due_for(overview: QueueOverview, problems: set[str], now: int) -> tuple[str, str]:
@@ -268,8 +266,8 @@ def _times(overview: QueueOverview) -> Figure:
 def time_rows(overview: QueueOverview) -> list[tuple[str, str, str]]:
     """Return a label, the median and the 95th percentile for the wait time and the run time."""
     rows = ((gettext("Wait time"), overview.wait), (gettext("Run time"), overview.run))
-    return [(label, *_percentiles(times)) for label, times in rows if times is not None]
-
-
-def _percentiles(times: DeliveryTimes) -> tuple[str, str]:
-    return format_precise_duration(times.median_ms), format_precise_duration(times.p95_ms)
+    return [
+        (label, format_precise_duration(times.median_ms), format_precise_duration(times.p95_ms))
+        for label, times in rows
+        if times is not None
+    ]

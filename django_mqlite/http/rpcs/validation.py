@@ -2,8 +2,9 @@
 
 from datetime import timedelta
 
+from ...exceptions import QueueNotFound
 from ...timing import MAX_DURATION_MS
-from ..errors import invalid_argument, no_queue
+from ..errors import invalid_argument, refusal_of
 from ..wire import Request
 
 
@@ -19,7 +20,7 @@ def queue_of(request: Request, field: str = "queue") -> str:
     """Return the name of the queue; raise an error if it is empty, because no queue has it."""
     name: str = getattr(request, field)
     if not name:
-        raise no_queue(name)
+        raise refusal_of(QueueNotFound(name))
     return name
 
 

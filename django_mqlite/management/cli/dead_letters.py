@@ -61,13 +61,11 @@ def _redrive(options: Options, output: Output) -> None:
         pending = prepare_redrive(letters, queue, **destination)
         require_terminal(options)
         where = f" into queue {into}" if into else ""
-        question = f"Redrive {_all(len(pending.ids))} of queue {queue}{where}?"
+        count = len(pending.ids)
+        which = "the only dead letter" if count == 1 else f"all {count:,} dead letters"
+        question = f"Redrive {which} of queue {queue}{where}?"
         redriven = output.apply_confirmed(pending, question, "dead letters", options)
     _answer_bulk(queue, "redriven", redriven, output)
-
-
-def _all(count: int) -> str:
-    return "the only dead letter" if count == 1 else f"all {count:,} dead letters"
 
 
 def _add_purge_arguments(parser: ArgumentParser) -> None:
