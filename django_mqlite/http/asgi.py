@@ -2,15 +2,15 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, TypeVar
 
 from django.db import Error
 
 from ..verbs.inspection.waiting import await_task
-from .broker import Broker, Headers, record_request
+from .broker import Broker, record_request
 from .dispatch import ClientGone, Dispatch
 from .errors import invalid_argument
 from .lifespan import Application, Receive, Scope, Send, lifespan
@@ -108,7 +108,10 @@ class MqliteBroker:
             reply = await dispatch.reply(method, path)
         except ClientGone:
             return
-        headers = list(_encoded_headers(self.broker.headers(method, reply)))
+        headers = [
+            (name.lower().encode(), value.encode("latin-1"))
+            for name, value in self.broker.headers(method, reply)
+        ]
         if reply.status != 204:
             headers.append((b"content-length", b"%d" % len(reply.body)))
         await send({"type": "http.response.start", "status": reply.status, "headers": headers})
@@ -227,8 +230,3 @@ def _header(headers: Mapping[bytes, bytes], name: str) -> str | None:
 async def _disconnected(receive: Receive) -> None:
     while (await receive())["type"] != "http.disconnect":
         pass
-
-
-@lru_cache(maxsize=32)
-def _encoded_headers(headers: Headers) -> Sequence[tuple[bytes, bytes]]:
-    return [(name.lower().encode(), value.encode("latin-1")) for name, value in headers]
