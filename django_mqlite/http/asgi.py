@@ -139,8 +139,8 @@ class _AsgiDispatch(Dispatch):
     async def read(self, call: Callable[[], T]) -> T:
         return await self._threads().read(call)
 
-    async def convert(self, call: Callable[[], T], *, size: int) -> T:
-        return call() if size < LARGE else await asyncio.to_thread(call)
+    async def convert(self, size: int, function: Callable[..., T], *args: Any) -> T:
+        return function(*args) if size < LARGE else await asyncio.to_thread(function, *args)
 
     async def run(self, rpc: Rpc, request: Any, context: Context) -> Any:
         return await self._threads().run(rpc, request, context)

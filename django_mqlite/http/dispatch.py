@@ -45,7 +45,7 @@ class Dispatch(ABC):
                 return await self.read(partial(broker.metrics, key))
             rpc = broker.rpc(method, path)
             body = _readable(await self.read_body(), self.header)
-            request = await self.convert(partial(_decoded, rpc, body, key), size=len(body))
+            request = await self.convert(len(body), _decoded, rpc, body, key)
             return await self._call(rpc, request, broker.context(key, self.header))
         except ClientGone:
             raise
@@ -62,7 +62,7 @@ class Dispatch(ABC):
                 response = await self.wait_for_result(response, seconds)
         messages = getattr(response, "messages", ())
         size = sum(len(message.body) for message in messages) if messages else 0
-        body = await self.convert(partial(wire.encode, response), size=size)
+        body = await self.convert(size, wire.encode, response)
         return Reply(200, body, is_quiet=rpc is RECEIVE and not messages)
 
     async def authenticate(self) -> Key:
@@ -86,9 +86,9 @@ class Dispatch(ABC):
         """Run a function that reads from the database."""
         return call()
 
-    async def convert(self, call: Callable[[], T], *, size: int) -> T:
+    async def convert(self, size: int, function: Callable[..., T], *args: Any) -> T:
         """Run a function that decodes or encodes about `size` bytes of JSON."""
-        return call()
+        return function(*args)
 
     async def run(self, rpc: Rpc, request: Any, context: Context) -> Any:
         """Run the RPC and return its response."""
